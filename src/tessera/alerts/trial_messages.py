@@ -12,7 +12,7 @@ from tessera.alerts.rules_file import Channel, Rules
 from tessera.alerts.webhook_channel import NotDelivered
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
-from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.runtime import Runtime
 
 
 class Trial(Struct, frozen=True):
@@ -24,9 +24,8 @@ class Trial(Struct, frozen=True):
     says: str | None
 
 
-def trials(rules: Rules, channels: tuple[str, ...], runtime: Runtime | None = None) -> list[Trial]:
+def trials(rules: Rules, channels: tuple[str, ...], runtime: Runtime) -> list[Trial]:
     """Send a test message to each of the channels concurrently."""
-    runtime = runtime or real_runtime()
     # Create the transports first, because importing Apprise would block the event loop.
     transports = [_transport_to(rules.channels[name]) for name in channels]
 

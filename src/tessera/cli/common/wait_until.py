@@ -6,21 +6,23 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from tessera.core.limits import SECOND_US
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 
 POLL_SECONDS: Final = 1.0  # the longest sleep, so that changes by other processes are noticed quickly
 Result = TypeVar("Result")
 
 
 def poll_until(
-    poll: Callable[[], Result], pause: Callable[[Result], float | None], within: float | None
+    poll: Callable[[], Result],
+    pause: Callable[[Result], float | None],
+    within: float | None,
+    runtime: Runtime,
 ) -> Result:
     """Call `poll` repeatedly, and return its last result.
 
     Each result is passed to `pause`, which returns the seconds to sleep before the next call, or None to
     stop. Polling also stops after `within` seconds, unless `within` is None.
     """
-    runtime = real_runtime()
     start_us = runtime.elapsed_us()
     while True:
         result = poll()

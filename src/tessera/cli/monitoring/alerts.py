@@ -104,12 +104,13 @@ def test(emit: Any, file: str, channels: tuple[str, ...]) -> None:
     from tessera.alerts.rules_file import read_rules
     from tessera.alerts.trial_messages import trials
     from tessera.cli.monitoring.alert_views import Trials
+    from tessera.core.runtime import real_runtime
 
     rules = read_rules(file)
     if unknown := [name for name in channels if name not in rules.channels]:
         known = ", ".join(rules.channels)
         raise click.UsageError(f"channel {unknown[0]} is not defined in {file} (available: {known})")
-    response = Trials(trials(rules, channels or tuple(rules.channels)))
+    response = Trials(trials(rules, channels or tuple(rules.channels), real_runtime()))
     emit(response)
     if not all(trial.arrived for trial in response.trials):
         raise click.exceptions.Exit(1)

@@ -10,6 +10,7 @@ import click
 from tessera import models
 from tessera.cli.common import options
 from tessera.core.limits import EVENTS_PAGE_MAX
+from tessera.core.runtime import Runtime, real_runtime
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -89,12 +90,12 @@ def events(store: Tessera, emit: Any, after: int, limit: int, follow: bool) -> N
         emit(models.Events(store.events(after, limit)))
         return
     try:
-        _follow(store, emit, after, limit)
+        _follow(store, emit, after, limit, real_runtime())
     except KeyboardInterrupt:
         return
 
 
-def _follow(store: Tessera, emit: Any, after: int, limit: int) -> None:
+def _follow(store: Tessera, emit: Any, after: int, limit: int, runtime: Runtime) -> None:
     from tessera.cli.common.wait_until import poll_until
 
     last = after
@@ -107,7 +108,7 @@ def _follow(store: Tessera, emit: Any, after: int, limit: int) -> None:
             last = event.seq
         return batch
 
-    poll_until(page, lambda batch: 0 if batch else POLL_SECONDS, within=None)
+    poll_until(page, lambda batch: 0 if batch else POLL_SECONDS, None, runtime)
 
 
 @click.command()

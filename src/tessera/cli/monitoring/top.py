@@ -39,8 +39,9 @@ def top(store: Tessera) -> None:
         text_layout.write(first.plain())
         return
     from tessera.cli.monitoring.top_live import LiveView
+    from tessera.core.runtime import real_runtime
 
     try:
-        LiveView(store, first, root).run()
+        LiveView(store, first, root, real_runtime()).run()
     except (KeyboardInterrupt, EOFError):
         return

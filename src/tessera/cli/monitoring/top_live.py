@@ -25,7 +25,7 @@ from tessera.cli.workers.steering import person
 from tessera.core.errors import TesseraError
 from tessera.core.exact_json import document
 from tessera.core.limits import PAGE_MAX, SECOND_US
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.core.safe_text import shortened, visible
 from tessera.library import Tessera
 from tessera.swarm.dependencies.blocked import Monitor
@@ -46,14 +46,14 @@ _NO_ROW: Final = Row("", ())
 class LiveView:
     """The state of `tessera top`: the latest dashboard, the selected row and any open task details."""
 
-    def __init__(self, store: Tessera, first: Dashboard, root: Path | None) -> None:
+    def __init__(self, store: Tessera, first: Dashboard, root: Path | None, runtime: Runtime) -> None:
         self._store, self._dashboard, self._root = store, first, root
         self._monitor = Monitor(store)
         for size in ("COLUMNS", "LINES"):  # exported sizes would hide a resize
             os.environ.pop(size, None)
         self._console = Console(highlight=False, emoji=False, markup=False)
         self._window = Window()
-        self._elapsed_us = real_runtime().elapsed_us
+        self._elapsed_us = runtime.elapsed_us
         self._due_us = self._elapsed_us() + REFRESH_US
         self._index = 0
         self._row = first.rows[0] if first.rows else _NO_ROW

@@ -21,6 +21,7 @@ from tessera.cli.tasks.task_files import FileTask, TaskFile
 from tessera.core.batch_outcomes import with_problems
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import HEARTBEATS_PER_BATCH_MAX, TASKS_PER_BATCH_MAX
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.text_decoding import NotText
 
 if TYPE_CHECKING:
@@ -150,16 +151,19 @@ def enqueue_batch(
         elif mark is None and len(first) <= TASKS_PER_BATCH_MAX:
             emit(models.EnqueuedBatch(sender.send(encode_all(first))))
         else:
-            _store_many(sender, chain(first, tasks), found, size_of(file), mark)
+            _store_many(sender, chain(first, tasks), found, size_of(file), mark, real_runtime())
 
 
 def _store_many(
-    sender: Sender, tasks: Iterator[FileTask], file: TaskFile, size: int | None, mark: tuple[str, int] | None
+    sender: Sender,
+    tasks: Iterator[FileTask],
+    file: TaskFile,
+    size: int | None,
+    mark: tuple[str, int] | None,
+    runtime: Runtime,
 ) -> None:
     """Store the tasks in batches with a progress bar, printing each batch's ids once it is stored."""
-    from tessera.core.runtime import real_runtime
-
-    run, stored = mark or (real_runtime().new_id("t_"), 0)
+    run, stored = mark or (runtime.new_id("t_"), 0)
     if mark is None:
         message = f"More than {TASKS_PER_BATCH_MAX:,} tasks are stored in batches."
         click.echo(f"{message} If this run is interrupted, resume it with --continue {run}", err=True)

@@ -95,7 +95,7 @@ def send(
         emit(response, f"{response['message_id']} {response['state']}")
         _require_deliverable(response["message_id"], response)
         return
-    message = _wait(client, response["message_id"], wait_for, within)
+    message = _wait(client, response["message_id"], wait_for, within, real_runtime())
     emit(message, lambda: _outcome(client, message))
     if message["state"] == "failed" or message["state"] not in REACHED[wait_for]:
         raise click.exceptions.Exit(1)
@@ -151,7 +151,7 @@ def _outcome(client: Client, message: dict[str, Any]) -> str:
     return f"{message['message_id']} {message['state']}{because}"
 
 
-def _wait(client: Client, message_id: str, wait_for: str, within: float) -> dict[str, Any]:
+def _wait(client: Client, message_id: str, wait_for: str, within: float, runtime: Runtime) -> dict[str, Any]:
     from tessera.cli.common.wait_until import poll_until
     from tessera.wake.delay_reasons import ENDPOINT_ENDED
 
@@ -162,7 +162,7 @@ def _wait(client: Client, message_id: str, wait_for: str, within: float) -> dict
         is_over = message["state"] in REACHED[wait_for] or message["deferred_reason"] in ENDPOINT_ENDED
         return None if is_over else POLL_SECONDS
 
-    return poll_until(fetch, next_delay, within)
+    return poll_until(fetch, next_delay, within, runtime)
 
 
 @click.command()

@@ -28,12 +28,10 @@ from tessera.core.limits import (
     LOCK_SECONDS_MAX,
     PROBE_SECONDS_MAX,
     QUERY_STATEMENT_SECONDS_MAX,
-    SECOND_US,
     SILENCE_SECONDS_MAX,
     STATEMENT_SECONDS_MAX,
 )
 from tessera.core.rows import Row
-from tessera.core.runtime import real_runtime
 from tessera.storage import catalogue
 from tessera.storage.catalogue import Statement
 from tessera.storage.port import LostRace
@@ -86,6 +84,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         # Called repeatedly while the server is silent, with the seconds elapsed. Raises an error to give up.
         self.on_silence = give_up_after(CONNECT_SECONDS_MAX)
         self.is_pooled = self.in_transaction = self._was_writable = False
+        self._silent_seconds = 0.0
         self.add_notice_handler(self._note)
 
     def read_session(self, dsn: Dsn) -> Session:
@@ -157,7 +156,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
 
     def wait(self, gen: PQGen[RV], interval: float = _POLL_SECONDS, timeout: float | None = None) -> RV:
         try:
-            return super().wait(self._watched(gen), interval, timeout)
+            return super().wait(self._watched(gen, interval), interval, timeout)
         except psycopg.OperationalError as error:
             if is_lost(self, error):  # a rollback would wait again
                 self.close()
@@ -165,9 +164,12 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         finally:
             self.in_transaction = self.pgconn.transaction_status != pq.TransactionStatus.IDLE
 
-    def _watched(self, gen: PQGen[RV]) -> PQGen[RV]:
-        """Wrap a psycopg I/O generator to call `on_silence` whenever a poll finds no response."""
-        since, ready = None, None
+    def _watched(self, gen: PQGen[RV], interval: float) -> PQGen[RV]:
+        """Wrap a psycopg I/O generator to call `on_silence` whenever a poll finds no response.
+
+        Silence is the sum of the polls' timeouts, so a pause of this process is not blamed on the server.
+        """
+        ready, self._silent_seconds = None, 0.0
         while True:
             try:
                 wanted = next(gen) if ready is None else gen.send(ready)
@@ -175,32 +177,43 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
                 return cast(RV, end.value)
             ready = yield wanted
             if ready:
-                since = None
-            elif since is None:
-                since, self._check_at, self._is_lost = _seconds(), _seconds() + SILENCE_SECONDS_MAX, False
+                self._silent_seconds = 0.0
+            elif not self._silent_seconds:
+                self._silent_seconds, self._check_at, self._is_lost = (
+                    interval,
+                    SILENCE_SECONDS_MAX + interval,
+                    False,
+                )
             else:
-                self.on_silence(_seconds() - since)
+                self._silent_seconds += interval
+                self.on_silence(self._silent_seconds)
 
     def _check_alive(self, seconds: float) -> None:
         """Raise an error if a request that has waited for `seconds` will get no response.
 
         Why: docs/decisions/postgres.md#silent-connections-are-checked
         """
-        if _seconds() < self._check_at:
+        if seconds < self._check_at:
             return
         if self._is_lost:
             log.warning("a database connection has been silent for %.0f s; replacing it", seconds)
             raise psycopg.OperationalError(f"the server has not responded for {seconds:.0f} s")
         self._is_lost = not self._may_respond(seconds)
-        self._check_at = _seconds() + (IN_TRANSIT_SECONDS_MAX if self._is_lost else SILENCE_SECONDS_MAX)
+        self._check_at = self._silent_seconds + (
+            IN_TRANSIT_SECONDS_MAX if self._is_lost else SILENCE_SECONDS_MAX
+        )
 
     def _may_respond(self, seconds: float) -> bool:
         """Ask the server, on a new connection, whether it is still working on this connection's request."""
         try:
             with closing(Connection.connect(self._conninfo, autocommit=True)) as probe:
                 probe.session, probe.on_silence = self.session, give_up_after(PROBE_SECONDS_MAX)
-                return bool(probe.run("is_working", session=self.session.name))
+                try:
+                    return bool(probe.run("is_working", session=self.session.name))
+                finally:
+                    self._silent_seconds += probe._silent_seconds
         except errors.ConnectionTimeout:
+            self._silent_seconds += CONNECT_SECONDS_MAX
             return False
         except psycopg.Error:  # the server or the pool may be full, so allow the time that a request can take
             return seconds < (self._statement_seconds if self.in_transaction else LOCK_SECONDS_MAX)
@@ -220,10 +233,6 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
     def _note(self, notice: errors.Diagnostic) -> None:
         if notice.severity_nonlocalized == "WARNING":
             self.warnings.append(str(notice.message_primary))
-
-
-def _seconds() -> float:
-    return real_runtime().elapsed_us() / SECOND_US
 
 
 def give_up_after(seconds_max: float) -> Callable[[float], None]:
