@@ -21,11 +21,13 @@ from tessera.storage.jobs import Job
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.statements import PendingResult, Pipeline
+from tessera.storage.postgres.workers import WorkerPool
 from tessera.storage.postgres.writer import Writer
 from tessera.testing import World
 from tessera.testing_postgres import Server
 from tests.storage.silent_proxy import SilentProxy
 from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
+from tests.support.waiting import until
 
 SHARED_WRITES = {
     "keep_instant",
@@ -89,6 +91,25 @@ def test_an_enqueue(store, trips, fields, expected):
     trips.clear()
     enqueue(store, **fields)
     assert len(trips) == expected
+
+
+def test_a_caller_that_is_faster_than_the_writer_thread_keeps_its_connection(dsn, store):
+    """A second connection would start with empty caches."""
+    verb, request = decode_operation("enqueue", b'{"queue": "q", "kind": "k", "brief": {}}')
+    threads = []
+
+    def deliver(_):
+        threads.append(len(pool._threads))
+        if len(threads) < 3:
+            pool.add(Job(verb, (OWNER, request)))
+
+    with (
+        closing(Database(Dsn(dsn), real_runtime())) as database,
+        closing(WorkerPool(database, "pool", deliver)) as pool,
+    ):
+        pool.add(Job(verb, (OWNER, request)))
+        until(lambda: len(threads) == 3)
+    assert threads == [1, 1, 1]
 
 
 def test_a_step_with_a_cost_takes_one_round_trip(store, trips):

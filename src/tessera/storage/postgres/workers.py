@@ -53,6 +53,7 @@ class WorkerPool:
         self._many = threading.Condition(lock)  # wakes the standby thread
         self._threads: list[threading.Thread] = []
         self._runners: list[Runner] = []  # one per thread
+        self._finishing: set[Runner] = set()  # delivering results, and about to check the queue
         self._full_until = 0  # start no additional thread before this time
         self._retry_lock = threading.Lock()  # held by the thread that is retrying empty claims
         self._working = self._idle = 0
@@ -73,8 +74,8 @@ class WorkerPool:
             self._call_thread()
 
     def _call_thread(self) -> None:
-        """Wake or start a thread, unless one is watching the queue already."""
-        if self._has_standby or self._closed:
+        """Wake or start a thread, unless one is watching the queue or is about to check it."""
+        if self._has_standby or self._finishing or self._closed:
             return
         if self._idle:
             self._changed.notify()
@@ -113,6 +114,7 @@ class WorkerPool:
     def _leave(self, runner: Runner) -> None:
         """Remove the exiting thread from the pool, and wake another thread to serve the queued jobs."""
         self._runners.remove(runner)
+        self._finishing.discard(runner)
         self._threads.remove(threading.current_thread())
         if not runner.is_connected:
             self._full_until = self._database.runtime.elapsed_us() + _FULL_SECONDS * SECOND_US
@@ -127,6 +129,7 @@ class WorkerPool:
         self._execute(runner, jobs)
         blocked_claims = runner.blocked_claims(jobs)
         if not blocked_claims or not self._retry_lock.acquire(blocking=False):
+            self._finishing.add(runner)  # the caller's next operation needs no second connection
             self._deliver(jobs)
             return
         try:
@@ -161,6 +164,7 @@ class WorkerPool:
         call again. Meanwhile, an already connected thread can take the batch.
         """
         with self._changed:
+            self._finishing.discard(runner)
             while not (self._queue and (self._has_room() or self._is_late())):
                 if not self._queue or self._has_standby:
                     if self._closed and not self._queue:
@@ -179,8 +183,8 @@ class WorkerPool:
             while self._queue and len(jobs) < POSTGRES_BATCH_MAX and not jobs[-1].is_large:
                 job = self._queue.popleft()
                 (jobs if is_optimistic(job) == is_optimistic(jobs[0]) else others).append(job)
-            if others:
-                self._queue.extendleft(reversed(others))
+            self._queue.extendleft(reversed(others))
+            if self._queue:
                 self._call_thread()
             return jobs
 
