@@ -1,4 +1,4 @@
--- Version 28 of the SQLite and D1 schema. A new store gets this file plus the later migrations in
+-- Version 31 of the SQLite and D1 schema. A new store gets this file plus the later migrations in
 -- `storage/migrations/`. An older store gets the migrations it lacks. Times are integer microseconds since the Unix
 -- epoch. States, effects, wait reasons and event types are indexes into the tuples in states.py and names.py. A
 -- task's integer `serial` is internal; `task_id` is its public id.
@@ -36,7 +36,9 @@ create table queues (
   weight integer not null,
   paused integer not null,
   workspace_id text references workspaces,
-  limited integer not null default 0 -- 1: its tasks use resources; 2: queue or kind limits; 3: exclusive locks
+  limited integer not null default 0, -- 1: its tasks use resources; 2: queue or kind limits; 3: exclusive locks
+  -- The number of crashes in a row after which a task is dead. With 0, each crash counts as a failure instead.
+  max_crashes integer not null default 0
 ) strict;
 
 -- Task counts per queue, updated in the same transaction as each state change.
@@ -91,7 +93,10 @@ create table tasks (
   requeued_from integer references tasks,
   requirement integer references requirements,
   cancel_at integer,
-  uses text -- a JSON array of resources, each prefixed with a mode mark (see queue/resources.py), or null
+  uses text, -- a JSON array of resources, each prefixed with a mode mark (see queue/resources.py), or null
+  -- The task's last expired lease and its number of crashes, as JSON (see queue/lapses.py).
+  lapse text,
+  budget text
 ) strict;
 
 create index tasks_due on tasks (queue, due) where due is not null;
@@ -327,10 +332,16 @@ create table questions (
   answer text,
   answered_by text,
   answer_key text,
-  answered_at integer
+  answered_at integer,
+  -- A question of `update_waits` has a `wait_key` and holds its own answer. It is withdrawn once it is no longer listed.
+  wait_key text,
+  expires_at integer,
+  is_withdrawn integer not null default 0
 ) strict;
 create index questions_of_task on questions (serial, question);
-create index questions_open on questions (queue, question) where answered_at is null;
+create unique index questions_by_key on questions (serial, wait_key) where wait_key is not null;
+create index questions_listed on questions (serial, is_withdrawn, question);
+create index questions_open on questions (queue, question) where answered_at is null and is_withdrawn = 0;
 
 -- The progress that a task's last attempt reported, and the checkpoint from which the next attempt can resume.
 create table progress (
@@ -840,6 +851,8 @@ create table steps (
   blobs text not null,
   detail text not null,
   output text not null,
+  -- A step's arguments as JSON, shortened and redacted for people to read.
+  input text,
   primary key (serial, number)
 ) strict;
 create unique index steps_by_key on steps (serial, key);
@@ -861,7 +874,8 @@ create index step_blobs_by_upload on step_blobs (upload);
 create table shared_limits (
   resource text not null primary key,
   at_once integer,
-  per_minute integer
+  per_minute integer,
+  tokens_per_minute integer
 ) strict, without rowid;
 create index limit_states_of_resource on limit_states (resource) where resource > '';
 
@@ -936,3 +950,80 @@ insert into buckets (name, description) values
   ('cases', 'What happened: examples and their outcomes'),
   ('provisions', 'What work starts from: inputs and settings'),
   ('traces', 'What work leaves behind: logs and transcripts');
+
+-- The tasks that use `update_waits`, which can run while they have unfinished children. If `suspended_attempt` equals
+-- the task's `attempts`, its last lease ended with a suspension, and `needs_cleanup` is what the worker declared then.
+create table task_waits (
+  serial integer primary key references tasks,
+  suspended_attempt integer,
+  needs_cleanup integer not null,
+  -- What a suspended task waits for, if that is a mailbox or its budget, as JSON (see waits/suspensions.py).
+  awaited text
+) strict;
+
+-- The named groups of a task's children. `origin` is the first task of a child's lineage, and `child` the current one.
+-- The last two columns matter only while the parent is suspended: it wakes when no member of a `wake_set` is pending.
+create table group_members (
+  serial integer not null references tasks,
+  origin integer not null,
+  name text not null,
+  child integer not null,
+  wake_set text,
+  is_pending integer not null default 1,
+  primary key (serial, origin)
+) strict, without rowid;
+create index group_members_by_name on group_members (serial, name, origin, child);
+create index group_members_by_child on group_members (child);
+create index group_members_awaited on group_members (serial, wake_set, is_pending, child) where wake_set is not null;
+
+-- When each worker last announced that it serves a queue, and how many tasks it runs concurrently.
+create table workers (
+  worker text not null,
+  queue integer not null,
+  slots integer not null,
+  seen_at integer not null,
+  primary key (worker, queue)
+) strict, without rowid;
+create index workers_seen on workers (seen_at);
+
+-- The messages that were sent to a task, numbered from 1. A requeue moves them to the successor. Received messages stay,
+-- so that their keys still deduplicate and a task that starts again from scratch gets them again.
+create table task_messages (
+  serial integer not null references tasks,
+  number integer not null,
+  mailbox text not null,
+  key text not null,
+  sent_at integer not null,
+  is_received integer not null,
+  value text not null,
+  primary key (serial, number)
+) strict;
+create unique index task_messages_by_key on task_messages (serial, key);
+create index task_messages_by_mailbox on task_messages (serial, mailbox, number);
+create index task_messages_unread on task_messages (serial, mailbox, number) where is_received = 0;
+
+-- The budget of a workflow. Each approval adds `usd` or `tokens` to what is allowed. `question_id` is the open request.
+create table budgets (
+  budget text not null primary key,
+  usd real,
+  tokens integer,
+  allowed_usd real,
+  allowed_tokens integer,
+  spent_usd real not null,
+  spent_tokens integer not null,
+  question_id text
+) strict, without rowid;
+create index tasks_of_budget on tasks (budget) where budget is not null;
+
+-- The steps that count against a shared limit: those that are running, and those of the last minute.
+create table permits (
+  resource text not null,
+  permit text not null,
+  serial integer not null,
+  attempt integer not null,
+  started_at integer not null,
+  ended_at integer,
+  tokens integer,
+  primary key (resource, permit)
+) strict, without rowid;
+create index permits_by_name on permits (permit);
