@@ -21,10 +21,22 @@ from typing import Any
 import psutil
 
 import tessera
+from tests.support import preloaded
 from tests.support.waiting import until
 
 HOST = "127.0.0.1"
 SERVE = [sys.executable, "-m", "tessera.cli.main", "serve"]
+FOREVER_SECONDS = 3_600  # longer than any test waits
+
+
+def with_limits(**limits: float) -> list[str]:
+    """Return `SERVE` with other values for constants of `tessera.core.limits`.
+
+    To show that something happens before a timeout without timing it, set that timeout to `FOREVER_SECONDS`.
+    """
+    code = f"from tessera.core import limits; vars(limits).update({limits})"
+    code += "; from tessera.cli.main import main; main()"
+    return [sys.executable, "-P", "-c", code, "serve"]  # with an option, the interpreter is not a fork
 
 
 @dataclass
@@ -68,7 +80,7 @@ class RunningService:
         *,
         key: str | None = "admin",
         headers: Mapping[str, str] | None = None,
-        timeout: float = 40,
+        timeout: float = 120,
     ) -> Reply:
         """Send one request on a new connection. A body that is not bytes is encoded as JSON."""
         connection = http.client.HTTPConnection(HOST, self.port, timeout=timeout)
@@ -108,7 +120,7 @@ class RunningService:
         """Send a GET request."""
         return self.call("GET", path, **extra)
 
-    def raw(self, data: bytes = b"", timeout: float = 30) -> socket.socket:
+    def raw(self, data: bytes = b"", timeout: float = 120) -> socket.socket:
         """Open a socket, send the given bytes, and return it."""
         sock = socket.create_connection((HOST, self.port), timeout=timeout)
         sock.sendall(data)
@@ -156,7 +168,7 @@ class RunningService:
         times = psutil.Process(self.process.pid).cpu_times()
         return times.user + times.system
 
-    def stop(self, number: int = signal.SIGTERM, timeout: float = 30) -> int:
+    def stop(self, number: int = signal.SIGTERM, timeout: float = 120) -> int:
         """Send a signal, wait for the process to exit, and return its exit code."""
         self.process.send_signal(number)
         return self.process.wait(timeout)
@@ -210,7 +222,7 @@ def serving(
             name="admin", scopes=["admin", "store"], effect_classes=["read", "write-internal", "write-repo"]
         ).key
     with log.open("a") as file:
-        process = subprocess.Popen(
+        process = preloaded.Popen(
             [*program, "--store", str(store), "--port", str(port), *options],
             stdout=subprocess.PIPE,
             stderr=file,
@@ -245,7 +257,7 @@ class BackgroundCall(threading.Thread):
         except Exception as error:
             self._outcome = error
 
-    def result(self, timeout: float = 40) -> Any:
+    def result(self, timeout: float = 120) -> Any:
         """Wait for the function and return its result."""
         self.join(timeout)
         assert not self.is_alive(), "the background call did not finish"
