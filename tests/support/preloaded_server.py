@@ -19,13 +19,17 @@ from typing import Any
 REQUEST_BYTES_MAX = 1 << 18
 MODULES = (
     "app",
+    "cli.message.commands",
     "cli.service.serve",
     "cli.service.wake_metrics",
     "client",
+    "messages.mail",
     "service.lifecycle",
     "storage.postgres.engine",
     "storage.sqlite.thread_engine",
     "testing",
+    "wake.daemon",
+    "wake.hooks",
 )
 
 
