@@ -14,11 +14,12 @@ SOAK.powercut := tests/system/powercut/% tests/messages/% tests/system/crash/tes
 SOAK.production := tests/system/production/%
 SOAK.races := tests/system/race/% tests/system/cases/%
 SOAK.replay := tests/system/durable/differential/%
+SOAK.simulation := tests/system/simulation/%
 SOAK.sizes := tests/system/sizes/% tests/system/durable/test_%
 SOAK.swarm := tests/swarm/%
 SOAK.workflows := tests/system/agents/test_workflows.py
 SOAK.year := tests/upkeep/test_year.py
-SOAK_PARTS := agents api crash forges histories kills landing machines model powercut production races replay sizes swarm workflows year
+SOAK_PARTS := agents api crash forges histories kills landing machines model powercut production races replay simulation sizes swarm workflows year
 # The files that have a long form: by their own code, through Hypothesis, or through their directory's helpers.
 HAS_LONG_FORM = $(sort $(shell grep -rlE --include 'test_*.py' 'TESSERA_LONG|long_runs|@given' tests) \
 	$(foreach suite,cases durable model race sizes,$(wildcard tests/system/$(suite)/test_*.py)))
@@ -34,10 +35,10 @@ soak: test-tools  ## the long tests outside the parts that `make soak-PART` runs
 		--numprocesses $(PROCESSES) --dist loadfile
 
 # These parts are mostly the seeds of a few tests, so the processes share files.
-$(addprefix soak-,api crash forges histories kills landing machines powercut replay): soak-%: test-tools
+$(addprefix soak-,api crash forges histories kills landing machines powercut production replay simulation): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist load
 
-$(addprefix soak-,model production races sizes workflows): soak-%: test-tools
+$(addprefix soak-,model races sizes workflows): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist loadfile
 
 soak-agents: test-tools

@@ -124,7 +124,7 @@ class DurableRun:
             loop.run_until_complete(self._supervise(worker, loop))
         finally:
             self._outside.die()
-            loop.abandon()
+            loop.close()
 
     async def _supervise(self, worker: Worker, loop: VirtualLoop) -> None:
         """Pass ticks until the task ends or the worker is to be replaced."""

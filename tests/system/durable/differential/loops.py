@@ -1,10 +1,9 @@
-"""Event loops that depend on no real clock, thread or memory address."""
+"""An event loop whose time passes in ticks, so that a run can be compared with plain asyncio."""
 
 from __future__ import annotations
 
 import asyncio
 import math
-import selectors
 from collections.abc import Callable
 from contextvars import Context
 from random import Random
@@ -13,58 +12,15 @@ from typing import Any
 from unittest.mock import patch
 
 from tessera.testing import World
+from tests.support.simulation.loops import SeededLoop
 
 TICK_SECONDS = 60
 LATENCIES_SECONDS = (0, 0, 0.001, 0.005)
-CANCELLATIONS_MAX = 1000
 
 
 def ticks(count: int) -> float:
     """Return a delay that ends in the clock's jump to the `count`th next tick, which absorbs latencies."""
     return max(0, count - 0.5) * TICK_SECONDS
-
-
-class IdleSelector(selectors.SelectSelector):
-    """Calls a function instead of blocking."""
-
-    def __init__(self, on_idle: Callable[[Any], None]) -> None:
-        super().__init__()
-        self._on_idle = on_idle
-
-    def select(self, timeout: float | None = None) -> list[Any]:
-        if timeout != 0:
-            self._on_idle(timeout)
-        return []
-
-
-class SeededTask(asyncio.Task):
-    """A task with a seeded position in sets, which decide the order in which a `TaskGroup` cancels."""
-
-    def __init__(self, loop: SeededLoop, coroutine: Any, **options: Any) -> None:
-        self._hash = loop.random.getrandbits(32)
-        super().__init__(coroutine, loop=loop, **options)
-
-    def __hash__(self) -> int:
-        return self._hash
-
-
-class SeededLoop(asyncio.SelectorEventLoop):
-    def __init__(self, random: Random, on_idle: Callable[[Any], None]) -> None:
-        super().__init__(IdleSelector(on_idle))
-        self.random = random
-        self.set_task_factory(SeededTask)
-        self.set_exception_handler(lambda *_: None)  # programs abandon failed branches
-
-    def abandon(self) -> None:
-        """Unwind all tasks and close the loop."""
-        for _ in range(CANCELLATIONS_MAX):
-            if not (tasks := asyncio.all_tasks(self)):
-                break
-            self.stop()
-            self.run_forever()
-            for task in tasks:
-                task.cancel()
-        self.close()
 
 
 class VirtualLoop(SeededLoop):

@@ -16,9 +16,10 @@ from types import ModuleType
 from typing import Any
 
 from tessera.durable import ApprovalTimeout, MessageTimeout
+from tests.support.simulation.loops import SeededLoop
 from tests.system.durable.differential.durable_run import DurableRun
 from tests.system.durable.differential.effects import Effect, Trace
-from tests.system.durable.differential.loops import TICK_SECONDS, SeededLoop
+from tests.system.durable.differential.loops import TICK_SECONDS
 from tests.system.durable.differential.programs import Program
 
 ORDERS_MAX = 20_000
@@ -221,7 +222,7 @@ def difference(program: Program, durable: DurableRun) -> str | None:
                 return None
             closest = max(closest, (len(order), run.mismatch))
         finally:
-            run.abandon()
+            run.close()
         if not orders:
             return closest[1]
     return f"{closest[1]}, in the closest of the first {ORDERS_MAX} orders"

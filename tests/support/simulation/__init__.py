@@ -1,0 +1,1 @@
+"""Run unmodified workers against a real store, on simulated time. See tests/system/simulation/README.md."""

@@ -1,0 +1,130 @@
+"""A store that is down costs no finished work."""
+
+import asyncio
+
+import pytest
+
+import tessera
+from tessera.core.errors import Unavailable
+from tests.support.simulation.cluster import sleep
+
+
+@pytest.mark.parametrize("is_async", [True, False])
+@pytest.mark.parametrize("is_silent", [True, False])
+@pytest.mark.parametrize("step_seconds", [10, 100], ids=["ends meanwhile", "ends later"])
+def test_an_outage_repeats_no_step_and_costs_no_retry(
+    cluster, store, node, app, start_app, is_async, is_silent, step_seconds
+):
+    effects = []
+
+    def effect(name):
+        effects.append(name)
+        sleep(step_seconds if name == "a" else 0)
+
+    async def flow(context: tessera.TaskContext):
+        for name in "ab":
+            await context.step(name, effect, name)
+
+    def sync_flow(context: tessera.SyncTaskContext):
+        for name in "ab":
+            context.step(name, effect, name)
+
+    task_id = app.task(flow if is_async else sync_flow, retries=0).enqueue().task_id
+    start_app()
+    cluster.until(lambda: effects)
+    node.disconnect(80, is_silent=is_silent)
+    cluster.sleep(79)
+    assert effects == ["a"]
+    assert store.claim("default", "rival") is None
+    cluster.until(lambda: store.task(task_id).state == "done")
+
+    task = store.task(task_id)
+    assert (effects, task.failures, task.fencing_token) == (["a", "b"], 0, 2)
+
+
+def test_a_step_survives_a_day_without_heartbeats(cluster, store, node, app, start_app):
+    effects = []
+
+    @app.task(retries=0)
+    def flow(context: tessera.SyncTaskContext):
+        context.step("a", lambda: effects.append("a") or sleep(5))
+
+    task_id = flow.enqueue().task_id
+    start_app()
+    cluster.until(lambda: effects)
+    node.freeze(24 * 3_600)
+    cluster.sleep(24 * 3_600 + 10)
+
+    assert (effects, store.task(task_id).state, store.task(task_id).failures) == (["a"], "done", 0)
+
+
+def test_a_step_is_cancelled_once_a_rival_has_its_task(cluster, store, node, app, start_app):
+    effects = []
+
+    async def call():
+        effects.append("started")
+        try:
+            await asyncio.Event().wait()
+        finally:
+            effects.append("cancelled")
+
+    @app.task
+    async def flow(context: tessera.TaskContext):
+        await context.step("call", call)
+
+    flow.enqueue()
+    start_app()
+    cluster.until(lambda: effects)
+    node.disconnect()
+    cluster.until(lambda: store.claim("default", "rival"))
+    assert effects == ["started"]
+    node.reconnect()
+    cluster.sleep(3)
+
+    assert effects == ["started", "cancelled"]
+
+
+@pytest.mark.parametrize("asks", [False, True])
+def test_a_plain_result_survives_an_outage_unless_the_handler_knew(cluster, store, node, start_handler, asks):
+    runs = []
+
+    def work(lease, context):
+        runs.append(lease)
+        sleep(30)
+        return "partial" if asks and context.lost else "whole"
+
+    task_id = start_handler(work)
+    cluster.until(lambda: runs)
+    node.disconnect(60)
+    cluster.until(lambda: store.task(task_id).state == "done")
+
+    assert (store.result(task_id), len(runs), store.task(task_id).failures) == ("whole", 1 + asks, 1)
+
+
+def test_retry_after_is_honoured(cluster, store, node, start_handler):
+    claims = []
+
+    def refuse_the_first_claim(operation):
+        if operation == "claim":
+            claims.append(cluster.now)
+            if len(claims) == 1:
+                raise Unavailable(retry_after_seconds=15)
+
+    node.on_request = refuse_the_first_claim
+    task_id = start_handler(lambda lease, context: None)
+    cluster.until(lambda: store.task(task_id).state == "done")
+
+    assert 15 <= claims[1] - claims[0] < 17
+
+
+def test_an_app_and_a_stream_reader_wait_for_the_store_on_its_clock(cluster, node, app):
+    @app.task
+    def flow(context: tessera.SyncTaskContext):
+        context.step("say", context.emit, "hello")
+
+    handle = flow.enqueue()
+    node.disconnect(100)
+    node.spawn(app.work)
+
+    assert [event.data for event in handle.stream() if event.type == "chunk"] == ["hello"]
+    assert 100 < cluster.now < 110

@@ -1,0 +1,89 @@
+"""The guarantees hold under random faults, a seed repeats exactly, and planted bugs are found."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tessera.core.errors import StaleLease
+from tessera.core.states import LEASED
+from tessera.durable.history import entries
+from tessera.durable.journal import Journal
+from tessera.worker import Worker
+from tests.support.long_runs import LONG
+from tests.system.simulation.seeds import simulate
+
+SEEDS = range(5_000 if LONG else 150)
+SEARCHED_SEEDS = range(1_000)  # a search ends at the first seed that finds the bug
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_guarantees_hold(seed):
+    if (outcome := simulate(seed)).failure:
+        pytest.fail(f"{outcome.command}\n{outcome}", pytrace=False)
+
+
+@pytest.mark.parametrize("seed", range(100 if LONG else 3))
+def test_the_guarantees_hold_on_postgres(seed, store_dsn):
+    if (outcome := simulate(seed, store_dsn)).failure:
+        pytest.fail("\n".join([*outcome.lines, outcome.failure]), pytrace=False)
+
+
+@pytest.mark.parametrize("seed", range(50 if LONG else 2))
+def test_the_printed_command_repeats_a_history_exactly(seed):
+    outcome = simulate(seed)
+    printed = subprocess.check_output(
+        [sys.executable, *outcome.command.split()[1:]],
+        cwd=Path(__file__).parents[3],
+        env=os.environ | {"PYTHONHASHSEED": "random"},
+        text=True,
+    )
+
+    assert printed == f"{outcome}\n"
+    assert simulate(seed + 1).digest != outcome.digest
+
+
+def accept_stale_tokens(patch):
+    def require_live(tx, caller, task, fencing_token):
+        if task.state != LEASED:
+            raise StaleLease
+
+    patch.setattr("tessera.queue.leases.require_live", require_live)
+
+
+def forget_the_last_step(patch):
+    read = Journal.read
+
+    async def read_all_but_the_last(journal):
+        history = await read(journal)
+        return history[:-1] if history and isinstance(history[-1].event, entries.Returned) else history
+
+    patch.setattr(Journal, "read", read_all_but_the_last)
+
+
+def forget_idempotency_keys(patch):
+    patch.setattr("tessera.queue.submit._results", lambda tx, keys: {})
+
+
+def skip_the_grace_period(patch):
+    stop = Worker.stop
+    patch.setattr(Worker, "stop", lambda worker, at_once: stop(worker, at_once=True))
+
+
+@pytest.mark.parametrize(
+    ("plant", "symptom"),
+    [
+        (accept_stale_tokens, "a stale write was accepted"),
+        (forget_the_last_step, "a recorded step ran again"),
+        (forget_idempotency_keys, "a replay did not return the first receipt"),
+        (skip_the_grace_period, "work was repeated needlessly"),
+    ],
+)
+def test_a_planted_bug_is_found(monkeypatch, plant, symptom):
+    plant(monkeypatch)
+    outcome = next((each for each in map(simulate, SEARCHED_SEEDS) if each.failure), None)
+
+    assert f"AssertionError: {symptom}" in str(outcome)
+    assert str(outcome).endswith(f"python -m tests.system.simulation {outcome.seed}")
