@@ -18,10 +18,10 @@ from psycopg.conninfo import conninfo_to_dict
 import tessera
 from tessera.testing import World, temporary_store
 from tessera.testing_postgres import Server, database
+from tests.support import costs
 from tests.support.long_runs import LONG
-from tests.support.slow_files import LONG_ONES
+from tests.support.simulation.cluster import Cluster, simulated
 
-TESTS = Path(__file__).parent
 os.environ["TESSERA_WAKE_FIND"] = "none"  # keep wake services from discovering real agents on this machine
 if LONG:
     os.environ.setdefault("PYTEST_TIMEOUT", "3600")
@@ -38,6 +38,7 @@ def pytest_configure(config: pytest.Config) -> None:
     directory = tempfile.TemporaryDirectory(prefix="state-", ignore_cleanup_errors=True)
     config.add_cleanup(directory.cleanup)
     os.environ["XDG_STATE_HOME"] = directory.name
+    config.pluginmanager.register(costs)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -65,12 +66,10 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the slowest files first, and mark the tests that need PostgreSQL as `external`."""
+    """Mark the tests that need PostgreSQL as `external`."""
     for item in items:
         if "postgres" in item.fixturenames:
             item.add_marker("external")
-    order = {TESTS / name: place for place, name in enumerate(LONG_ONES)}
-    items.sort(key=lambda item: order.get(item.path, len(order)))
 
 
 def pytest_collection_finish() -> None:
@@ -119,6 +118,13 @@ def store(world: World) -> Iterator[tessera.Tessera]:
     """A new store on the simulated clock. Its counts are verified afterwards."""
     with temporary_store(world) as store:
         yield store
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """A new store in a simulation, which includes the test's threads and event loops."""
+    with simulated(str(tmp_path / "cluster.db")) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="session")

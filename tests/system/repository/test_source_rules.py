@@ -5,18 +5,32 @@ from __future__ import annotations
 import ast
 import re
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 import tessera
-from tests.support.slow_files import LONG_ONES
 
 ROOT = Path(__file__).parents[3]
 PACKAGE = Path(tessera.__file__).parent
 
 # Banned patterns, and the files that are exempt from each.
 BANNED = {
+    # Only entry points choose a clock: commands, a process's set-up, and the defaults of the public API.
+    r"\breal_runtime\b": (
+        "tessera/cli/",
+        "swarm/supervisor/worker_process.py",
+        "worker/monitoring.py",
+        "core/runtime.py",
+        "tessera/app.py",
+        "client/asynchronous.py",
+        "client/synchronous.py",
+        "messages/mail.py",
+        "worker/worker.py",
+        "testing/__init__.py",
+        "testing_postgres.py",
+    ),
     r"^\s*(import|from) (time|random|secrets|uuid|datetime)\b": (
         "core/runtime.py",
         "cli/monitoring/commands.py",
@@ -61,40 +75,28 @@ BANNED = {
 }
 
 
-@pytest.mark.parametrize(
-    "path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: str(path.relative_to(PACKAGE))
-)
-def test_nothing_banned(path: Path) -> None:
-    """The source has no direct clock access, no inline SQL and no suppressed type error."""
-    text = path.read_text(encoding="utf-8")
-    code = _without_docstrings(text)
-    broken = [
-        pattern
-        for pattern, allowed in BANNED.items()
-        if not path.as_posix().endswith(tuple(f"/{name}" for name in allowed))
-        and re.search(pattern, code, re.MULTILINE)
+def test_every_module_follows_the_rules() -> None:
+    """No module has direct clock access, inline SQL, a suppressed type error or a missing docstring."""
+    violations = [
+        f"{path.relative_to(PACKAGE)}: {violation}"
+        for path in sorted(PACKAGE.rglob("*.py"))
+        for violation in _violations(
+            f"/tessera/{path.relative_to(PACKAGE)}", path.read_text(encoding="utf-8")
+        )
     ]
 
-    assert broken == []
-    assert not re.search(r"# *type: *ignore", text)
+    assert violations == []
 
 
 @pytest.mark.parametrize(
-    "path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: str(path.relative_to(PACKAGE))
+    "line",
+    ["import time", "real_runtime().sleep(1)", "sql = 'select 1 from tasks'", "def public(): pass"],
 )
-def test_public_names_have_docstrings(path: Path) -> None:
-    """Every module, public class and public function has a docstring."""
-    tree = ast.parse(path.read_text(encoding="utf-8"))
-    undocumented = [
-        node.name
-        for node in tree.body
-        if isinstance(node, ast.FunctionDef | ast.ClassDef)
-        and not node.name.startswith("_")
-        and ast.get_docstring(node) is None
-    ]
+def test_a_violation_is_found(line: str) -> None:
+    docstring = '"""A docstring may mention real_runtime(), and select words from SQL."""'
 
-    assert ast.get_docstring(tree) is not None
-    assert undocumented == []
+    assert list(_violations("/swarm/new.py", docstring)) == []
+    assert len(list(_violations("/swarm/new.py", f"{docstring}\n{line}"))) == 1
 
 
 def test_every_statement_is_used() -> None:
@@ -127,11 +129,6 @@ def test_every_statement_has_a_comment() -> None:
     assert undocumented == []
 
 
-def test_listed_slow_files_exist() -> None:
-    """Every file in the list of slow files exists."""
-    assert [name for name in LONG_ONES if not (ROOT / "tests" / name).exists()] == []
-
-
 def test_no_file_contains_a_local_path() -> None:
     """No tracked file contains a path from a developer's machine."""
     tracked = subprocess.run(["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=False)
@@ -147,9 +144,22 @@ def test_no_file_contains_a_local_path() -> None:
     assert named == []
 
 
-def _without_docstrings(text: str) -> str:
-    """Return the source without docstrings and comments, which may mention banned patterns."""
+def _violations(path: str, text: str) -> Iterator[str]:
     tree = ast.parse(text)
+    for node in [tree, *(each for each in tree.body if isinstance(each, ast.FunctionDef | ast.ClassDef))]:
+        if not (name := getattr(node, "name", "the module")).startswith("_") and not ast.get_docstring(node):
+            yield f"{name} has no docstring"
+    if re.search(r"# *type: *ignore", text):
+        yield "a type error is suppressed"
+    for pattern, allowed in BANNED.items():
+        # Search the text first, because removing the docstrings is slow. A string can span lines there.
+        is_suspect = not any(f"/{name}" in path for name in allowed) and re.search(pattern, text, re.M | re.S)
+        if is_suspect and re.search(pattern, _without_docstrings(tree), re.M):
+            yield f"{pattern} is banned"
+
+
+def _without_docstrings(tree: ast.Module) -> str:
+    """Return the source without docstrings and comments, which may mention banned patterns."""
     for node in ast.walk(tree):
         if isinstance(
             node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
