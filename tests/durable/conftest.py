@@ -1,5 +1,7 @@
 """Fixtures for tests of task functions."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from tessera.testing import World, temporary_store
@@ -12,3 +14,9 @@ def pipeline():
     with temporary_store(world) as store:
         yield Pipeline(store, world)
         assert store.verify().findings == []
+
+
+@pytest.fixture
+def simulated_pipeline(cluster):
+    """A pipeline whose timers and threads also run on simulated time."""
+    return Pipeline(cluster.store, SimpleNamespace(pass_seconds=cluster.sleep))

@@ -3,7 +3,7 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import anyio
 import httpx
@@ -222,7 +222,7 @@ def test_a_wait_does_not_hold_up_a_branch_that_awaits_something_else(pipeline, t
     async def flow(context):
         return await asyncio.gather(context.approval("Go?"), notify(context))
 
-    with serving(tmp_path / "other.db") as service:
+    with serving(tmp_path / "other.db") if delay == "http" else nullcontext() as service:
         assert (pipeline.start(flow).state, pipeline.effects) == ("waiting", ["mail"])
         pipeline.answer("Go?")
 

@@ -147,8 +147,8 @@ def test_scattered_failures_do_not_kill_a_task_that_makes_progress(pipeline):
 
 
 @pytest.mark.parametrize("is_async", [True, False])
-def test_a_step_has_its_own_retries_and_timeout(pipeline, is_async):
-    keys, released = [], threading.Event()
+def test_a_step_has_its_own_retries_and_timeout(simulated_pipeline, is_async):
+    pipeline, keys, released = simulated_pipeline, [], threading.Event()
 
     def ask(timeout):
         keys.append(idempotency_key())

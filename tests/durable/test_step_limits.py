@@ -8,8 +8,8 @@ from tessera.durable import record_cost
 
 
 @pytest.mark.parametrize("outcome", ["returns", "fails", "is cancelled"])
-def test_concurrent_requests(pipeline, outcome):
-    running, counts = set(), []
+def test_concurrent_requests(simulated_pipeline, outcome):
+    pipeline, running, counts = simulated_pipeline, set(), []
 
     async def ask(number):
         running.add(number)

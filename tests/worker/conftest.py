@@ -23,7 +23,6 @@ class Outage:
         self.times = 0
         self.only: tuple[str, ...] = ()  # the only operations that fail; empty for all
         self.lose_responses = False
-        self.retry_after: int | None = None
 
     def call(self, verb: str, ask: bytes, body: Any = b"") -> Any:
         if self.times == 0 or (self.only and verb not in self.only):
@@ -31,7 +30,7 @@ class Outage:
         self.times -= 1
         if self.lose_responses:
             self._transport.call(verb, ask, body)
-        raise Unavailable(**({} if self.retry_after is None else {"retry_after_seconds": self.retry_after}))
+        raise Unavailable
 
     def end(self) -> None:
         """End the outage."""
@@ -125,4 +124,4 @@ def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Backend]
 
 
 def _define(owner: Tessera) -> None:
-    owner.define_queue("q", heartbeat_seconds=1, miss_limit=10, backoff_base_seconds=0)
+    owner.define_queue("q", heartbeat_seconds=4, miss_limit=10, backoff_base_seconds=0)

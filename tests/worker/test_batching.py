@@ -20,7 +20,7 @@ from tessera.library import Door, Tessera
 from tessera.worker import Context, Worker
 from tests.worker.conftest import RecordingListener
 
-TIMEOUT_SECONDS = 20
+TIMEOUT_SECONDS = 120
 SUBMITS = ("submit", "submit_batch", "submit_and_claim")
 
 

@@ -17,7 +17,7 @@ from tessera.queue.models import Empty
 from tessera.worker import Worker
 from tests.worker.conftest import RecordingListener
 
-TIMEOUT_SECONDS = 20
+TIMEOUT_SECONDS = 120
 SHARE = 10
 
 

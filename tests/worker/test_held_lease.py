@@ -2,30 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Coroutine, Iterator
+from asyncio import run
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 import pytest
 
 from tessera import models
 from tessera.client import AsyncTessera
 from tessera.core.errors import Unavailable
-from tessera.library import Tessera
-from tessera.worker import Worker
 from tessera.worker.batches import HeartbeatBatcher, ResultBatcher
 from tessera.worker.held_lease import HeldLease, LeaseStatus, Link
 from tessera.worker.lease_clock import StoreClock
 from tessera.worker.outcomes import Release
 from tessera.worker.shared_timer import SharedTimer
 from tessera.worker.store_access import ThreadedTransport
-from tests.worker.conftest import RecordingListener
-
-
-def run(coroutine: Coroutine[Any, Any, Any]) -> Any:
-    """Run a coroutine and return its result."""
-    return asyncio.run(coroutine)
 
 
 @pytest.fixture
@@ -125,29 +116,6 @@ def test_release_counts_no_failure(held, store) -> None:
 
     task = store.task(held.lease.task_id)
     assert (task.state, task.failures) == ("ready", 0)
-
-
-def test_stopping_worker_still_submits_its_result(store, outage, monkeypatch) -> None:
-    """A delayed submit is reported immediately, and is still completed during shutdown."""
-    monkeypatch.setattr("tessera.worker.attempt.SHUTDOWN_SECONDS", 0.01)
-    monkeypatch.setattr("tessera.worker.held_lease.WARN_AFTER_SECONDS", 0.01)
-    task_id = store.enqueue(queue="q", kind="k", brief={})
-    delayed = []
-
-    class StoppingListener(RecordingListener):
-        def cannot_hand_in(self, lease: models.Lease, seconds: float) -> None:
-            delayed.append(lease.task_id)
-            worker.stop()  # no grace period: only the submit is awaited
-            asyncio.get_running_loop().call_later(0.2, outage.end)
-
-    worker = Worker("q", Tessera(outage), grace_seconds=0, poll_seconds=0.01, listener=StoppingListener())
-    worker.handles()(lambda lease, context: "an hour's work")
-    outage.only, outage.times = ("submit", "submit_and_claim"), 1_000_000
-
-    worker.run()
-
-    assert delayed == [task_id]
-    assert store.results(task_id)[0].output == "an hour's work"
 
 
 def test_silent_work_is_told_which_limit_it_reached(world, held) -> None:

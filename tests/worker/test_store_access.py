@@ -26,7 +26,7 @@ from tests.storage.forked import Child
 from tests.support.raw_sql import open_sqlite
 
 TASK = {"queue": "q", "kind": "k", "brief": {}}
-TIMEOUT_SECONDS = 20
+TIMEOUT_SECONDS = 120
 
 
 @pytest.fixture

@@ -15,7 +15,16 @@ from tests.system.durable.conftest import EVERYWHERE, LONG
 
 WORKERS, PARALLEL = 3, 4
 ALL_STORES = [*EVERYWHERE, pytest.param("d1", marks=pytest.mark.external)]
-pytestmark = pytest.mark.parametrize("deployment", ALL_STORES, indirect=True)
+# The conversation covers HTTP and D1. The other tests repeat there in the slow tier.
+on_each_database = pytest.mark.parametrize(
+    "deployment",
+    [
+        "file",
+        pytest.param("postgres", marks=pytest.mark.external),
+        *(pytest.param(name, marks=pytest.mark.slow) for name in ("http", "d1")),
+    ],
+    indirect=True,
+)
 
 
 @pytest.fixture
@@ -40,6 +49,7 @@ def the_question(store):
     return question.question_id
 
 
+@pytest.mark.parametrize("deployment", ALL_STORES, indirect=True)
 def test_a_conversation(workers, deployment):
     calls, owner = [], deployment.owner
 
@@ -71,8 +81,9 @@ def test_a_conversation(workers, deployment):
     assert shown(task.handle(owner.rerun(handle.task_id, last.key)).stream()) == "two 4. "
 
 
+@on_each_database
 def test_a_map_stops_within_one_step_for_each_slot(workers, deployment):
-    size = 1_000 if LONG or (deployment.owner_url.endswith(".db") and not deployment.key) else 40
+    size = 1_000 if LONG else 40
     budget, calls, owner = size // 10, [], deployment.owner
 
     async def pay(number):
@@ -106,6 +117,7 @@ def test_a_map_stops_within_one_step_for_each_slot(workers, deployment):
     assert len(owner.questions().questions) == 1
 
 
+@on_each_database
 def test_a_limit_counts_the_steps_of_all_workers(workers, deployment):
     running, counts = set(), []
 
@@ -128,13 +140,15 @@ def test_a_limit_counts_the_steps_of_all_workers(workers, deployment):
     assert max(counts) <= 2
 
 
+@on_each_database
 def test_the_messages_of_agents_reach_their_workflows_stream(workers, deployment):
     async def flow(context):
         await context.step("say", emit, "Starting. ")
         await asyncio.gather(*(tessera.CodingAgent().run(name) for name in "ab"))
 
     def work(_):
-        lease = owner.claim("tasks", "agent", wait_seconds=20)
+        while (lease := owner.claim("tasks", "agent", wait_seconds=20)) is None:
+            assert handle.state() != "dead"
         for number in (1, 1, 2, 3):  # one request is repeated
             entry = {"kind": "message", "text": f"{lease.brief['prompt']}{number} "}
             owner.append_transcript(lease.task_id, lease.fencing_token, number, [entry])

@@ -37,7 +37,7 @@ class Interrupted:
 
 
 class Cases:
-    """Cases that share a store, so that their leases expire at the same time."""
+    """Cases that share a store."""
 
     def __init__(self, deployment: Deployment, store: tessera.Tessera, directory: Path) -> None:
         self._store = store  # the second worker's
@@ -51,7 +51,7 @@ class Cases:
         deployment = self._deployment
         case = Case(self._directory, style, len(self.started))
         self._owner.define_queue(
-            case.queue, heartbeat_seconds=1, miss_limit=1, backoff_base_seconds=0, max_attempts=20
+            case.queue, heartbeat_seconds=workflow.LEASE_SECONDS, miss_limit=1, lease_seconds=3_600
         )
         self._owner.enqueue(queue=case.queue, kind="whole", brief={}, task_id=case.queue)
         arguments = case, deployment.url, deployment.key, deployment.owner_url, target, signal_number
@@ -74,18 +74,14 @@ class Cases:
         return self._owner.tasks(case.queue), self.steps(case), case.read("effects")
 
     def take_over(self) -> None:
-        """Finish every case with a second worker."""
+        """End the leases, which are too long to expire, and finish every case with a second worker."""
         for interrupted in self.started:
             interrupted.recorded = self.results(interrupted.case)
             interrupted.effects = len(interrupted.case.read("effects"))
-            self._owner.define_queue(interrupted.case.queue, heartbeat_seconds=60)
-        until(self._have_leases_expired)
+        for task in self._owner.tasks(state="leased", limit=1_000).tasks:
+            self._owner.release(task.task_id, task.fencing_token)
         for interrupted in self.started:
             Workflow(interrupted.case, self._store).finish(self._owner)
-
-    def _have_leases_expired(self) -> bool:
-        self._owner.reap()
-        return not self._owner.tasks(state="leased", limit=1).tasks
 
     def verify(self, interrupted: Interrupted) -> None:
         """Check that the second worker ran exactly the steps that the first had not recorded."""

@@ -20,6 +20,8 @@ from tests.system.durable.conftest import EVERYWHERE_IF_LONG, Deployment
 HERE = Path(__file__).parent
 EXAMPLE = HERE.parents[2] / "examples" / "durable_pipeline.py"
 README = HERE.parents[2] / "README.md"
+# What a worker rightly logs if it or its store is paused.
+DELAY_WARNING = re.compile("has blocked the event loop|could not submit task|No worker has taken task")
 Start = Callable[..., subprocess.Popen[str]]
 
 
@@ -71,16 +73,16 @@ def check_program(path: Path, deployment: Deployment, start: Start, summaries: l
     program = start(EXAMPLE.with_name("offline_model.py"), sys.executable, "-W", "error", path)
 
     assert program.stderr is not None
-    started, notice = program.stderr.readline(), program.stderr.readline()
+    lines = (line for line in program.stderr if not DELAY_WARNING.search(line))
+    started, notice = next(lines), next(lines)
     assert started.startswith("worker "), started + notice
     assert re.match(
         r"task report-1 is waiting for an answer.*: tessera resume report-1 true --park 1", notice
     )
     approve(deployment, True, program, count=len(summaries))
 
-    stdout, stderr = program.communicate(timeout=60)
-    assert (program.returncode, stdout.splitlines()[-1]) == (0, f"[{', '.join(summaries)}]")
-    assert stderr == ""
+    assert list(lines) == []
+    assert (program.wait(), program.stdout.read().splitlines()[-1]) == (0, f"[{', '.join(summaries)}]")
 
 
 def test_the_readme(deployment: Deployment, start: Start, tmp_path: Path) -> None:

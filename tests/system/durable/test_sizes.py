@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import nullcontext
 
 import pytest
 
 import tessera
 from tests.system.durable.conftest import EVERYWHERE_IF_LONG, LONG, Deployment
-from tests.system.durable.requests import watch_requests
 
-pytestmark = pytest.mark.parametrize("deployment", EVERYWHERE_IF_LONG, indirect=True)
 # The sizes of the outer map and of each inner map, if there are any.
 SHAPES = [
     (0, None),
@@ -32,6 +29,7 @@ def app(deployment: Deployment) -> Iterator[tessera.App]:
     app.close()
 
 
+@pytest.mark.parametrize("deployment", EVERYWHERE_IF_LONG, indirect=True)
 def test_maps(app: tessera.App) -> None:
     """Each item runs once, and the results keep the order of the items."""
     calls: Counter[int] = Counter()
@@ -60,11 +58,9 @@ def test_maps(app: tessera.App) -> None:
             assert calls == Counter(numbers)
 
 
-def test_replaying_1000_steps_takes_a_few_requests(
-    app: tessera.App, deployment: Deployment, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_replaying_1000_steps_takes_a_few_requests(cluster) -> None:
     """The steps are read in pages, and none is run or written again."""
-    calls, requests = [], []
+    app, calls, requests = tessera.App(cluster.store), [], []
 
     def square(number: int) -> int:
         calls.append(number)
@@ -76,14 +72,10 @@ def test_replaying_1000_steps_takes_a_few_requests(
         return total if context.approval("Finish?") else 0
 
     handle, worker = long.enqueue(), app.worker(parallel=1)
-    queue = deployment.owner.task(handle.task_id).queue
-    # No heartbeat may become due during the replay, even on a busy machine.
-    deployment.owner.define_queue(queue, heartbeat_seconds=600, lease_seconds=3_600)
     assert worker.run_once().word == "parked"
-    deployment.owner.resume(handle.task_id, True)
-    with monkeypatch.context() as patch:
-        watch_requests(lambda operation: nullcontext(requests.append(operation)), patch.setattr)
-        worker.run_once()
+    cluster.store.resume(handle.task_id, True)
+    cluster.observers.append(lambda operation, *_: requests.append(operation))
+    worker.run_once()
 
     assert requests == ["health", "claim", "steps", "steps", "update_waits", "record_steps", "submit"]
     assert handle.result(timeout=0) == sum(number**2 for number in range(1_000))

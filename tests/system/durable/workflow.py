@@ -10,16 +10,18 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import tessera
+from tessera.core.limits import SECOND_US
 from tessera.durable import idempotency_key
 from tests.support.waiting import until
 from tests.system.durable.requests import watch_requests
 
 STEPS = ("draft", "check", "part 0", "part 1", "merge", "publish")
+LEASE_SECONDS = 600
 WRITES = {"record_steps", "update_waits", "submit"}
 
 
@@ -55,12 +57,15 @@ class Workflow:
     ) -> None:
         self.case, self._target, self._signal_number = case, target, signal_number
         self._passed: Counter[str] = Counter()
+        self._frozen_us = 0
         self.app = tessera.App(store, queue=case.queue)
         (self._define_sync if case.style == "sync" else self._define_async)()
 
     def finish(self, owner: tessera.Tessera) -> None:
         """Work until the task has ended, and answer its question."""
-        worker, task_id = self.app.worker(parallel=1), self.case.queue
+        real = self.app.store.door.runtime
+        runtime = replace(real, elapsed_us=lambda: real.elapsed_us() + self._frozen_us)
+        worker, task_id = self.app.worker(parallel=1, runtime=runtime), self.case.queue
 
         def has_ended() -> bool:
             while (task := owner.task(task_id)).state not in ("done", "dead"):
@@ -80,6 +85,7 @@ class Workflow:
         if self._target in (self._passed.total(), f"{point} #{self._passed[point]}"):
             self.case.append("signals", point)
             signal.raise_signal(self._signal_number)
+            self._frozen_us = LEASE_SECONDS * SECOND_US  # by its own clock, it was frozen for a whole lease
 
     @contextmanager
     def around_request(self, operation: str) -> Iterator[None]:

@@ -1,9 +1,7 @@
 """With default settings, bad tasks, deployments and outages repeat no step that was not killed."""
 
 import sys
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -15,11 +13,10 @@ from tests.system.production.fleet import Fleet
 
 WAVES, WAVE_SIZE, OUTAGE_SECONDS = (5, 40, 60) if LONG else (3, 6, 24)
 BAD = (workload.segfault, workload.block, workload.hang, workload.leave)
-_app_in_use = threading.Lock()
 
 
 def enqueue(fleet, task, *arguments):
-    with _app_in_use, workload.app.using(fleet.store):
+    with workload.app.using(fleet.store):
         return task.enqueue(*arguments).task_id
 
 
@@ -29,7 +26,8 @@ def ended(fleet, task_id):
 
 
 def survive(fleet):
-    healthy, workers = [], [fleet.start("--processes", "2")]
+    # One process at first: a rival could take the tasks of one that is paused after the outage.
+    healthy, workers = [], [fleet.start("--processes", "1")]
 
     def wave():
         first = len(healthy)
@@ -44,12 +42,16 @@ def survive(fleet):
         time.sleep(OUTAGE_SECONDS)  # longer than a lease
     for task_id in healthy[:3]:  # before any process dies, so that no death excuses a repetition
         ended(fleet, task_id)
+    workers.append(fleet.start("--processes", "1"))
     bad = {task: enqueue(fleet, task) for task in BAD}
     wave()
     until(lambda: fleet.effects("death"), "a crash")
+    stopped = 0
     for _ in range(WAVES - 2):
         wave()
-        workers[-1].terminate()
+        for worker in workers[stopped:]:
+            worker.terminate()
+        stopped = len(workers)
         workers.append(fleet.start("--processes", "2"))
 
     for number, task_id in enumerate(healthy):
@@ -60,7 +62,7 @@ def survive(fleet):
     assert "SystemExit" in ended(fleet, bad[workload.leave]).last_error
     if LONG:
         assert ended(fleet, bad[workload.segfault]).state == "dead"
-        assert [worker.wait(300) for worker in workers[:-1]] == [0, 0, 0]
+        assert [worker.wait(300) for worker in workers[:-1]] == [0] * stopped
 
     steps, dead = fleet.effects("step"), {pid for (pid,) in fleet.effects("death")}
     repeated = [
@@ -78,16 +80,15 @@ def survive(fleet):
 
 @pytest.mark.external
 def test_pipelines_survive_bad_tasks_deployments_and_an_outage(tmp_path):
-    """The three stores run side by side, because the test mostly waits."""
+    with Fleet("postgres", tmp_path) as fleet:
+        survive(fleet)
 
-    def run(kind):
-        with Fleet(kind, tmp_path / kind) as fleet:
-            survive(fleet)
 
-    with ThreadPoolExecutor() as pool:
-        runs = [pool.submit(run, kind) for kind in ("file", "http", "postgres")]
-    if errors := [run.exception() for run in runs if run.exception()]:
-        raise ExceptionGroup(f"see the logs in {tmp_path}", errors)
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["file", "http"])
+def test_pipelines_survive_on_other_stores(kind, tmp_path):
+    with Fleet(kind, tmp_path) as fleet:
+        survive(fleet)
 
 
 @pytest.mark.parametrize("kind", ["http", "file"])
