@@ -22,10 +22,11 @@ demo: .venv/base  ## watch scripted agents work on a scratch repository: about a
 quick: lint  ## lint, types and the fast tests; needs no Node, Chromium or PostgreSQL
 	$(PYTEST) $(QUICK) -m 'not slow and not external' --numprocesses 2 --dist loadfile
 
-test: system-programs  ## what CI runs: all checks, and every test that is not marked `slow`
+test: user-namespaces  ## what CI runs: all checks, and every test that is not marked `slow`
+	$(MAKE) --no-print-directory --jobs 8 .venv/dev $(PROGRAMS)
 	$(MAKE) --no-print-directory --jobs 8 check wheels test-packages test-frameworks test-backends
 
-test-slow: test-tools  ## the tests that are marked `slow`
+test-slow: user-namespaces test-tools  ## the tests that are marked `slow`
 	$(PYTEST) tests -m slow $(IN_PARALLEL) --ignore tests/frameworks
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=pgbouncer
 

@@ -8,8 +8,7 @@ bench: .venv/dev  ## measure the queue operations in docs/performance.md; the be
 	$(BIN)/python -m benchmarks.stalls
 	$(BIN)/python -m benchmarks.schedules
 
-bench-service: .venv/dev  ## measure the HTTP service
-	$(REQUIRE) wrk
+bench-service: .venv/dev wrk  ## measure the HTTP service
 	$(BIN)/python -m benchmarks.http
 	$(BIN)/python -m benchmarks.repeated_heads
 	$(BIN)/python -m benchmarks.admission
@@ -30,8 +29,7 @@ bench-swarm: .venv/dev tmux agent-programs  ## measure the merge queue, the sand
 	$(BIN)/python -m benchmarks.wake
 	$(BIN)/python -m benchmarks.messages .
 
-bench-peers: .venv/bench .venv/peers/installed postgres  ## compare Tessera's worker with five other queues; PEERS="--help" lists the options
-	$(REQUIRE) redis-server
+bench-peers: .venv/bench .venv/peers/installed postgres redis  ## compare Tessera's worker with five other queues; PEERS="--help" lists the options
 	$(BIN)/python -m benchmarks.peers $(PEERS)
 
 bench-pages: .venv/dev  ## time every page of the web UI with a million finished tasks

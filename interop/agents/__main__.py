@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import statistics
 import subprocess
 import sys
@@ -16,14 +15,13 @@ from xml.etree import ElementTree
 
 import click
 
+from make.programs import conda
+
 ROOT = Path(__file__).parents[2]
 PINS = ROOT / "tests" / "system" / "agents" / "package.json"
 SCENARIOS = ("tests/system/agents", "interop/agents")
 TMUX_TESTS = ("tests/wake/test_tmux.py", "tests/system/cases/test_wake_terminals.py")
 FAILURES = ROOT / "build" / "agents"
-NO_MICROMAMBA = (
-    "micromamba is not installed, so only this machine's own tmux is tested (https://mamba.readthedocs.io)"
-)
 
 
 @dataclass(frozen=True)
@@ -88,19 +86,9 @@ def table(outcomes: list[Outcome]) -> str:
 
 def tmux(release: str) -> str:
     """Return a PATH that starts with the given tmux release, installing it from conda-forge if needed."""
-    directory = ROOT / ".venv" / "tmux" / release
+    directory = ROOT / ".venv" / f"tmux-{release}"
     if not (directory / "bin" / "tmux").exists():
-        arguments = [
-            "create",
-            "--quiet",
-            "--yes",
-            "--prefix",
-            str(directory),
-            "--channel",
-            "conda-forge",
-            f"tmux={release}",
-        ]
-        subprocess.run(["micromamba", *arguments], check=True, stdout=subprocess.DEVNULL)
+        conda.install(f"tmux =={release}", directory)
     return os.pathsep.join([str(directory / "bin"), os.environ["PATH"]])
 
 
@@ -121,9 +109,6 @@ def main(times: int, processes: int, releases: str, tests: tuple[str, ...]) -> N
     Exits with code 1 if any test failed. Ctrl-C stops early and prints the results so far.
     """
     outcomes, tmux_outcomes = [], []
-    if releases and shutil.which("micromamba") is None:
-        click.echo(NO_MICROMAMBA)
-        releases = ""
     try:
         for release in releases.split():
             tmux_outcomes += run(f"tmux {release}", TMUX_TESTS, processes, tmux(release))

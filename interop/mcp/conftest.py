@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -13,29 +11,15 @@ import pytest
 from tests.service.running import RunningService, serving
 
 TOOLS = Path(__file__).parents[2] / ".venv" / "mcp" / "node_modules"
-NODE_VERSION_MIN = (22, 19)  # required by the MCP inspector
 Run = Callable[..., subprocess.CompletedProcess[str]]
-
-
-def node() -> str:
-    """Return the system's Node.js if it is new enough, or else the copy installed with the tools."""
-    found = shutil.which("node")
-    if found is not None:
-        version = subprocess.run([found, "--version"], capture_output=True, text=True, check=True).stdout
-        if tuple(int(part) for part in re.findall(r"\d+", version)[:2]) >= NODE_VERSION_MIN:
-            return found
-    bundled = TOOLS / "node-linux-x64" / "bin" / "node"
-    assert bundled.is_file(), "run `make mcp-conformance`; this machine needs node 22.19 or newer"
-    return str(bundled)
 
 
 @pytest.fixture(scope="session")
 def run() -> Run:
     """Return a function that runs an MCP tool's script to completion."""
-    program = node()
 
     def run(script: str, *args: str) -> subprocess.CompletedProcess[str]:
-        command = [program, str(TOOLS / "@modelcontextprotocol" / script), *args]
+        command = ["node", str(TOOLS / "@modelcontextprotocol" / script), *args]
         return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
 
     return run

@@ -20,14 +20,12 @@ from pathlib import Path
 
 from composer import Composer
 
-WRITES = "autocmd TextChanged,TextChangedI,TextChangedP * silent! write"
 ANSWERS = "; open('answered', 'a').write(repr(answer))"
 QUESTION = "from prompt_toolkit import prompt; answer = prompt({!r})" + ANSWERS
 PASSWORD = "import getpass; answer = getpass.getpass('> ')" + ANSWERS
 SHELL = ["bash", "--noprofile", "--rcfile", "shellrc"]  # the rc file logs every prompt shown
 OPENED = {
-    "vim": ["vim", "-n", "-u", "NONE", "-N", "-c", WRITES, "notes.md"],
-    "nano": ["nano", "notes.md"],
+    "nano": ["nano", "notes.md"],  # when terminated, it saves any change in notes.md.save
     "less": ["less", "notes.md"],
     "shell": SHELL,
     "shell in script": ["script", "-q", "-c", " ".join(SHELL), "/dev/null"],

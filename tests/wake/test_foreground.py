@@ -36,10 +36,9 @@ def programs(directory: Path) -> dict[str, tuple[tuple[str, ...], str, str]]:
         "python": ((sys.executable, "-q"), ">>>", "shell_in_front"),
         "script": (("script", "-q", "-c", INNER_SHELL, "/dev/null"), "~$", "shell_in_front"),
         "ssh": (("env", "PS1=\u276f ", str(ssh), "--norc", "--noprofile"), "\u276f", "terminal_in_front"),
-        "vim": (("vim", "-u", "NONE", "-N", str(notes)), "quoted", "editor_in_front"),
         "nano": (("nano", str(notes)), "quoted", "editor_in_front"),
         "less": (("less", str(notes)), "quoted", "editor_in_front"),
-        "agent's editor": (("sh", "-c", f"vim -u NONE -N {notes}; echo"), "quoted", "editor_in_front"),
+        "agent's editor": (("sh", "-c", f"nano {notes}; echo"), "quoted", "editor_in_front"),
         "question": ((*python, PROMPT.format("Delete all build results? [Y/n] ")), "[Y/n]", "not_at_prompt"),
         "question above": ((*python, PROMPT.format("Overwrite notes.md?\n> ")), "notes.md?", "dialog"),
         "password": ((*python, PASSWORD), ">", "password"),
@@ -47,7 +46,7 @@ def programs(directory: Path) -> dict[str, tuple[tuple[str, ...], str, str]]:
 
 
 NAMES = (
-    "bash", "python", "script", "ssh", "vim", "nano", "less", "agent's editor", "question", "question above",
+    "bash", "python", "script", "ssh", "nano", "less", "agent's editor", "question", "question above",
     "password",
 )  # fmt: skip
 

@@ -17,7 +17,7 @@ from tessera.service.pages.sessions import split_prefix
 from tests.service.browser.sample import fill
 from tests.service.running import HOST, RunningService, serving
 
-AXE = Path(__file__).parents[3] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"
+AXE = Path(__file__).parents[3] / ".venv" / "axe" / "axe.min.js"
 # The headless shell renders like Chromium, but does not build a browser window for each context.
 BROWSERS = ("chromium-headless-shell", "chromium", "google-chrome")
 WAIT_MS = 60_000
@@ -38,7 +38,7 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService
 
 @contextmanager
 def chromium() -> Iterator[Browser]:
-    """Launch the system's Chromium in headless mode. Its sandbox is unavailable to root."""
+    """Launch Chromium in headless mode. Its sandbox is unavailable to root."""
     program = next(filter(None, map(shutil.which, BROWSERS)), None)
     assert program is not None, "run `make browser`"
     with sync_playwright() as playwright:

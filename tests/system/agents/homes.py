@@ -17,6 +17,7 @@ from pathlib import Path
 
 import psutil
 
+from tests.system.agents import adapters
 from tests.system.agents.model import Model
 from tests.system.agents.waiting import until
 
@@ -36,9 +37,7 @@ class Home:
         self.temporary = self.path / "tmp"
         for directory in (self.project, self.temporary, self.path / "run"):
             directory.mkdir(mode=0o700)
-        data = self.path / ".local" / "share"
-        data.mkdir(parents=True)
-        (data / "tessera").symlink_to(PROGRAMS.parent.parent / "data" / "tessera")  # contains the adapters
+        adapters.link(self.path / ".local" / "share")
         self.env = self._environment()
         self._servers: list[subprocess.Popen[bytes]] = []
         self.run("git", "init", "--quiet", ".")

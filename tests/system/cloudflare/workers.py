@@ -9,6 +9,7 @@ From Python, use `Workers`. As a script, this module prints a Worker's URL and r
 from __future__ import annotations
 
 import json
+import shutil
 import subprocess
 import sys
 from dataclasses import asdict, dataclass, field
@@ -39,8 +40,7 @@ class Workers:
 
     def __init__(self, *workers: Worker, state: Path | None = None) -> None:
         assert (INSTALLED / "installed").exists(), "run `make cloudflare`"
-        pinned = INSTALLED / "node_modules" / ".bin" / "node"  # npm has builds for Linux only
-        node = str(pinned) if pinned.exists() else "node"
+        node = shutil.which(ROOT / ".venv" / "programs" / "node") or "node"  # as a script, it is not on PATH
         command = [node, str(Path(__file__).with_name("run_workers.mjs"))]
         self._process = subprocess.Popen(
             command, cwd=INSTALLED, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True

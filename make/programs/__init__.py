@@ -1,0 +1,1 @@
+"""Installs programs into .venv without root: `python -m make.programs NAME...`."""
