@@ -18,7 +18,10 @@ from psycopg.conninfo import conninfo_to_dict
 import tessera
 from tessera.testing import World, temporary_store
 from tessera.testing_postgres import Server, database
-from tests.support import costs
+from tests.support import (
+    costs,
+    installed_programs,  # noqa: F401 - extends PATH
+)
 from tests.support.long_runs import LONG
 from tests.support.simulation.cluster import Cluster, simulated
 
