@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from tessera import messages
 from tessera.messages import Mail
 from tessera.messages.json_rows import Partial, Since, Unavailable
 from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles
+from tests.support.preloaded import fork_python  # noqa: F401 - a fixture
 
 LONG = "TESSERA_LONG" in os.environ
 PROCESSES, SENDS = (20, 50) if LONG else (6, 8)
@@ -57,7 +59,7 @@ def collect_output(processes: Sequence[subprocess.Popen[str]]) -> list[str]:
         assert process.stdout is not None
         printed += process.stdout.read().split()
         process.stdout.close()
-        assert process.wait(timeout=60) == 0
+        assert process.wait() == 0
     return printed
 
 
@@ -72,6 +74,7 @@ def test_many_senders_to_one_recipient(mail: Mail, catalog: Path) -> None:
         rows = mail.ls(BOB)
         assert len(rows) >= seen
         seen = len(rows)
+        time.sleep(0.01)
     printed = collect_output(processes)
 
     assert sorted(printed) == AgentFiles(catalog, BOB).inbox()
@@ -94,6 +97,7 @@ def test_many_processes_as_one_sender(mail: Mail, catalog: Path) -> None:
             assert seen <= now
             assert isinstance(result.coverage, Since | Partial) or not now
             seen = now
+            time.sleep(0.01)
     printed = collect_output(processes)
     result = mail.sent(ALICE)
 

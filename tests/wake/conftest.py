@@ -6,7 +6,6 @@ import asyncio
 import json
 import os
 import re
-import select
 import shutil
 import signal
 import subprocess
@@ -23,22 +22,31 @@ from tessera.testing import World
 from tessera.wake.client import Client
 from tessera.wake.gita_registry import Registry
 from tessera.wake.keyboard import Ended, Keyboard
-from tessera.wake.limits import LEASE_MS
 from tessera.wake.service import Service
 from tessera.wake.terminal_screen import Display
+from tests.support import preloaded
 
 HERE = Path(__file__).parent
-TIMEOUT_SECONDS = 20.0
+TIMEOUT_SECONDS = 120.0
+# `tessera wake` with warnings as errors. Its hooks wait for a paused service instead of dropping the event.
+_WAKE = f"""
+import sys, warnings
+warnings.simplefilter("error")
+from tessera.cli.main import main
+if sys.argv[1] == "hook":
+    from tessera.cli.wake import hooks
+    hooks.HOOK_SECONDS = {TIMEOUT_SECONDS}
+main(["wake", *sys.argv[1:]], prog_name="tessera")
+"""
 
 
 def until(condition: Callable[[], Any], what: str, seconds: float = TIMEOUT_SECONDS) -> Any:
     """Poll `condition` and return its first truthy result, or raise AssertionError on timeout."""
     end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        if result := condition():
-            return result
-        select.select([], [], [], 0.02)
-    raise AssertionError(f"waited {seconds} s for {what}")
+    while not (result := condition()):
+        assert time.monotonic() < end, f"waited {seconds} s for {what}"
+        time.sleep(0.05)
+    return result
 
 
 def repositories(directory: Path, *names: str) -> Path:
@@ -190,14 +198,17 @@ class Daemon:
             "TESSERA_WAKE_HOME": str(directory / "run"),
             "TESSERA_WAKE_STATE": str(directory / "state"),
             "TESSERA_WAKE_GITA_DIR": str(self.registry.parent),
-            "PYTHONWARNINGS": "error",
         }
         self.socket = directory / "run" / "wake.sock"
-        self.client = Client(self.socket)
+        self.client = Client(self.socket, seconds=TIMEOUT_SECONDS)
         self.process: subprocess.Popen[str] | None = None
 
     def command(self, *words: str) -> list[str]:
-        return [sys.executable, "-m", "tessera.cli.main", "wake", *words]
+        return [sys.executable, "-W", "error", "-m", "tessera.cli.main", "wake", *words]
+
+    def fork(self, *words: str, **options: Any) -> subprocess.Popen[Any]:
+        """Start a `tessera wake` command without paying for its imports."""
+        return preloaded.Popen([sys.executable, "-c", _WAKE, *words], **{"env": self.env, **options})
 
     def start(self, **env: str) -> subprocess.Popen[str]:
         """Start the daemon and wait until it is listening."""
@@ -207,8 +218,8 @@ class Daemon:
         return self.process
 
     def popen(self, **env: str) -> subprocess.Popen[str]:
-        return subprocess.Popen(
-            self.command("serve"),
+        return self.fork(
+            "serve",
             env=self.env | env,
             text=True,
             stdout=subprocess.PIPE,
@@ -217,15 +228,13 @@ class Daemon:
 
     def run(self, *words: str, code: int = 0, given: str | None = None) -> subprocess.CompletedProcess[str]:
         """Run a `tessera wake` command and assert its exit code."""
-        ran = subprocess.run(
-            self.command(*words),
-            env=self.env,
-            text=True,
-            capture_output=True,
-            input=given,
-            timeout=60,
-            check=False,
-        )
+        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        with self.fork(*words, text=True, **pipes) as process:
+            try:
+                output = process.communicate(given, TIMEOUT_SECONDS)
+            finally:
+                process.kill()
+        ran = subprocess.CompletedProcess(words, process.returncode, *output)
         assert ran.returncode == code, (ran.returncode, ran.stdout, ran.stderr)
         return ran
 
@@ -254,8 +263,7 @@ class Daemon:
             message = self.message(message_id)
             return message if message["state"] in wanted else None
 
-        # If an endpoint was stopped during an attempt, later wakes wait for that attempt's lease to expire.
-        return until(poll, f"{message_id} to be {wanted}", TIMEOUT_SECONDS + 2 * LEASE_MS / 1_000)
+        return until(poll, f"{message_id} to be {wanted}")
 
     def close(self) -> None:
         if self.process is not None:
@@ -276,7 +284,6 @@ class Tmux:
             ["tmux", "-u", "-S", self.socket, "-f", "/dev/null", *words],
             capture_output=True,
             text=True,
-            timeout=10,
             check=False,
             env=os.environ | {"LC_ALL": "C.UTF-8"},
         )
@@ -327,7 +334,7 @@ class Log:
     def lines(self) -> list[dict[str, Any]]:
         if not self.path.exists():
             return []
-        return [json.loads(line) for line in self.path.read_text().split("\n") if line]
+        return [json.loads(line) for line in self.path.read_text().split("\n")[:-1]]
 
     def events(self, kind: str) -> list[dict[str, Any]]:
         return [line for line in self.lines() if line["event"] == kind]

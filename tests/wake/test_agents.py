@@ -79,7 +79,7 @@ def test_command_failures_record_a_reason(wake_harness: WakeHarness) -> None:
         reasons[name] = wake_harness.message(sent["message_id"])["last_failure_reason"]
     assert reasons["fails"].startswith("command_exit_3")
     assert reasons["missing"].startswith("command_not_run")
-    owner = subprocess.Popen(["sleep", "60"])
+    owner = subprocess.Popen(["sleep", "600"])
     wake_harness.call(
         "register",
         name="owned",

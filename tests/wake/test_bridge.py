@@ -60,7 +60,7 @@ def bodies(daemon: Daemon, repo: str) -> list[str]:
 def test_each_event_sends_one_wake(bridged: Daemon) -> None:
     """Rules match by queue and by kind. A restart sends no duplicates, even if the cursor was lost."""
     with tessera.open(str(bridged.directory / "work.db")) as store:
-        store.define_queue("review", heartbeat_seconds=1)
+        store.define_queue("review")
         store.define_queue("other")
         store.enqueue(queue="review", kind="quick", brief={}, task_id="t1")
         store.enqueue(queue="other", kind="quick", brief={}, task_id="t2")

@@ -19,6 +19,7 @@ from tessera.wake.errors import (
     UnknownRepo,
 )
 from tessera.wake.protocol import REQUIRED
+from tests.support.preloaded import fork_python  # noqa: F401 - a fixture
 from tests.wake.conftest import Daemon
 
 
@@ -134,7 +135,7 @@ def test_client_stops_before_admission(daemon: Daemon, pong: dict, error_type: t
         with connection, connection.makefile("rb") as lines:
             assert json.loads(lines.readline())["op"] == "ping"
             connection.sendall(json.dumps({"ok": True, **pong}).encode() + b"\n")
-        assert client.communicate(timeout=20)[0].decode().strip() == error_type.__name__
+        assert client.communicate()[0].decode().strip() == error_type.__name__
         other.settimeout(0.1)
         with pytest.raises(TimeoutError):
             other.accept()

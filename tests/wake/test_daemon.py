@@ -21,9 +21,9 @@ from tests.wake.test_tmux import attach
 def send_raw(daemon: Daemon, data: bytes) -> list[dict]:
     """Send bytes on one connection and return all responses."""
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(15)
         connection.connect(str(daemon.socket))
-        connection.sendall(data)
+        with suppress(BrokenPipeError):  # the service may reject the connection first
+            connection.sendall(data)
         connection.shutdown(socket.SHUT_WR)
         responses = b""
         with suppress(ConnectionResetError):  # a rejection with unread input resets the connection
@@ -36,7 +36,7 @@ def test_run_directory_must_be_private(daemon: Daemon) -> None:
     """The service does not start unless its run directory has mode 0700."""
     (daemon.directory / "run").mkdir(mode=0o755)
     process = daemon.popen()
-    _, stderr = process.communicate(timeout=20)
+    _, stderr = process.communicate()
     assert (process.returncode, "0700" in stderr) == (1, True)
 
 
@@ -46,10 +46,12 @@ def test_lost_socket_ends_the_service(daemon: Daemon, way: str) -> None:
     daemon.start()
     daemon.register("file", {"path": str(daemon.directory / "out.txt")})
     sent = daemon.send("k")
-    daemon.socket.unlink()
     if way == "replaced":
-        daemon.socket.write_text("somebody else's")
-    assert daemon.process.wait(timeout=20) == 3
+        (daemon.directory / "other").touch()
+        (daemon.directory / "other").replace(daemon.socket)
+    else:
+        daemon.socket.unlink()
+    assert daemon.process.wait() == 3
     daemon.process.communicate()
     assert daemon.socket.exists() == (way == "replaced")
     daemon.socket.unlink(missing_ok=True)

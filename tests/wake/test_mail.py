@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.preloaded import fork_python  # noqa: F401 - a fixture
 from tests.wake.conftest import Daemon, until
 
 

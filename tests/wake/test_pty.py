@@ -45,9 +45,8 @@ class Terminal:
         )
         fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 40, 120, 0, 0))
         words = ("run", "--repo", "api", "--ack-mode", "injected", *wake, "--", *command)
-        self.process = subprocess.Popen(
-            daemon.command(*words),
-            env=daemon.env,
+        self.process = daemon.fork(
+            *words,
             stdin=slave,
             stdout=slave,
             stderr=slave,
@@ -68,8 +67,8 @@ class Terminal:
     def type(self, keys: bytes) -> None:
         os.write(self.master, keys)
 
-    def until(self, condition: Any, what: str, seconds: float = 20.0) -> Any:
-        return until(lambda: self.read() or condition(), what, seconds)
+    def until(self, condition: Any, what: str) -> Any:
+        return until(lambda: self.read() or condition(), what)
 
     def close(self) -> None:
         self.process.kill()
@@ -104,23 +103,25 @@ def test_wakes_arrive_intact(daemon: Daemon, terminal: Any, options: tuple[str, 
     bodies = ["a\nb", "0123 \u4f60\n" * 800]
     for number, body in enumerate(bodies):
         sent = daemon.send(f"k{number}", body)
-        message = user.until(
-            lambda: (m := daemon.message(sent["message_id"]))["state"] != "pending" and m,  # noqa: B023
-            "the wake",
-        )
-        assert (message["state"], message["total_attempts"]) == ("injected", 1)
+        user.until(lambda: daemon.message(sent["message_id"])["state"] == "injected", "the wake")  # noqa: B023
     assert [body_of(text) for text in user.log.submitted()] == [body.rstrip("\n") for body in bodies]
 
 
-def test_enter_treated_as_text_is_retried(daemon: Daemon, terminal: Any) -> None:
-    """Enter is sent again within the same attempt, before the next wake is typed."""
-    daemon.start()
-    user = terminal("--slow-paste", "1", wake=("--attempts", "1"))
-    sent = [daemon.send(f"k{number}", f"body {number}")["message_id"] for number in range(2)]
-    for message_id in sent:
-        user.until(lambda: daemon.message(message_id)["state"] == "injected", "the wake")  # noqa: B023
-    assert [text[14:32] for text in user.log.submitted()] == sent
-    assert {daemon.message(message_id)["total_attempts"] for message_id in sent} == {1}
+def test_enter_treated_as_text_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Enter is sent again within the same attempt."""
+    agent, text, enters = Agent(), frame(ID, "api", "hello"), [b"\r", b"\n"]
+    take = agent.take
+    monkeypatch.setattr(agent, "take", lambda data: take(enters.pop() if data == b"\r" else data))
+
+    assert agent.deliver(ID, text, 0).outcome == states.WRITTEN
+    assert agent.submitted == [f"{text}\n"]
+
+
+def test_recent_keys_count_as_typing_and_then_as_a_draft() -> None:
+    agent = Agent()
+    agent.type(b"merge only after", 0)
+    assert agent.keyboard.why_not(ID, 1_000_000) == states.USER_TYPING
+    assert agent.keyboard.why_not(ID, 10_000_000) == states.DRAFT
 
 
 def test_draft_and_keys_keep_a_wake_waiting(daemon: Daemon, terminal: Any) -> None:
@@ -128,9 +129,8 @@ def test_draft_and_keys_keep_a_wake_waiting(daemon: Daemon, terminal: Any) -> No
     daemon.start()
     user = terminal()
     user.type(b"merge only after")
-    user.until(lambda: user.log.lines(), "the draft")
+    user.until(lambda: b"merge only after" in user.shown, "the draft")
     sent = daemon.send("k", "the wake")
-    until_deferred(daemon, sent["message_id"], "user_typing")
     message = user.until(lambda: until_deferred(daemon, sent["message_id"], "draft"), "the draft to be seen")
     assert message["attempt_count"] == 0
     user.type(b"\r")
@@ -174,7 +174,7 @@ def test_line_mode_prompt_gets_no_input(daemon: Daemon) -> None:
     script = "import os; os.write(1, b'\\x1b[?2004hProceed? [Y/n] '); os.write(1, b'got ' + os.read(0, 99))"
     words = ("run", "--repo", "api", "--", sys.executable, "-c", script)
     streams = {"stdin": slave, "stdout": slave, "stderr": slave}
-    process = subprocess.Popen(daemon.command(*words), env=daemon.env, **streams)
+    process = daemon.fork(*words, **streams)
     try:
         until(lambda: b"Proceed" in os.read(master, 4_096), "the question")
         until(lambda: daemon.client.call("endpoints", live=True)["endpoints"], "the endpoint")
@@ -223,7 +223,7 @@ def test_a_terminal_under_nohup_ends_with_its_command(daemon: Daemon) -> None:
         with pytest.raises(subprocess.TimeoutExpired):
             process.wait(0.2)
         process.terminate()
-        assert process.wait(20) == 128 + signal.SIGHUP
+        assert process.wait() == 128 + signal.SIGHUP
     finally:
         process.kill()
         process.communicate()

@@ -15,6 +15,7 @@ import pytest
 
 from tessera.wake import delay_reasons, states
 from tests.wake.conftest import Daemon, until
+from tests.wake.test_tmux import until_deferred
 
 pytestmark = pytest.mark.slow
 
@@ -120,7 +121,9 @@ def test_plain_lines_are_explained_and_then_typed(daemon: Daemon, line_reader: A
     daemon.start()
     line_reader()
     words = ("--wait", "written", "--within")
-    stdout = daemon.run("send", "api", "-m", "x", *words, "5", code=1).stdout
+    first = ("send", "api", "-m", "x", "--key", "first")
+    until_deferred(daemon, daemon.run(*first).stdout.split()[0], "line_mode")
+    stdout = daemon.run(*first, *words, "0", code=1).stdout
     assert (match := re.match(r"(m_\w+) pending: line_mode\. .*`wake run --plain`", stdout))
     stdout = daemon.run("send", "api", "-m", "y", *words, "0", code=1).stdout
     assert re.match(rf"m_\w+ pending: behind {match[1]}: line_mode\. .*`wake run --plain`", stdout)

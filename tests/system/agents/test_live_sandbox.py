@@ -63,9 +63,11 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
             yield shell(program, f"({tmux}; echo ${{DUMMY_SECRET:-no secret}}) | tail -2 > one.txt")
             yield shell(program, "git add one.txt && git commit -m 'Add one' && touch committed")
             yield shell(
-                program, "setsid sh -c 'echo $$ > sleeper; exec sleep 600' > /dev/null 2>&1 & sleep 0.2"
+                program,
+                "setsid sh -c 'echo $$ > sleeper; exec sleep 600' > /dev/null 2>&1 &"
+                " until [ -s sleeper ]; do sleep 0.1; done",
             )
-            left.extend(home.processes("sleep"))
+            left.extend(swarm.until(lambda: home.processes("sleep"), "the background command"))
             yield Say("DONE")
 
         def reminded() -> Steps:

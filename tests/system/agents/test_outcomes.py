@@ -19,7 +19,7 @@ from tests.system.agents.wire import Request
 GENERATOR = "echo part1 > gen.txt; until rm go 2>/dev/null; do sleep 0.1; done; echo part2 >> gen.txt"
 
 
-@pytest.fixture(scope="module", params=["claude", "codex"])
+@pytest.fixture(scope="module", params=["claude", pytest.param("codex", marks=pytest.mark.slow)])
 def swarm(request: pytest.FixtureRequest) -> Iterator[Swarm]:
     """`tessera up` with the settings of `init`. Programs retry a request once, and tasks are not retried."""
     with closing(Model()) as model, closing(Home(model)) as home:

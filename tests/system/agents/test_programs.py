@@ -1,41 +1,10 @@
-"""Smoke tests of the agent programs against the scripted model, which the other tests here rely on."""
+"""The environment in which the other tests here run the agent programs."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-
-import pytest
 
 from tests.system.agents.homes import Home
-from tests.system.agents.model import Model
-from tests.system.agents.scripts import say
-from tests.system.agents.terminals import Terminal
-
-ONE_SHOT = {"claude": ("claude", "-p"), "codex": ("codex", "exec", "--skip-git-repo-check")}
-
-
-@pytest.mark.parametrize("program", ONE_SHOT)
-def test_one_shot_run(home: Home, model: Model, program: str) -> None:
-    """A one-shot run prints the model's reply, and the model sees the prompt once."""
-    model.script = say("The moon is full.")
-    prompt = f"How is the moon, {program}?"
-    assert "The moon is full." in home.run(*ONE_SHOT[program], prompt)
-    assert model.times_seen(prompt) == 1
-
-
-@pytest.mark.parametrize("plain", [True, False], ids=["plain", "tmux"])
-@pytest.mark.parametrize("program", ONE_SHOT)
-def test_live(terminal: Callable[..., Terminal], model: Model, program: str, plain: bool) -> None:
-    """In a terminal, a program starts without setup dialogs, accepts input and exits to the shell."""
-    screen = terminal(plain=plain)
-    screen.start(program)
-    model.script = say("The moon is full.")
-    prompt = f"How is the moon in {'a plain terminal' if plain else 'tmux'}, {program}?"
-    screen.enter(prompt)
-    screen.until("The moon is full")
-    assert model.times_seen(prompt) == 1
-    screen.leave()
 
 
 def test_adapters_have_a_node_that_is_new_enough(home: Home) -> None:

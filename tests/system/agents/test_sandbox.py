@@ -80,7 +80,12 @@ def edit(program: str, path: str, text: str) -> Call:
 
 
 @pytest.mark.parametrize(("user", "backend", "network"), SANDBOXES)
-def test_tasks_land_without_questions(own_home: Home, user: str, backend: str, network: str) -> None:
+@pytest.mark.parametrize(
+    "programs", [PROGRAMS[:2], pytest.param(PROGRAMS[2:], marks=pytest.mark.slow)], ids="+".join
+)
+def test_tasks_land_without_questions(
+    own_home: Home, programs: tuple[str, ...], user: str, backend: str, network: str
+) -> None:
     """Each program edits, runs tests through a pipeline, commits and uses Tessera's tools.
 
     It follows the settings of the user and the project, but can neither change the user's nor read the user's
@@ -114,11 +119,12 @@ def test_tasks_land_without_questions(own_home: Home, user: str, backend: str, n
     home.env["GH_TOKEN"] = "a-dummy-secret"
     agents = "".join(
         f'[[agents]]\nprogram = "{name}"\nqueue = "{name}"\nmodel = "{MODELS[name][0]}"\n'
-        for name in PROGRAMS
+        for name in programs
     )
     home.write("api/swarm.toml", SETTINGS.format(agents=agents, backend=backend, network=network))
     with tessera.open(str(home.project / "tessera.db")) as store:
-        for program, (instructions, conversation) in USERS_FILES.items():
+        for program in programs:
+            instructions, conversation = USERS_FILES[program]
             home.write(instructions, f"Instructions for {program}")
             home.write(conversation, "a-dummy-secret")
             store.define_queue(program)
@@ -130,13 +136,15 @@ def test_tasks_land_without_questions(own_home: Home, user: str, backend: str, n
         until(lambda: swarm.poll() is not None or NEEDS_ANSWER in log.read_text(), "the swarm to exit")
     assert swarm.returncode == 0, log.read_text()
 
-    assert project_settings.markers(home) == set().union(*project_settings.EXPECTED.values())
+    assert project_settings.markers(home) == set().union(
+        *(project_settings.EXPECTED[name] for name in programs)
+    )
     assert "registry.npmjs.org" not in log.read_text()
     assert "github.com" not in log.read_text()
     subjects = home.run(*as_user, "git", "log", "--format=%s").splitlines()
     with tessera.open(str(home.project / "tessera.db")) as store:
         assert store.questions().questions == []
-        for program, (first_request, tests, probe) in ((name, seen[name]) for name in PROGRAMS):
+        for program, (first_request, tests, probe) in ((name, seen[name]) for name in programs):
             assert (home.project / f"check_{program}.py").read_text() == UNIT_TEST
             assert re.search(r"Ran 1 test.*OK", tests, re.DOTALL)
             assert f"Commit by {program}" in subjects

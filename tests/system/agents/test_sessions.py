@@ -7,13 +7,12 @@ import os
 import threading
 from collections.abc import Callable
 
-import pytest
-
 from tessera.wake import states
 from tessera.wake.message_text import frame
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session
 from tessera.wake.states import Result
+from tests.support.long_runs import cases
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import long_turn, say
@@ -47,7 +46,7 @@ def is_taken_once(session: Session, message_id: str, model: Model) -> bool:
     return until(lambda: model.times_seen(message_id), "the model to see the wake") == 1
 
 
-@pytest.mark.parametrize("plain", [True, False], ids=["plain", "tmux"])
+@cases("plain", True, False)
 def test_codex_before_any_input(terminal: Terminals, home: Home, model: Model, plain: bool) -> None:
     """A wake starts the first turn and leaves a draft in the composer intact. Exiting ends the session."""
     screen = terminal(plain=plain)

@@ -40,7 +40,7 @@ def test_a_message_interrupts_a_long_command(home: Home, model: Model, program: 
         )
         until(lambda: any((path / "started").exists() for path in home.worktrees()), "the command")
         home.run("tessera", "tell", program, message)
-        until(lambda: model.times_seen(message), "the message to reach the model", 60)
+        until(lambda: model.times_seen(message), "the message to reach the model")
         (home.path / f"{program}.stop").touch()  # Codex leaves the command running in the background
         assert worker.wait(120) == 0
         assert [result.output["answer"] for result in store.results(program)] == ["I used tabs."]

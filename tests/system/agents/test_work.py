@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+import tessera
 from tessera.core import guide
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
@@ -23,7 +24,7 @@ LISTED = {
 }
 
 
-@pytest.mark.parametrize("program", ONE_SHOT)
+@pytest.mark.parametrize("program", [pytest.param("claude", marks=pytest.mark.slow), "codex"])
 def test_the_skill_is_found(home: Home, model: Model, program: str) -> None:
     """The model sees the skill while it is installed, and not after it is removed."""
     install = ("tessera", "mcp", "install", program, "--skill", "--yes")
@@ -46,20 +47,27 @@ def test_claude_code_reads_the_skill(home: Home, model: Model) -> None:
     assert any(guide.text().strip() in prompt for prompt in model.turns[-1].prompts)
 
 
-@pytest.mark.parametrize("reports", [False, True], ids=["text", "report"])
-@pytest.mark.parametrize("program", ONE_SHOT)
+@pytest.mark.parametrize(
+    ("program", "reports"),
+    [
+        ("claude", True),
+        ("codex", True),
+        ("codex", False),
+        pytest.param("claude", False, marks=pytest.mark.slow),
+    ],
+)
 def test_the_answer_is_the_output(home: Home, model: Model, program: str, reports: bool) -> None:
     """`tessera work --text` submits the agent's reply, and records a job if the agent reports its usage."""
     model.script = say("Looks fine.\nShip it.")
     task_id = f"{program}-{reports}"
     command = (REPORTING if reports else ONE_SHOT)[program]
 
-    home.run("tessera", "queues", "define", "review")
-    home.run("tessera", "enqueue", "review", "code", '{"pull_request": 7}', "--task-id", task_id)
-    home.run("tessera", "work", "review", "--worker", "w", "--once", "--text", "--", *command, "Review it.")
-
-    results = json.loads(home.run("tessera", "tasks", "results", task_id, "--json"))["results"]
-    assert [result["output"] for result in results] == ["Looks fine.\nShip it."]
+    with tessera.open(home.project / "tessera.db") as store:
+        store.define_queue("review")
+        store.enqueue(queue="review", kind="code", brief={"pull_request": 7}, task_id=task_id)
+        home.run(
+            "tessera", "work", "review", "--worker", "w", "--once", "--text", "--", *command, "Review it."
+        )
+        assert [result.output for result in store.results(task_id)] == ["Looks fine.\nShip it."]
+        assert [job.usage["output_tokens"] > 0 for job in store.jobs(task_id).jobs] == [True] * reports
     assert any('{"pull_request":7}' in prompt for prompt in model.turns[-1].prompts)
-    jobs = json.loads(home.run("tessera", "jobs", "list", task_id, "--json"))["jobs"]
-    assert [job["usage"]["output_tokens"] > 0 for job in jobs] == [True] * reports

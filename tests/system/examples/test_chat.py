@@ -22,6 +22,14 @@ from tests.support.waiting import until
 ROOT = Path(__file__).parents[3]
 WAIT_MS = 60_000  # includes the start of a worker on a busy machine
 STORY = re.compile(r"^Once upon a time(?!.*Once).* exactly once\.$")
+# The example, with a model that stalls a few words into its first reply, so that a kill always interrupts it.
+CHAT = """
+import asyncio, itertools, runpy, types
+from examples.chat import scripted_model
+words = itertools.count()
+scripted_model.asyncio = types.SimpleNamespace(sleep=lambda _: asyncio.sleep(600 if next(words) == 4 else 0))
+runpy.run_module("examples.chat", run_name="__main__")
+"""
 
 
 @pytest.fixture
@@ -35,7 +43,7 @@ def log(browser: Browser, tmp_path: Path) -> Iterator[Path]:
     """Start the example without an API key, and yield its log. It must stop cleanly while a page is open."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("OPENAI_")}
     env["TESSERA_STORE"], path = str(tmp_path / "store.db"), tmp_path / "log"
-    command = [sys.executable, "-m", "examples.chat", "--port=0"]
+    command = [sys.executable, "-c", CHAT, "--port=0"]
     with (
         path.open("w") as file,
         subprocess.Popen(command, cwd=ROOT, env=env, stdout=file, stderr=file, process_group=0) as process,
@@ -79,11 +87,13 @@ def expect_conversation(page: Page, paragraphs: list[str | re.Pattern[str]]) -> 
 
 def test_a_conversation_with_a_crash_an_approval_and_a_budget(page: Page, log: Path, tmp_path: Path) -> None:
     with tessera.open(tmp_path / "store.db") as store:
+        store.define_queue("chat", heartbeat_seconds=30, miss_limit=10)
         send(page, "Tell me a story")
         chat_id = page.url.partition("#")[2]
         until(lambda: "Once upon" in shown(events_of(store, chat_id)))
         os.kill(int(re.findall(r"kill -9 (\d+)", log.read_text())[0]), signal.SIGKILL)
         assert "exactly once" not in shown(events_of(store, chat_id))
+        store.release(chat_id, store.task(chat_id).fencing_token)  # instead of waiting for the expiry
         send(page, "Refund order 7")
         page.reload()
 

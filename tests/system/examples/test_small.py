@@ -96,13 +96,15 @@ def run_shell_worker(tmp_path: Path) -> Iterator[Callable[..., subprocess.Comple
         assert list((tmp_path / "tmp").iterdir()) == []
 
 
-def test_shell_worker(run_shell_worker: Any) -> None:
+def test_shell_worker(run_shell_worker: Any, tmp_path: Path) -> None:
     """Using only curl and jq, the worker claims a task, extends its lease and submits the result."""
     brief = {"words": ["a", "b"], "task_id": "not mine", "fencing_token": 9}
-    run_shell_worker.owner.define_queue("q", heartbeat_seconds=1, miss_limit=4)
+    run_shell_worker.owner.define_queue("q", heartbeat_seconds=6, miss_limit=10)
     task_id = run_shell_worker.owner.enqueue(queue="q", kind="k", brief=brief)
 
-    process = run_shell_worker("sh", "-c", "sleep 4.5; jq -c '{count: (.words | length)}'")
+    # The worker keeps the response to its last heartbeat in a file.
+    extended = f"until grep -qs expires_at {tmp_path}/tmp/*/beat; do sleep 0.1; done"
+    process = run_shell_worker("sh", "-c", extended + "; jq -c '{count: (.words | length)}'")
 
     [result] = run_shell_worker.owner.results(task_id)
     assert (process.returncode, process.stdout, process.stderr) == (0, f"{task_id}: done\n", "")

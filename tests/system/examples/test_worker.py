@@ -101,9 +101,10 @@ def test_a_stopped_worker_releases_its_task(swarm_on: SwarmOn) -> None:
     while not (
         held := [task for task in swarm.store.tasks("study", "leased").tasks if task.worker == "slow"]
     ):
+        running.join(0.02)
         assert running.is_alive()
     slow.stop()
-    running.join(30)
+    running.join()
 
     task = swarm.store.task(held[0].task_id)
     assert not running.is_alive()
