@@ -4,6 +4,7 @@ The SDKs are imported inside steps, so a new worker replays their responses befo
 """
 
 import asyncio
+import gc
 import inspect
 import sys
 from datetime import date
@@ -182,5 +183,7 @@ async def work_until_idle():
 
 if __name__ == "__main__":
     sys.addaudithook(stay_on_loopback)
+    gc.disable()  # the SDKs create millions of lasting objects, which each collection would scan
     with app.using(sys.argv[1]):
         asyncio.run(work_until_idle())
+    gc.freeze()  # so would the one at exit

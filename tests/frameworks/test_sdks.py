@@ -13,6 +13,8 @@ import pytest
 from tests.frameworks.sdk_server import STATUSES, Server
 from tests.frameworks.sdk_worker import KEY, LITELLM_MODELS, app, converse
 
+# The first test compiles and imports four SDKs, while the other tests take most of the CPU.
+pytestmark = pytest.mark.timeout(1_800)
 CLIENTS = list(product(["chat", "responses", "anthropic", "gemini", *LITELLM_MODELS], ["sync", "async"]))
 SUCCESSES = ["plain", "structured", "tools", "unknown"]
 
@@ -28,8 +30,7 @@ def work(path, handles):
         path,
         *(each.task_id for each in handles.values()),
     ]
-    # The first run compiles the four SDKs, while the other tests take most of the CPU.
-    worker = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=1_200)
+    worker = subprocess.run(command, env=environment, capture_output=True, text=True)
     assert worker.returncode == 0, worker.stderr
     assert "outside request" not in worker.stderr
 
