@@ -86,6 +86,8 @@ $(PROGRAMS) redis wrk: .venv/rattler
 
 pgbouncer: postgres
 
+suite chaos: $(if $(findstring postgres,$(BACKEND)),postgres)
+
 # npm packages with dependencies, from their lock files
 
 .venv/adapters/installed: make/npm/adapters/package*.json
