@@ -228,7 +228,8 @@ def test_an_interrupted_demo_leaves_no_processes_and_runs_again(tmp_path: Path, 
             assert terminal.process.wait(TIMEOUT_SECONDS) != 0
         until(lambda: not processes_in(directory))
 
-    code = "import tessera.swarm.sandbox.sandbox as s, tessera.cli.main as m; s.BACKENDS = (); m.main()"
+    code = "import tessera.swarm.sandbox.sandbox as s, tessera.cli.main as m\n"
+    code += "s._candidates = lambda _: (); m.main()"
     command = [sys.executable, "-c", code, "demo", directory]
     output = subprocess.check_output(command, env=environment(home), text=True, timeout=TIMEOUT_SECONDS)
     assert "no sandbox is enforced" in output

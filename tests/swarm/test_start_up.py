@@ -8,7 +8,9 @@ import sys
 _LOAD = """
 import sys
 import tessera.swarm.supervisor.worker_process, tessera.swarm.lander, tessera.swarm.supervisor.workers
-slow = {"acp", "httpx", "markdown_it", "pydantic", "rich"}.intersection(sys.modules)
+import tessera.swarm.supervisor.up
+assert "tessera.swarm.poller" not in sys.modules
+slow = {"acp", "h11", "httpx", "markdown_it", "pydantic", "rich"}.intersection(sys.modules)
 assert not slow, slow
 
 import tessera.swarm.runners.acp

@@ -46,20 +46,39 @@ def open_file(root: Path, relative: str | PurePath) -> BufferedReader:
 
     A symbolic link, directory or pipe also raises `OSError`.
     """
-    with parent_of(root, relative) as (directory, name):
-        descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)
-    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+    return open(_open(root, relative)[0], "rb")
+
+
+def _is_name(relative: str | PurePath) -> bool:
+    """Return True for a name directly in the root. No directory on its way can be a link."""
+    return isinstance(relative, str) and "/" not in relative and relative not in ("", ".", "..")
+
+
+def _open(root: Path, relative: str | PurePath) -> tuple[int, int]:
+    """Open a regular file, and return its descriptor and size."""
+    flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+    if _is_name(relative):
+        descriptor = os.open(f"{root}/{relative}", flags)
+    else:
+        with parent_of(root, relative) as (directory, name):
+            descriptor = os.open(name, flags, dir_fd=directory)
+    if not stat.S_ISREG((found := os.fstat(descriptor)).st_mode):
         os.close(descriptor)
         raise OSError(errno.EINVAL, "not a regular file", str(root / relative))
-    return open(descriptor, "rb")
+    return descriptor, found.st_size
 
 
 def read(root: Path, relative: str | PurePath, limit: int) -> bytes | None:
     """Return a file's content, or None if it is missing, not a regular file, or above `limit` bytes."""
     try:
-        with open_file(root, relative) as file:
-            size = os.fstat(file.fileno()).st_size
-            return file.read(size) if size <= limit else None
+        descriptor, size = _open(root, relative)
+        try:
+            content = b""
+            while len(content) < size <= limit and (part := os.read(descriptor, size - len(content))):
+                content += part
+            return content if size <= limit else None
+        finally:
+            os.close(descriptor)
     except OSError:
         return None
 
@@ -98,6 +117,8 @@ def status(root: Path, relative: str | PurePath) -> os.stat_result | None:
     Return None if the path does not exist, or if one of its parent directories is a symbolic link.
     """
     try:
+        if _is_name(relative):
+            return os.lstat(f"{root}/{relative}")
         with parent_of(root, relative) as (directory, name):
             return os.lstat(name, dir_fd=directory)
     except OSError:

@@ -75,7 +75,7 @@ class Branches:
             if commit := git.resolve(HEADS + branch):
                 is_gone &= (
                     git.is_ancestor(commit, if_part_of)
-                    and not git.text("for-each-ref", "--format=%(worktreepath)", HEADS + branch)
+                    and not git.checked_out_in(HEADS + branch)
                     and git.succeeds("update-ref", "-d", HEADS + branch, commit)
                 )
         return is_gone
@@ -87,9 +87,8 @@ class Branches:
         this only while no agent is running.
         """
         git, kept = self._clone.git, self._checkout.git.refs(*TASK_BRANCHES)
-        lines = git.text("for-each-ref", "--format=%(refname) %(worktreepath)", *TASK_BRANCHES).splitlines()
         with suppress(GitError):
-            for ref, _, worktree in (line.partition(" ") for line in lines):
-                if not worktree and ref not in kept:
+            for ref in git.refs(*TASK_BRANCHES):
+                if ref not in kept and not git.checked_out_in(ref):
                     git.run("update-ref", "-d", ref)
             git.run("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto", "--quiet")

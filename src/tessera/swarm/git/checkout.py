@@ -10,8 +10,8 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
-from tessera.swarm.git import stale_locks
-from tessera.swarm.git.command import Git, GitError, environment
+from tessera.swarm.git import ref_files, stale_locks
+from tessera.swarm.git.command import Git, GitError
 
 CONTROL_DIRECTORY: Final = ".tessera"  # in the checkout's root; holds locks and a link to the web UI's key
 HEADS: Final = "refs/heads/"
@@ -20,6 +20,7 @@ BRANCH_PREFIXES: Final = ("tessera/", "tessera-agents/")
 TASK_BRANCHES: Final = tuple(HEADS + prefix for prefix in BRANCH_PREFIXES)
 GIT_VERSION_MIN: Final = (2, 31)
 _DEFAULT_IDENTITY: Final = "Tessera <tessera@localhost>"
+_PLAIN_IDENTITY: Final = re.compile(r"\w([^<>\n]*\w)?")  # git uses such a name or address as it is
 # Lock files that Tessera's own commands take in the user's repository.
 _OWN_LOCKS: Final = (
     *(f"{prefix}**/*.lock" for prefix in (*TASK_BRANCHES, "refs/tessera/", "refs/remotes/")),
@@ -40,7 +41,9 @@ class Checkout:
         the repository has no commit and `create_first_commit` is false.
         """
         self.root, self.git_dir, self.common_dir = _locate(directory)
-        env = environment() | _identity(Git(self.git_dir, self.root))
+        git = Git(self.git_dir, self.root)
+        self.initial_config = git.config()
+        env = {**git.env, **_identity(git, dict(entry for *_, entry in self.initial_config))}
         self.git = Git(self.git_dir, self.root, env, self.remove_stale_locks, runtime=runtime)
         if self.git.resolve("HEAD") is not None:
             return
@@ -53,7 +56,9 @@ class Checkout:
 
     def current_branch(self) -> str:
         """Return the name of the checked-out branch. Raise `InvalidRequest` if HEAD is detached."""
-        ref = self.git.text("symbolic-ref", "--quiet", "HEAD", exit_codes=(0, 1))
+        ref = ref_files.head_ref(self.git_dir)
+        if not (ref and ref_files.loose_commit(self.git_dir, ref)):
+            ref = self.git.text("symbolic-ref", "--quiet", "HEAD", exit_codes=(0, 1))
         if not ref:
             raise InvalidRequest(
                 f"{self.root} is not on a branch: run `git switch` to choose the branch to merge into"
@@ -77,9 +82,7 @@ class Checkout:
 
     def checked_out_in(self, branch: str) -> Path | None:
         """Return the working tree in which a branch is checked out, or None."""
-        lines = self.git.text("for-each-ref", "--format=%(refname) %(worktreepath)", HEADS + branch)
-        paths = dict(line.split(" ", 1) for line in lines.splitlines())
-        return Path(path) if (path := paths.get(HEADS + branch)) else None
+        return self.git.checked_out_in(HEADS + branch)
 
     def git_in(self, working_tree: Path) -> Git:
         """Return a git runner for any of the repository's working trees."""
@@ -140,16 +143,23 @@ class Checkout:
         return f"/{Path(path).relative_to(self.root)}*\n".encode()
 
 
-def _identity(git: Git) -> dict[str, str]:
+def _identity(git: Git, config: dict[str, str]) -> dict[str, str]:
     """Return the user's git name and email as `GIT_AUTHOR_*` and `GIT_COMMITTER_*` variables.
 
     These environment variables take precedence over any `user.name` that an agent configures.
     """
     env: dict[str, str] = {}
-    for role in ("GIT_AUTHOR", "GIT_COMMITTER"):
-        ident = os.fsdecode(git.run("var", f"{role}_IDENT", exit_codes=(0, 128))) or _DEFAULT_IDENTITY
-        name, _, rest = ident.partition(" <")
-        env |= {f"{role}_NAME": name, f"{role}_EMAIL": rest.partition(">")[0]}
+    for role in ("author", "committer"):
+        prefix = f"GIT_{role.upper()}"
+        name, email = (
+            git.env.get(f"{prefix}_{key.upper()}", config.get(f"{role}.{key}", config.get(f"user.{key}", "")))
+            for key in ("name", "email")
+        )
+        if not (_PLAIN_IDENTITY.fullmatch(name) and _PLAIN_IDENTITY.fullmatch(email)):
+            ident = os.fsdecode(git.run("var", f"{prefix}_IDENT", exit_codes=(0, 128))) or _DEFAULT_IDENTITY
+            name, _, rest = ident.partition(" <")
+            email = rest.partition(">")[0]
+        env |= {f"{prefix}_NAME": name, f"{prefix}_EMAIL": email}
     return env
 
 
@@ -157,19 +167,13 @@ def _locate(directory: Path) -> tuple[Path, Path, Path]:
     """Return the root, the git directory and the common git directory of the checkout at `directory`."""
     git = Git(None, directory)
     try:
-        version = git.text("version")
-    except FileNotFoundError:
-        raise InvalidRequest("git is not installed, or not in the PATH") from None
-    except GitError as error:
-        raise InvalidRequest(str(error)) from None
-    if tuple(map(int, re.findall(r"\d+", version)[:2])) < GIT_VERSION_MIN:
-        needed = ".".join(map(str, GIT_VERSION_MIN))
-        raise InvalidRequest(f"agents need git {needed} or newer, but this is {version}: upgrade git")
-    try:
         paths = git.text(
             "rev-parse", "--path-format=absolute", "--show-toplevel", "--git-dir", "--git-common-dir"
         )
+    except FileNotFoundError:
+        raise InvalidRequest("git is not installed, or not in the PATH") from None
     except GitError as error:
+        _require_version(git)
         if git.succeeds("rev-parse", "--git-dir"):
             raise InvalidRequest(
                 f"{directory} is a bare repository or a git directory: run this in one of its worktrees"
@@ -178,5 +182,17 @@ def _locate(directory: Path) -> tuple[Path, Path, Path]:
         if "not a git repository" in str(error):
             raise InvalidRequest(f"{directory} is not in a git repository: run `git init` there") from None
         raise InvalidRequest(f"git cannot open {directory}: {error}") from None
+    if not os.path.isabs(paths):  # `--path-format` came with the minimum version; older ones print it back
+        _require_version(git)
     root, git_dir, common_dir = map(Path, paths.split("\n"))
     return root, git_dir, common_dir
+
+
+def _require_version(git: Git) -> None:
+    try:
+        version = git.text("version")
+    except GitError as error:
+        raise InvalidRequest(str(error)) from None
+    if tuple(map(int, re.findall(r"\d+", version)[:2])) < GIT_VERSION_MIN:
+        needed = ".".join(map(str, GIT_VERSION_MIN))
+        raise InvalidRequest(f"agents need git {needed} or newer, but this is {version}: upgrade git")

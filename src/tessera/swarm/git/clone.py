@@ -22,9 +22,9 @@ from typing import Final
 from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
 from tessera.core.runtime import Runtime
-from tessera.swarm.git import settings, stale_locks, state_directory
+from tessera.swarm.git import ref_files, settings, stale_locks, state_directory
 from tessera.swarm.git.checkout import HEADS, TASK_BRANCHES, Checkout
-from tessera.swarm.git.command import Git, GitError
+from tessera.swarm.git.command import Config, Git, GitError
 from tessera.swarm.git.settings import Setting
 
 EARLIER_CONFIG: Final = "tessera-earlier-config"  # in the git directory of an earlier release's worktree
@@ -42,6 +42,7 @@ _NOT_INHERITED: Final = re.compile(
 _INCLUDE: Final = re.compile(r"include(if\..*)?\.path")
 _REMOTE_URL: Final = re.compile(r"remote\..*\.(url|pushurl)")
 _SEARCH_PATHS: Final = ("PATH", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "PYTHONPATH", "NODE_PATH", "PERL5LIB")
+_COPIED_REFS: Final = (HEADS, "refs/tags/", "refs/remotes/")
 _ALWAYS_IGNORED: Final = b"\nnohup.out\n"
 
 
@@ -74,13 +75,15 @@ class Clone:
         self.state = state_directory.ensure(checkout, runtime)
         self.areas = state_directory.areas(self.state)
         self.git_dir = self.state / "git"
-        self.git = Git(self.git_dir, None, checkout.git.env, self.remove_stale_locks, runtime=runtime)
+        self.git = Git(
+            self.git_dir, None, checkout.git.env, self.remove_stale_locks, runtime=runtime, facts={}
+        )
         self.inherited_config = self.git_dir / (_PUBLIC_CONFIG if hides_credentials else _INHERITED_CONFIG)
         with locked(self.state / "clone.lock") as lock:
             if not self.git_dir.exists():
                 say(f"agents work in a private clone of this repository, in {self.areas[0]}")
                 self._create(lock)
-            self._copy_settings()
+            self._copy_settings(checkout.initial_config)
 
     @property
     def is_sandboxed(self) -> bool:
@@ -92,19 +95,21 @@ class Clone:
 
         A failure to copy the branches and tags is ignored, because Tessera itself never reads the copies.
         """
+        source = self._checkout.git_dir
         skipped = [f"^{prefix}*" for prefix in TASK_BRANCHES] + [f"^{HEADS}tessera"]
         with locked(self.state / "clone.lock"):
-            self._copy_settings()
+            self._copy_settings(self._checkout.git.config())
             with suppress(GitError):  # for example, the name of a new branch conflicts with a deleted one
-                self.git.fetch(
-                    self._checkout.git_dir,
-                    *(f"+refs/{kind}/*:refs/{kind}/*" for kind in ("heads", "tags", "remotes")),
-                    *skipped,
-                )
+                wanted, present = (ref_files.listed(path, _COPIED_REFS) for path in (source, self.git_dir))
+                if not (wanted and present) or any(
+                    not ref.startswith(TASK_BRANCHES) for ref, _ in wanted.items() - present.items()
+                ):
+                    self.git.fetch(source, *(f"+{prefix}*:{prefix}*" for prefix in _COPIED_REFS), *skipped)
 
     def import_commit(self, commit: str) -> bool:
         """Copy a commit from the user's repository if the clone lacks it. Return False if neither has it."""
-        if self.git.resolve(commit) is None:
+        tips = ref_files.listed(self.git_dir, [HEADS]) or {}
+        if commit not in tips.values() and self.git.resolve(commit) is None:
             if self._checkout.git.resolve(commit) is None:
                 return False
             self.git.fetch(self._checkout.git_dir, commit)
@@ -128,7 +133,7 @@ class Clone:
 
         Examples are filter scripts, included config files and programs on the `PATH`.
         """
-        root, entries = self._checkout.root, _config(self._checkout.git)
+        root, entries = self._checkout.root, self._checkout.git.config()
         files = [root / ".lfsconfig"]
         for _, origin, (key, value) in entries:
             files += (root / os.path.expanduser(word) for word in settings.words_of_command(key, value))
@@ -187,14 +192,14 @@ class Clone:
             file.write(settings.formatted([("core.bare", "true")]))
         partial.rename(self.git_dir)
 
-    def _copy_settings(self) -> None:
+    def _copy_settings(self, config: Config) -> None:
         """Copy the user's git config, ignore rules and attributes into the clone."""
-        checkout, present = self._checkout, _config(self.git)
+        checkout, present = self._checkout, self.git.config()
         local = [entry for _, origin, entry in present if origin == f"file:{self.git_dir / 'config'}"]
         self.format_settings = [entry for entry in local if _FORMAT.fullmatch(entry[0])]
         users = [
             (origin, (key, self._absolute(value) if _REMOTE_URL.fullmatch(key) else value))
-            for scope, origin, (key, value) in _config(checkout.git)
+            for scope, origin, (key, value) in config
             if scope != "command" and not _NOT_INHERITED.fullmatch(key)
         ]
         self.user_settings = [entry for _, entry in users]
@@ -241,14 +246,6 @@ class Clone:
     def _absolute(self, url: str) -> str:
         path = self._checkout.root / url  # a relative path starts at the checkout
         return str(path) if os.path.isdir(path) else url
-
-
-def _config(git: Git) -> list[tuple[str, str, Setting]]:
-    """Return every git setting of a repository as `(scope, origin, (key, value))`."""
-    fields = git.fields("config", "--list", "-z", "--show-scope", "--show-origin")
-    entries = (entry.partition("\n") for entry in fields[2::3])
-    pairs = [(key, value if has_value else "true") for key, has_value, value in entries]
-    return list(zip(fields[::3], fields[1::3], pairs, strict=True))
 
 
 def _spellings(path: Path) -> tuple[Path, Path]:

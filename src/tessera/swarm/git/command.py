@@ -20,6 +20,8 @@ from tessera.core.runtime import Runtime
 from tessera.swarm.git import ref_files
 
 NETWORK_SECONDS: Final = 600.0  # time limit of a fetch or push
+FACTS_MAX: Final = 1_000
+FACT_BYTES_MAX: Final = 10_000
 LOCK_TRIES: Final = 5
 LOCK_RETRY_SECONDS: Final = 0.3
 DISK_FULL: Final = re.compile("No space left|quota exceeded|out of diskspace|unable to write", re.IGNORECASE)
@@ -55,9 +57,21 @@ _OVERRIDES: Final = (
     "submodule.recurse=false",
 )
 _READ_ONLY: Final = frozenset(
-    ("cat-file", "diff-files", "diff-index", "diff-tree", "log", "ls-files", "merge-base", "rev-list")
+    (
+        "cat-file",
+        "diff-files",
+        "diff-index",
+        "diff-tree",
+        "log",
+        "ls-files",
+        "merge-base",
+        "rev-list",
+        "rev-parse",
+    )
 )
+_COMMIT_REFS: Final = ("HEAD", "refs/heads/", "refs/remotes/", "refs/tessera/fetched/")  # these name no tags
 _NO_HOOKS: Final = f"core.hooksPath={os.devnull}"  # `--no-verify` skips only some hooks
+Config = list[tuple[str, str, tuple[str, str]]]
 
 
 class GitError(Exception):
@@ -100,6 +114,8 @@ class Git:
     # Given a command's name and `work_tree`, provides the directory that the command uses instead.
     files_for: Callable[[str, Path], AbstractContextManager[Path]] = lambda _, path: nullcontext(path)
     runtime: Runtime | None = None  # waits for locks; commands that only read need none
+    # Results that depend only on object ids. None if the user may rewrite history with `git replace`.
+    facts: dict[tuple[str, ...], bytes] | None = None
 
     def run(
         self,
@@ -125,7 +141,7 @@ class Git:
         for attempt in range(1, LOCK_TRIES + 1):
             self.synchronize()
             with self.files_for(name, self.work_tree) if self.work_tree else nullcontext() as work_tree:
-                git = replace(self, work_tree=work_tree)
+                git = self if work_tree is self.work_tree else replace(self, work_tree=work_tree)
                 argv = ["git", *options, *git._location(), *args]
                 result = git._execute(argv, stdin, {**self.env, **(env or {})}, timeout, pass_fds)
             if name not in _READ_ONLY:
@@ -164,18 +180,27 @@ class Git:
 
     def resolve(self, revision: str) -> str | None:
         """Return the id of the commit that a revision names, or None if there is no such commit."""
-        if self.git_dir is not None and revision.startswith(("HEAD", "refs/heads/")):  # saves a process
+        if self.git_dir is not None and revision.startswith(_COMMIT_REFS):  # saves a process
             self.synchronize()
             if commit := ref_files.loose_commit(self.git_dir, revision):
                 return commit
-            if ref_files.is_absent(self.git_dir, revision):
-                return None
+            if (refs := ref_files.listed(self.git_dir, [revision])) is not None:
+                return refs.get(revision)
         args = ("rev-parse", "--verify", "--quiet", "--end-of-options", f"{revision}^{{commit}}")
         return self.text(*args, exit_codes=(0, 1)) or None
 
     def is_ancestor(self, commit: str, descendant: str) -> bool:
         """Return True if `commit` is an ancestor of `descendant`, or the same commit."""
-        return commit == descendant or self.succeeds("merge-base", "--is-ancestor", commit, descendant)
+        try:
+            if commit != descendant:
+                self._fact("merge-base", "--is-ancestor", commit, descendant)
+        except GitError:
+            return False
+        return True
+
+    def tree(self, commit: str) -> str:
+        """Return the id of a commit's tree."""
+        return self._fact("rev-parse", f"{commit}^{{tree}}").decode().strip()
 
     def merges_cleanly(self, one: str, other: str) -> bool:
         """Return True if two commits merge without conflicts.
@@ -187,19 +212,40 @@ class Git:
     def refs(self, *args: str) -> dict[str, str]:
         """Map the full names of refs to their object ids. `args` are passed to `git for-each-ref`."""
         self.synchronize()
-        git_dir = self.git_dir
-        if git_dir and args and all(arg.endswith("/") and ref_files.is_absent(git_dir, arg) for arg in args):
-            return {}
+        names = [arg for arg in args if not arg.startswith("--")]
+        refs = ref_files.listed(self.git_dir, names or ["refs/"]) if self.git_dir else None
+        if refs is not None and (not refs or len(names) == len(args)):  # saves a process
+            return refs
         lines = self.run("for-each-ref", "--format=%(refname) %(objectname)", *args).splitlines()
         return {name: commit for name, _, commit in (os.fsdecode(line).rpartition(" ") for line in lines)}
 
+    def checked_out_in(self, ref: str) -> Path | None:
+        """Return the working tree in which the branch with the full name `ref` is checked out, or None."""
+        if self.git_dir and (heads := ref_files.checked_out(self.git_dir)) is not None:  # saves a process
+            holders = [git_dir for git_dir, head in heads.items() if head == ref]
+            if not holders:
+                return None
+            if self.work_tree and holders == [self.work_tree / ".git"]:
+                return self.work_tree
+        lines = self.text("for-each-ref", "--format=%(refname) %(worktreepath)", ref)
+        paths = dict(line.split(" ", 1) for line in lines.splitlines())
+        return Path(path) if (path := paths.get(ref)) else None
+
+    def config(self) -> Config:
+        """Return every git setting of the repository as `(scope, origin, (key, value))`."""
+        fields = self.fields("config", "--list", "-z", "--show-scope", "--show-origin")
+        entries = (entry.partition("\n") for entry in fields[2::3])
+        pairs = [(key, value if has_value else "true") for key, has_value, value in entries]
+        return list(zip(fields[::3], fields[1::3], pairs, strict=True))
+
     def changed_files(self, before: str, after: str) -> list[str]:
         """Return the paths that differ between two commits."""
-        return self.fields("diff-tree", "-r", "-z", "--name-only", "--no-renames", before, after)
+        return self.changed_and_added_files(before, after)[0]
 
     def changed_and_added_files(self, before: str, after: str) -> tuple[list[str], list[str]]:
         """Return `(changed, added)`: the paths that differ between two commits, and the new paths."""
-        fields = self.fields("diff-tree", "-r", "-z", "--name-status", "--no-renames", before, after)
+        output = self._fact("diff-tree", "-r", "-z", "--name-status", "--no-renames", before, after)
+        fields = os.fsdecode(output).split("\0")[:-1]
         statuses, names = fields[::2], fields[1::2]
         return names, [name for status, name in zip(statuses, names, strict=True) if status == "A"]
 
@@ -222,6 +268,17 @@ class Git:
             env={"GIT_NO_LAZY_FETCH": "0"} if is_local else None,  # the source may be a partial clone
             timeout=NETWORK_SECONDS,
         )
+
+    def _fact(self, *args: str) -> bytes:
+        """Run a query, or reuse its result if it has succeeded before and names objects only by their ids."""
+        revisions = (arg.removesuffix("^{tree}") for arg in args[1:] if not arg.startswith("-"))
+        if self.facts is None or not all(map(ref_files.OBJECT_ID.fullmatch, revisions)):
+            return self.run(*args)
+        if (output := self.facts.get(args)) is None and len(output := self.run(*args)) <= FACT_BYTES_MAX:
+            if len(self.facts) >= FACTS_MAX:
+                self.facts.clear()
+            self.facts[args] = output
+        return output
 
     def _location(self) -> list[str]:
         if self.git_dir is None:

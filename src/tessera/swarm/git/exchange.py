@@ -60,14 +60,16 @@ class Exchange:
         self._git = git
         self._own = git.git_dir
         self._agent = agent
+        self._mutex = self._own / _MUTEX
 
     def branch_ref(self) -> str | None:
         """Return the ref of the task's branch, or None if the worktree has no branch.
 
         This is the only branch that the agent can update in Tessera's clone.
         """
-        branch = ref_files.text(self._own, BRANCH_FILE)
-        return ref_files.head_ref(self._own) or (HEADS + branch if branch else None)
+        if ref := ref_files.head_ref(self._own):
+            return ref
+        return HEADS + branch if (branch := ref_files.text(self._own, BRANCH_FILE)) else None
 
     def synchronize(self) -> None:
         """Sync the worktree's two git directories: the agent's untrusted one and Tessera's own.
@@ -76,11 +78,14 @@ class Exchange:
         have missing or corrupt objects, discard those commits and raise `GitError`. The working files are
         kept.
         """
-        with locked(self._own / _MUTEX):
-            stored, record = content_of(self._own / RECORD), _Record()
+        with locked(self._mutex):
+            stored, record = (
+                untrusted_files.read(self._own, RECORD, ref_files.TEXT_BYTES_MAX) or b"",
+                _Record(),
+            )
             with suppress(msgspec.DecodeError):
                 record = msgspec.msgpack.decode(stored, type=_Record)
-            if not record.items or not os.path.lexists(self._agent.path / "HEAD"):
+            if not record.items or not os.path.lexists(f"{self._agent.path}/HEAD"):
                 self._agent.create()
             problem = self._exchange_refs(record)
             self._exchange_index(record)
@@ -96,7 +101,7 @@ class Exchange:
 
     def receive_commit(self, commit: str) -> None:
         """Copy one of the agent's commits to the clone. Raise `InvalidObjects` if it is damaged."""
-        with locked(self._own / _MUTEX):
+        with locked(self._mutex):
             self._receive_objects([f"{commit}^{{commit}}"], list(filter(None, [self._git.resolve("HEAD")])))
 
     def _exchange_refs(self, record: _Record) -> InvalidObjects | None:

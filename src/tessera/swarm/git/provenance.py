@@ -25,6 +25,8 @@ def replacements(git: Git, tip: str, *since: str) -> dict[str, str]:
     The pairs are read from `Source-Commit` trailers in `git log tip ^since`. An id in `since` that the
     repository does not have is ignored.
     """
+    if tip in since:
+        return {}
     entries = git.fields(
         *("log", "-z", "--format=%H%n%B", "--fixed-strings", f"--grep={SOURCE_TRAILER}: "),
         *("--ignore-missing", tip, *(f"^{commit}" for commit in since), "--"),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -12,8 +13,9 @@ from tessera.core import untrusted_files
 SYMBOLIC: Final = "ref: "
 OBJECT_ID: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 TEXT_BYTES_MAX: Final = 100_000_000
-_SEARCHED_BYTES_MAX: Final = 1_000_000  # git searches a larger `packed-refs` faster
-_BRANCH: Final = re.compile(r"refs/heads/[\w/+-]+(\.[\w+-][\w/+-]*)*", re.ASCII)  # no revision syntax
+_SEARCHED_BYTES_MAX: Final = 200_000  # git searches a larger `packed-refs` faster
+_LISTED_ENTRIES_MAX: Final = 100  # git reads more files faster
+_PLAIN_REF: Final = re.compile(r"refs/[\w/+-]*(\.[\w+-][\w/+-]*)*", re.ASCII)  # no revision syntax
 _ON_BRANCH: Final = re.compile(SYMBOLIC + r"(refs/[^\x00-\x20~^:]+)")
 
 
@@ -53,37 +55,68 @@ def loose_commit(git_dir: Path, revision: str) -> str | None:
     value = text(git_dir, "HEAD") if revision == "HEAD" else SYMBOLIC + revision
     if value and value.startswith(SYMBOLIC):
         ref = value.removeprefix(SYMBOLIC)
-        value = text(_common(git_dir), ref) if _BRANCH.fullmatch(ref) else None
+        value = text(_common(git_dir), ref) if _PLAIN_REF.fullmatch(ref) else None
     return value if value and OBJECT_ID.fullmatch(value) else None
 
 
-def is_absent(git_dir: Path, name: str) -> bool:
-    """Return True if the branch `name` certainly does not exist, and False if it exists or might.
+def listed(git_dir: Path, names: Sequence[str]) -> dict[str, str] | None:
+    """Map the refs at or below `names` to their object ids, in a repository that no agent can write.
 
-    If `name` ends in a slash, check that no branch has that prefix.
+    Return None if git has to be asked, because there are many refs or their files are unusual.
     """
-    if not _BRANCH.fullmatch(name):
-        return False
-    common = _common(git_dir)
-    path = os.path.join(common, name)
-    try:
-        if os.listdir(path) and name.endswith("/"):
-            return False
-    except FileNotFoundError:
-        if os.path.islink(path) or not os.path.isdir(os.path.join(common, "refs", "heads")):
-            return False
-    except OSError:  # the branch has a file, or the refs are not stored in files
-        return False
+    common, values = _common(git_dir), {}
+    if not (all(map(_PLAIN_REF.fullmatch, names)) and os.path.isdir(f"{common}/refs/heads")):
+        return None
+    entries = [name.removesuffix("/") for name in names]
+    prefixes = tuple(f"{name}/" for name in entries)
+    for name in entries:
+        path = f"{common}/{name}"
+        if len(entries) > _LISTED_ENTRIES_MAX or name.endswith(".lock") or os.path.islink(path):
+            return None
+        try:
+            entries += (f"{name}/{entry}" for entry in os.listdir(path))
+        except NotADirectoryError:
+            values[name] = text(common, name) or ""
+        except FileNotFoundError:
+            continue
+        except OSError:
+            return None
     # Git packs a ref before it deletes the ref's file, so this order misses none.
     content = untrusted_files.read(common, "packed-refs", _SEARCHED_BYTES_MAX)
-    if content is None:
-        return not os.path.lexists(common / "packed-refs")
-    return os.fsencode(f" {name}" if name.endswith("/") else f" {name}\n") not in content
+    if content is None and os.path.lexists(f"{common}/packed-refs"):
+        return None
+    for value, _, name in (line.partition(" ") for line in os.fsdecode(content or b"").split("\n")):
+        if f"{name}/".startswith(prefixes):
+            values.setdefault(name, value)
+    refs = {
+        name: values.get(value.removeprefix(SYMBOLIC), value)
+        for name, value in sorted(values.items())
+        if name in names or name.startswith(prefixes)
+    }
+    is_plain = all(_PLAIN_REF.fullmatch(name) and OBJECT_ID.fullmatch(value) for name, value in refs.items())
+    return refs if is_plain else None
+
+
+def checked_out(git_dir: Path) -> dict[Path, str] | None:
+    """Map the git directory of each worktree to its branch's ref. Return None if git has to be asked."""
+    common, heads = Path(os.path.normpath(_common(git_dir))), {}
+    try:
+        linked = list((common / "worktrees").iterdir()) if (common / "worktrees").exists() else []
+    except OSError:
+        return None
+    for directory in (common, *linked):
+        if ref := head_ref(directory):
+            heads[directory] = ref
+            if not (loose_commit(common, ref) or listed(common, [ref])):  # it may be a symbolic ref
+                return None
+        elif not OBJECT_ID.fullmatch(text(directory, "HEAD") or ""):
+            return None
+    return heads
 
 
 def _common(git_dir: Path) -> Path:
     """Return the directory with the branches, which linked worktrees share."""
-    return git_dir / (text(git_dir, "commondir") or "")
+    return git_dir / name if (name := text(git_dir, "commondir")) else git_dir
 
 
 def packed(git_dir: Path) -> dict[str, str]:

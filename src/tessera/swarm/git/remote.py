@@ -79,7 +79,8 @@ class Remote:
         self._clone = clone
         self._git = checkout.git
         self._credentials = Credentials(checkout.git, forge, clone.runtime)
-        self._is_configured = is_configured(checkout, name)
+        keys = {key for *_, (key, _) in checkout.initial_config}
+        self._is_configured = f"remote.{name}.url" in keys or is_configured(checkout, name)
         # A URL can contain a token, which must not appear in messages.
         self.label = name if self._is_configured else "the remote"
         self.argument = URL_SECRETS.sub("", name)  # for commands that the user should run

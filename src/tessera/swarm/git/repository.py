@@ -52,7 +52,8 @@ class Repository:
         if self._forge is not None:
             require_command_outside(self._forge, self.root)
         sign = self.landing.sign
-        self.signs = checkout.git.is_enabled("commit.gpgSign") if sign is None else sign
+        is_set = any(key == "commit.gpgsign" for *_, (key, _) in checkout.initial_config)
+        self.signs = is_set and checkout.git.is_enabled("commit.gpgSign") if sign is None else sign
         try:
             self.clone = clone = Clone(checkout, runtime, say, hides_credentials=self._forge is not None)
             self.branches = Branches(checkout, clone)

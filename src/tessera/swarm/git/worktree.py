@@ -90,10 +90,10 @@ class Worktree:
         The agent's git directory is created if necessary. `self.git` calls this before every git command.
         """
         try:
-            if self.git_dir.exists() and not self._guard.exists():
+            if not self._guard.exists() and self.git_dir.exists():
                 script = _GUARD.format(git_dir=shlex.quote(str(self.git_dir)))
                 untrusted_files.write(self.git_dir, "tessera-guard/git", os.fsencode(script), mode=0o700)
-            if (self.git_dir / COMPLETE).exists():
+            if os.path.exists(f"{self.git_dir}/{COMPLETE}"):
                 self._exchange.synchronize()
         except OSError as error:
             raise GitError(f"cannot access the repository of the worktree {self.path}: {error}") from error
@@ -237,20 +237,23 @@ class Worktree:
         because of line-ending rules.
         """
         self._mark_generated()
-        self._reveal_hidden_files()
-        pathspecs = [".", *(f":(exclude,literal){name}" for name in self._untouched())]
+        listing = self.git.fields("ls-files", "-v", "--cached", "--modified", "-z")
+        unusual = [(entry[0], entry[2:]) for entry in listing if entry[0] != "H"]
+        self._reveal_hidden_files(unusual)
+        untouched = self._untouched() if unusual else []
+        pathspecs = [".", *(f":(exclude,literal){name}" for name in untouched)]
         self.git.run(
             *("-c", "core.sparseCheckout=false", "add", "--all" if new_files else "--update"),
             *("--pathspec-from-file=-", "--pathspec-file-nul"),
             stdin=joined(pathspecs),
         )
 
-    def _reveal_hidden_files(self) -> None:
+    def _reveal_hidden_files(self, entries: list[tuple[str, str]]) -> None:
         """Clear the assume-unchanged and skip-worktree flags, which make git overlook changes.
 
-        Files that a sparse checkout omits stay marked as skip-worktree.
+        `entries` are tags and paths from `git ls-files -v`. Files that a sparse checkout omits stay marked as
+        skip-worktree.
         """
-        entries = [(entry[0], entry[2:]) for entry in self.git.fields("ls-files", "-v", "-z")]
         assumed = [name for tag, name in entries if tag in "hs"]
         skipped = [name for tag, name in entries if tag in "Ss" and os.path.lexists(self.path / name)]
         for option, names in (("--no-assume-unchanged", assumed), ("--no-skip-worktree", skipped)):
@@ -266,13 +269,15 @@ class Worktree:
         self.synchronize()
         return (self.git_dir / "MERGE_HEAD").exists()
 
-    def commit(self, message: str, *, sign: bool = False, amend: bool = False) -> bool:
+    def commit(
+        self, message: str, *, sign: bool = False, amend: bool = False, is_staged: bool = False
+    ) -> bool:
         """Commit what is staged, without hooks. Return False if there was nothing to commit.
 
         If signing fails, commit without a signature so that no work is lost. The merge worker later replaces
-        such commits with signed ones if signing is required.
+        such commits with signed ones if signing is required. Set `is_staged` if a file is known to be staged.
         """
-        if not (amend or self.is_merging() or self.staged_files()):
+        if not (amend or is_staged or self.is_merging() or self.staged_files()):
             return False
         command = ["commit", "--quiet", "--allow-empty", "--cleanup=whitespace", "--file=-"]
         command += ["--amend"] if amend else []

@@ -16,6 +16,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked, try_lock
 from tessera.swarm.git import markerless_conflicts, ref_files, submodules
 from tessera.swarm.git.branches import Branches
@@ -115,7 +116,8 @@ class Worktrees:
             worktree.git.run("reset", "--quiet", "--hard", commit, pass_fds=[lock])
             if branch is not None:
                 worktree.git.run("update-ref", HEADS + branch, commit, "")
-                worktree.git.run("symbolic-ref", "HEAD", HEADS + branch)
+                with atomic_write(worktree.git_dir / "HEAD") as file:
+                    file.write(os.fsencode(f"{ref_files.SYMBOLIC}{HEADS}{branch}\n"))
         return worktree
 
     @contextmanager

@@ -56,15 +56,17 @@ class Destination:
 
         Return False if the branch has moved since `base`, or if the user has edited an affected file.
         """
+        self._repository.clone.export_commit(commit)
+        obstacle = self._branch.fast_forward(base.commit, commit)
+        if obstacle is None:
+            return True
         try:
             self.require_clear(base.commit, commit)
         except Blocked:  # the user edited a file during the check; merging again finds the affected branch
             return False
-        self._repository.clone.export_commit(commit)
-        obstacle = self._branch.fast_forward(base.commit, commit)
-        if obstacle is not None and self._repository.local_target() == base.commit:
+        if self._repository.local_target() == base.commit:
             raise Blocked(Kind.CHECKOUT, obstacle)
-        return obstacle is None
+        return False
 
     def forget(self, works: Sequence[Work]) -> None:
         """Clean up on the remote after `works` are merged. Without a remote, this does nothing."""

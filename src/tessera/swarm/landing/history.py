@@ -60,7 +60,7 @@ class History:
         if strategy in (None, "merge") and not squashed and self._is_signed_enough(onto, work.commit):
             subject = "" if strategy else f"Merge {work.branch}\n\n"
             tip = self.commit(tree, [onto, work.commit], subject + message)
-        elif tree == self._git.text("rev-parse", f"{onto}^{{tree}}"):
+        elif tree == self._git.tree(onto):
             return onto
         else:
             trailers = [*trailers_of(message), *sources]
@@ -135,7 +135,7 @@ class History:
             tip = self.commit(
                 worktree.git.text("write-tree"), [tip], with_trailers(message, added), env=author
             )
-        return tip if self._git.text("rev-parse", f"{tip}^{{tree}}") == tree else None
+        return tip if self._git.tree(tip) == tree else None
 
     def _describe_conflicts(self, target: str, branch: str, files: Sequence[str]) -> str:
         """List the conflicting files, and the commits that changed them on each side."""

@@ -210,7 +210,8 @@ class MergeQueue:
         if held := hold_for_approval(self._repository, candidate, base.commit):
             return held
         if (tip, work.commit) not in self._merged:
-            if provenance.landed_as(git, work.commit, tip, *work.bases):
+            # `_without_landed` has already searched the target branch.
+            if tip != base.tip and provenance.landed_as(git, work.commit, tip, *work.bases):
                 return tip
             added = self._history.add(worktree, tip, candidate)
             if not isinstance(added, str):

@@ -69,7 +69,7 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     git, target, work = repository.clone.git, repository.target, candidate.work
     log = ("log", "--format=%h %s", "--max-count=5", *work.bases, f"^{base}", "--")
     reasons = []
-    if work.bases and (foreign := git.text(*log)):
+    if {*work.bases} - {base} and (foreign := git.text(*log)):
         reasons.append(f"It started from commits that would land with it:\n{foreign}")
     if cancelled := _cancelled_work(git, candidate, base):
         reasons.append(f"It includes work whose landing was cancelled: {', '.join(cancelled)}")

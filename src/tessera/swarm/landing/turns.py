@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from typing import Final
 
@@ -41,7 +42,7 @@ class Turns:
         self._queues = [tasks.queue_for(queue) for queue in spec.queues]
         self._polling = asyncio.Lock()
         self._poll_at_us = 0
-        self._has_claimed = False
+        self._claimed = Future[None]()  # completed from a handler's thread
 
     async def may_claim(self) -> float:
         """Return 0 if the worker may claim a merge task now, or else the seconds to wait.
@@ -50,9 +51,10 @@ class Turns:
         """
         try:
             async with asyncio.timeout(2 * POLL_SECONDS), self._polling:
-                while not self._has_claimed and self._runtime.elapsed_us() < self._poll_at_us:
-                    await asyncio.sleep(POLL_SECONDS / 50)
-                self._has_claimed = False
+                delay = (self._poll_at_us - self._runtime.elapsed_us()) / SECOND_US
+                if delay > 0 and not self._claimed.done():
+                    await asyncio.wait([asyncio.wrap_future(self._claimed)], timeout=delay)
+                self._claimed = Future()
                 self._poll_at_us = self._runtime.elapsed_us() + int(POLL_SECONDS * SECOND_US)
         except TimeoutError:  # return to the worker, which may be waiting for the queue to drain
             return POLL_SECONDS / 50
@@ -60,7 +62,8 @@ class Turns:
 
     def claimed(self) -> None:
         """Record a successful claim, so that the next `may_claim` skips its polling delay."""
-        self._has_claimed = True
+        with suppress(InvalidStateError):
+            self._claimed.set_result(None)
 
     def other_lander(self) -> bool:
         """Return True if another worker holds an unexpired lease on a merge task."""

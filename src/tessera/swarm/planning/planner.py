@@ -24,9 +24,8 @@ from tessera.swarm.git.worktrees import PLAN_WORKTREE
 from tessera.swarm.planning import prompt
 from tessera.swarm.read_only import throwaway
 from tessera.swarm.read_only.agent import Agent, AgentError, OverBudget
-from tessera.swarm.runners.handler import SCRATCH_PREFIX
 from tessera.swarm.runners.task_costs import Used
-from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
+from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
 
 ROUNDS_MAX: Final = 3  # answers, including the first
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

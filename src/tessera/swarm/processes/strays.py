@@ -13,6 +13,7 @@ import os
 import signal
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from itertools import filterfalse
 from pathlib import Path
 from typing import Final
@@ -29,6 +30,7 @@ SCOPE: Final = "TESSERA_WORKTREE_SCOPE"  # `SERVERS`, or an id of one run of a c
 SERVERS: Final = "servers"  # processes that run until the worktree is released
 GRACE_SECONDS: Final = 3.0  # between SIGTERM and SIGKILL
 POLL_SECONDS: Final = 0.02
+_ENVIRONMENT_BYTES: Final = 65_536  # a larger environment skips the pre-check
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)  # repeated for processes that just forked
 _UNCLAIMED: Final = "unclaimed orphan"  # a key in the environment that is assumed for an orphan on macOS
 _claimed: Final[dict[str, dict[str, str]]] = {}  # the marks of the other orphans, by identity
@@ -158,33 +160,37 @@ def _marked(matches: Callable[[Mapping[str, str]], bool], worktree: Path | str =
         assumed = {WORKTREE: str(worktree), SCOPE: "", _UNCLAIMED: ""} if is_inside else {}
         return _claimed.get(identity_of(pid), assumed)
 
-    everyone = _environments() if HAS_PROC else hidden_environments.environments(of_orphan).items()
+    everyone = _environments(worktree) if HAS_PROC else hidden_environments.environments(of_orphan).items()
     found = (identity_of(pid) for pid, env in everyone if WORKTREE in env and matches(env))
     return list(filter(is_alive, found))
 
 
-def _environments() -> Iterator[tuple[int, Mapping[str, str]]]:
+def _environments(worktree: Path | str) -> Iterator[tuple[int, Mapping[str, str]]]:
     """Yield the id and environment of this user's other processes, on Linux.
 
-    Processes without the `TESSERA_WORKTREE` variable are skipped for speed.
+    Processes whose `TESSERA_WORKTREE` variable does not start with `worktree` are skipped for speed.
     """
-    for pid in filter(_may_be_marked, psutil.pids()):
+    for pid in filter(partial(_may_be_marked, os.fsencode(f"{WORKTREE}={worktree}")), psutil.pids()):
         with suppress(psutil.Error, OSError):  # the process has exited, or is not readable
             process = psutil.Process(pid)
             if pid != os.getpid() and process.uids().real == os.getuid():
                 yield pid, process.environ()
 
 
-def _may_be_marked(pid: int) -> bool:
-    """Return True if a process might have the environment variable `TESSERA_WORKTREE`.
+def _may_be_marked(mark: bytes, pid: int) -> bool:
+    """Return True if a process might have `mark` in its environment.
 
     This is a quick pre-check, much faster than reading the environment with psutil.
     """
     try:
-        with open(f"/proc/{pid}/environ", "rb", buffering=0) as file:
-            return WORKTREE.encode() in file.read()
+        descriptor = os.open(f"/proc/{pid}/environ", os.O_RDONLY)
+        try:
+            start = os.read(descriptor, _ENVIRONMENT_BYTES)
+        finally:
+            os.close(descriptor)
     except OSError:  # the process has exited, or is not readable
         return False
+    return mark in start or len(start) == _ENVIRONMENT_BYTES
 
 
 def _end(runtime: Runtime, find: Callable[[], list[str]]) -> int:

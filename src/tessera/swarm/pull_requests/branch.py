@@ -87,7 +87,7 @@ class Branches:
 
     def tree(self, commit: str) -> str:
         """Return the id of `commit`'s git tree."""
-        return self._git.text("rev-parse", f"{commit}^{{tree}}")
+        return self._git.tree(commit)
 
     def first_commit(self, candidate: Candidate, tip: str) -> str | NeedsChanges:
         """Build the first commit to push for a new pull request, based on the target branch's `tip`.

@@ -11,8 +11,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from markdown_it import MarkdownIt
-
 from tessera.core.redaction import MARK
 from tessera.swarm.forges.model import Comment, Forge
 from tessera.swarm.transcript import recording
@@ -46,6 +44,8 @@ def inert(text: str) -> str:
     """
     text = _MENTION.sub(rf"\1{_JOINER}", without_actions(recording.current().redact(text)))
     text = _MARKUP.sub(rf"\1{_JOINER}", text)
+    from markdown_it import MarkdownIt  # deferred: a swarm without a forge does not need it
+
     last = MarkdownIt().parse(f"{text}\n\nend")[-1]
     return f"{text}\n{last.markup}" if last.type == "fence" else text
 

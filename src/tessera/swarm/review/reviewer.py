@@ -27,13 +27,13 @@ from tessera.swarm.runners.agent_limits.accounts import Accounts
 from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.runners.agent_limits.queue_budgets import QueueBudget
 from tessera.swarm.runners.choices import choices_of
-from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX, SCRATCH_PREFIX
+from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX
 from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, used_by
 from tessera.swarm.runners.usage_limits import is_limit, paused_until
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
-from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.worker import Context
 
 ANSWERS_MAX: Final = 3  # including the first

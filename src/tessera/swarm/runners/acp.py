@@ -30,7 +30,6 @@ from tessera.swarm.runners.choices import Choice, choices_of
 from tessera.swarm.runners.conversation import Conversation, Turn, TurnFailed
 from tessera.swarm.runners.ending import Ending
 from tessera.swarm.runners.handler import (
-    SCRATCH_PREFIX,
     Settings,
     TaskHandler,
     progress_line,
@@ -45,6 +44,7 @@ from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.turn_usage import TurnUsage
 from tessera.swarm.runners.usage_limits import ProgramError
 from tessera.swarm.sandbox.policy import Access
+from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX
 from tessera.worker import Context, Failed, Park, Unfit
 from tessera.worker.command_handler import lease_environment
 

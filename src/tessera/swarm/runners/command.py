@@ -19,7 +19,7 @@ from tessera.swarm.runners import named_programs, outages, task_prompt
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.ending import Ending
-from tessera.swarm.runners.handler import SCRATCH_PREFIX, Settings, TaskHandler
+from tessera.swarm.runners.handler import Settings, TaskHandler
 from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.task_costs import Used
@@ -27,6 +27,7 @@ from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.usage_limits import ProgramError, quotes_limit
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.transcript import recording
+from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX
 from tessera.user_tasks.calls import CALL_KIND
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.circuit_breaker import CircuitBreaker

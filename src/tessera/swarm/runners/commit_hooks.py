@@ -57,10 +57,14 @@ class CommitHooks:
         self._run = run
         self._say = say
         self._directory = repository.checkout.hooks_directory()
-        if not any(map(self.runs, _HOOKS)):
+        if not self.has_any():
             self._directory = _installed_hooks(repository, worktree) or self._directory
         elif worktree.agent.is_sandboxed:
             self._directory = _readable_copy(self._directory, worktree)
+
+    def has_any(self) -> bool:
+        """Return True if there is a hook to run."""
+        return any(map(self.runs, _HOOKS))
 
     def runs(self, hook: str) -> bool:
         """Return True if hooks are enabled and the repository has a hook named `hook`."""
@@ -73,7 +77,7 @@ class CommitHooks:
         Files that the hooks fix are left staged. Raise `Rejected` if a hook rejects the change. Raise
         `Blocked` if a hook is broken and fails even without the change.
         """
-        if not any(map(self.runs, _HOOKS)):
+        if not self.has_any():
             return message
         agent = self._worktree.agent
         agent.write(_MESSAGE, message.encode(errors="replace"))

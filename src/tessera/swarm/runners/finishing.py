@@ -64,14 +64,14 @@ def commit_work(
         title = title_of(context.handover.title, lease.brief) or lease.task_id
         say(f"warning: {title}: the result does not include the work that the agent left {where}")
     hooks = CommitHooks(repository, worktree, place, run, say)
-    has_committed = worktree.commit(message, sign=repository.signs)
+    has_committed = worktree.commit(message, sign=repository.signs, is_staged=bool(files))
     if worktree.head() == place.base:
         return message
     is_squashed = squashing.drop_unchecked_history(repository, worktree, saved, hooks.runs("pre-commit"))
     _reject_copied_files(worktree, place.base)
     _reject_large_files(worktree, place.base, repository.landing.max_file_mb)
     final = hooks.run(message)
-    if is_squashed or final != message or worktree.staged_files():
+    if is_squashed or final != message or (hooks.has_any() and worktree.staged_files()):
         worktree.commit(final, sign=repository.signs, amend=has_committed or is_squashed)
     return final
 
@@ -92,7 +92,7 @@ def _require_finished(repository: Repository, worktree: Worktree, place: TaskBra
         )
     if (branch := worktree.branch()) != place.branch:
         _return_to_branch(repository, worktree, place, branch)
-    if not worktree.git.is_ancestor(place.base, "HEAD"):
+    if not worktree.git.is_ancestor(place.base, worktree.git.resolve("HEAD") or "HEAD"):
         raise Failed(
             f"the task's starting commit {place.base[:12]} is no longer on its branch, because the agent"
             " amended, rebased or reset it. The agent must not rewrite existing commits. If it needs to"

@@ -45,7 +45,6 @@ from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.user_tasks.calls import CALL_KIND
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 
-SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
 PROGRESS_CHARS_MAX: Final = 200
 _AGAIN: Final = object()  # in place of an outcome: the agent has yet to read a message
 

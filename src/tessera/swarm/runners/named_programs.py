@@ -89,8 +89,6 @@ def _is_managed(path: Path, workspaces: Workspaces) -> bool:
     """
     settings, root = workspaces.sandbox_settings, workspaces.repository.root
     writable = [root / os.path.expanduser(entry) for entry in (settings.write if settings else ())]
-    return any(
-        above.resolve().is_relative_to(directory.resolve())
-        for directory in (*homes(), *writable)
-        for above in (path, *path.parents)
-    )
+    managed = {directory.resolve() for directory in (*homes(), *writable)}
+    resolved = map(Path.resolve, (path, *path.parents))
+    return any(not managed.isdisjoint((above, *above.parents)) for above in resolved)

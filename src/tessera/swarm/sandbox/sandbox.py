@@ -12,13 +12,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.open_stores import open_stores
 from tessera.swarm import config
 from tessera.swarm.sandbox.backend import Backend
-from tessera.swarm.sandbox.bubblewrap import Bubblewrap
-from tessera.swarm.sandbox.landlock import Landlock
-from tessera.swarm.sandbox.runtime.linux import LinuxRuntime
-from tessera.swarm.sandbox.runtime.macos import MacRuntime
-from tessera.swarm.sandbox.wrapper import Wrapper
 
-BACKENDS: Final[tuple[type[Backend], ...]] = (Bubblewrap, Landlock)  # Linux's, in order of preference
 TURN_OFF: Final = (
     "To run agents with all of your own permissions instead, set `enabled = false` under [sandbox]."
 )
@@ -84,10 +78,16 @@ class Sandbox:
 
 def _candidates(settings: config.Sandbox) -> Sequence[type[Backend]]:
     """Return the backends that the settings allow on this system, in order of preference."""
+    from tessera.swarm.sandbox.bubblewrap import Bubblewrap
+    from tessera.swarm.sandbox.landlock import Landlock
+    from tessera.swarm.sandbox.runtime.linux import LinuxRuntime
+    from tessera.swarm.sandbox.runtime.macos import MacRuntime
+    from tessera.swarm.sandbox.wrapper import Wrapper
+
     is_mac = sys.platform == "darwin"
     if settings.wrapper:
         return [Wrapper]
     if settings.backend == "auto":
-        return [MacRuntime] if is_mac else BACKENDS
-    kinds: list[type[Backend]] = [*BACKENDS, MacRuntime if is_mac else LinuxRuntime]
+        return [MacRuntime] if is_mac else [Bubblewrap, Landlock]
+    kinds: list[type[Backend]] = [Bubblewrap, Landlock, MacRuntime if is_mac else LinuxRuntime]
     return [kind for kind in kinds if kind.name == settings.backend]

@@ -26,10 +26,9 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE, name_of
 from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.processes import strays
-from tessera.swarm.runners.handler import SCRATCH_PREFIX
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor.advice import LINES_MAX
-from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.user_tasks.calls import UNLANDED_DAYS
 from tessera.wake.processes import started
 

@@ -15,7 +15,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.store_urls import is_service
 from tessera.core.supervised_process import Part
 from tessera.library import Tessera
-from tessera.swarm import gates, poller
+from tessera.swarm import gates
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.dependencies.task_status import is_success
@@ -33,6 +33,7 @@ from tessera.swarm.supervisor.preflight import Preflight
 from tessera.swarm.supervisor.processes import Signals, stop_all, worker_part
 from tessera.swarm.supervisor.progress import OpenQuestions
 from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX
 
 if TYPE_CHECKING:
     from tessera.swarm.supervisor.app_workers import AppWorkers
@@ -144,7 +145,7 @@ class RunningSwarm:
     def _define_queues(self) -> None:
         existing = {queue.name for queue in self._store.queues()}
         queues = self._swarm.queues
-        polling = [poller.queue_for(queues)] if self._polls else []
+        polling = [queues[0] + POLLING_QUEUE_SUFFIX] if self._polls else []
         for queue in (*queues, *map(landing_tasks.queue_for, queues), *polling):
             if queue in existing:
                 continue
@@ -212,6 +213,8 @@ class RunningSwarm:
         queues = self._swarm.queues
         if not self._polls:
             return True
+        from tessera.swarm import poller
+
         progress = poller.progress_since(self._store, queues, self._drain.started_at)
         if progress is not None and progress.failures >= poller.FAILURES_MAX:
             self._say("stopping: the forge cannot be polled, so its issues may have more work")

@@ -78,6 +78,8 @@ def copy(repository: Repository, worktree: Worktree) -> None:
 
 def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
     """Yield the checkout's untracked files for Claude Code subagents, commands and skills."""
+    if not any(os.path.lexists(checkout.root / name) for name in _EXTENSIONS):
+        return
     for entry in checkout.git.fields("ls-files", "--others", "-z", "--", *_EXTENSIONS):
         if (checkout.root / entry).is_file():
             yield entry

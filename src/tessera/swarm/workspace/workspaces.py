@@ -30,6 +30,7 @@ from tessera.swarm.transcript import recording
 from tessera.swarm.workspace import agent_settings
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
+SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
 _PREPARATION: Final = "tessera-preparation"  # exists from the start of setup until teardown has run
 # Teardown gets these variables as setup did. Others may hold secrets, so they are not written to disk.
 _RECORDED: Final = ("TESSERA_TASK_ID", "TESSERA_QUEUE", "TESSERA_KIND", "TESSERA_WORKER", "TESSERA_ATTEMPT")

@@ -20,7 +20,7 @@ from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.processes import caches, strays
-from tessera.swarm.runners.handler import SCRATCH_PREFIX, Settings
+from tessera.swarm.runners.handler import Settings
 from tessera.swarm.runners.live import listing, own_modules
 from tessera.swarm.runners.live.activity import Activity
 from tessera.swarm.runners.live.events import Event
@@ -32,7 +32,7 @@ from tessera.swarm.runners.program_access import program_access, user_environmen
 from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.sandbox.sandbox import Sandbox
-from tessera.swarm.workspace.workspaces import SetupFailed
+from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, SetupFailed
 from tessera.wake import message_text
 
 SEARCH_SECONDS: Final = 10  # between searches for the current conversation, which the user can replace
