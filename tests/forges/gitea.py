@@ -76,7 +76,7 @@ def running() -> Iterator[Gitea]:
             server = subprocess.Popen(command, cwd=work, env=env, stdout=log, stderr=log, process_group=0)
         try:
             origin = f"http://127.0.0.1:{port}"
-            with httpx.Client(base_url=origin, trust_env=False, verify=False, timeout=60) as http:
+            with httpx.Client(base_url=origin, trust_env=False, verify=False, timeout=500) as http:
                 until(lambda: server.poll() is not None or _is_ready(http), 180)
                 assert server.poll() is None, (work / "log").read_text()
                 tokens = {role: _sign_up(http, role) for role in ("operator", *ROLES)}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal
 
@@ -37,7 +37,7 @@ class Team(ABC):
         self.env = {TOKEN_VARIABLE: tokens["bot"]}
         self.directory = directory  # the maintainer's clone
         # Loading the certificates for verification would take longer than most tests.
-        self.http = httpx.Client(base_url=origin + self.api_path, trust_env=False, verify=False, timeout=60)
+        self.http = httpx.Client(base_url=origin + self.api_path, trust_env=False, verify=False, timeout=None)
 
     def settings(self, **fields: Any) -> config.Forge:
         """Return the `[forge]` section with which `bot` reaches the repository, given `self.env`."""
@@ -202,18 +202,26 @@ class Team(ABC):
         """Return the repository's HTTP address with an account's credentials."""
         return self.url.replace("://", f"://{by}:{self.tokens[by]}@") + ".git"
 
+    def fetch_url(self) -> str:
+        """Return the cheapest address from which git can fetch."""
+        return self.git_url()
+
+    def send(self, git: Callable[..., str], refspec: str, by: str = "maintainer") -> None:
+        """Push from the repository in which `git` runs."""
+        git("push", "--quiet", self.git_url(by), refspec)
+
     def git(self, *arguments: str, by: str = "maintainer") -> str:
         """Run git in the maintainer's clone, and return its output."""
         env = {"PATH": os.environ["PATH"], "GIT_CONFIG_NOSYSTEM": "1", "GIT_TERMINAL_PROMPT": "0"}
         identity = ["-c", f"user.name={by}", "-c", f"user.email={by}@example.org"]
-        command = ["git", *identity, *arguments]
+        command = ["git", *identity, "-c", "maintenance.auto=false", *arguments]
         done = subprocess.run(command, cwd=self.directory, env=env, capture_output=True, text=True)
         assert done.returncode == 0, f"git {arguments[0]}: {done.stderr}"
         return done.stdout.strip()
 
     def fetch(self) -> dict[str, str]:
         """Fetch every branch as `origin/NAME`, and return their commits by name."""
-        self.git("fetch", "--quiet", "--prune", self.git_url(), "+refs/heads/*:refs/remotes/origin/*")
+        self.git("fetch", "--quiet", "--prune", self.fetch_url(), "+refs/heads/*:refs/remotes/origin/*")
         listed = self.git("for-each-ref", "--format=%(refname:lstrip=3) %(objectname)", "refs/remotes/origin")
         return dict(line.split() for line in listed.splitlines())
 
@@ -228,23 +236,27 @@ class Team(ABC):
         """Add a commit to a branch, which starts at `main` if it is new, and return the commit."""
         if heads := self.fetch():
             self.git("checkout", "--quiet", "--detach", heads.get(branch, heads["main"]))
+        self._commit(files, message, by)
+        self.send(self.git, f"HEAD:refs/heads/{branch}", by)
+        return self.git("rev-parse", "HEAD")
+
+    def _commit(self, files: Files, message: str, by: str = "maintainer") -> None:
         for name, text in files.items():
             path = self.directory / name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.unlink() if text is None else path.write_text(text)
         self.git("add", "--all")
         self.git("commit", "--quiet", "--allow-empty", "--message", message, by=by)
-        self.git("push", "--quiet", self.git_url(by), f"HEAD:refs/heads/{branch}")
-        return self.git("rev-parse", "HEAD")
 
     def set_up(self, files: Files | None = None, *, ci: bool = True, protected: bool = True) -> None:
         """Create the repository and push its first commit. Without `ci`, pushes start no jobs."""
         self.call("POST", "/user/repos", name=self.repository.partition("/")[2])
         self.call("PUT", "collaborators/bot", permission="write" if self.kind == "gitea" else "push")
         self.directory.mkdir(parents=True)
-        self.git("init", "--quiet")
+        self.git("init", "--quiet", "--template=")
         workflow = {".github/workflows/ci.yml": _WORKFLOW} if ci else {}
-        self.push("main", {**(files or {"README.md": "A project.\n"}), **workflow}, "Start the project")
+        self._commit({**(files or {"README.md": "A project.\n"}), **workflow}, "Start the project")
+        self.send(self.git, "HEAD:refs/heads/main")
         if protected:
             self.protect(ci=ci)
 

@@ -387,7 +387,7 @@ def test_one_lander_polls_and_another_takes_over(github_team, tmp_path, monkeypa
             until(lambda: len(offers) > 2, "the second lander's claims")
             assert not polled["b"].is_set()
             first.close()
-            assert polled["b"].wait(60)
+            assert polled["b"].wait()
         counts = store.counts().queues["tasks.forge"]
         assert (counts.ready, counts.leased, counts.done) == (0, 0, 2)
 

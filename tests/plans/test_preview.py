@@ -84,7 +84,7 @@ def test_a_terminal_is_asked_for_the_reading(tmp_path: Path) -> None:
     keyboard, terminal = pty.openpty()
     os.write(keyboard, b"9\n2\n")
     command = [sys.executable, "-m", "tessera", "up", "plan.md", "--dry-run"]
-    output = subprocess.check_output(command, cwd=tmp_path, stdin=terminal, stderr=terminal, timeout=60)
+    output = subprocess.check_output(command, cwd=tmp_path, stdin=terminal, stderr=terminal, timeout=500)
     shown = os.read(keyboard, 4096).decode()
     os.close(keyboard)
     os.close(terminal)

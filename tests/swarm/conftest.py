@@ -2,14 +2,30 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.swarm import forking
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import IDENTITY, Project
 from tests.swarm.shell_swarm import Swarm
+
+
+@pytest.fixture(scope="module", autouse=True)
+def fork_python() -> Iterator[None]:
+    """Fork the swarm's Python processes, which saves their imports."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(subprocess, "Popen", forking.Popen)
+        yield
+
+
+@pytest.fixture
+def new_interpreters(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Start Python processes as usual, for a test of their imports, command lines or environments."""
+    monkeypatch.setattr(subprocess, "Popen", forking.PlainPopen)
 
 
 @pytest.fixture

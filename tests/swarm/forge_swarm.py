@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+import math
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -28,6 +30,14 @@ from tests.system.agents.waiting import until
 SOON_US = 10 * SECOND_US  # a landing with a longer delay runs only if the watcher wakes it
 
 
+def skipping_sleeps() -> Runtime:
+    """Return a runtime whose sleeps only advance its monotonic clock, such as those that pace writes."""
+    real, skipped = real_runtime(), list[float]()
+    return dataclasses.replace(
+        real, elapsed_us=lambda: real.elapsed_us() + math.ceil(sum(skipped) * SECOND_US), sleep=skipped.append
+    )
+
+
 class ForgeSwarm(Swarm):
     """A project whose remote is a team's repository, which must not be protected yet.
 
@@ -48,11 +58,14 @@ class ForgeSwarm(Swarm):
         self.label: str | None = None
         self.lander_store = project.store
         self.messages = self._messages
+        self._forge_clock = skipping_sleeps() if team.kind == "github" else real_runtime()
         project.env |= team.env
         workflow = ".github/workflows/ci.yml"
         project.commit(workflow, (team.directory / workflow).read_text())
-        project.git("remote", "add", "origin", team.git_url())
-        project.git("push", "--quiet", "--force", "--set-upstream", "origin", "main")
+        project.git("remote", "add", "origin", team.fetch_url())
+        project.git("config", "remote.origin.pushurl", team.git_url())
+        team.send(project.git, "+main")
+        project.git("update-ref", "refs/remotes/origin/main", "main")
         self._store.define_queue(QUEUES[1], backoff_base_seconds=0)
         self._store.define_queue(poller.queue_for(QUEUES))
 
@@ -63,7 +76,7 @@ class ForgeSwarm(Swarm):
         assert spec.forge is not None
         forge_settings = msgspec.structs.replace(spec.forge, **settings)
         spec = msgspec.structs.replace(spec, forge=forge_settings)
-        with closing(open_forge(forge_settings, self.team.env, real_runtime())) as forge:
+        with closing(open_forge(forge_settings, self.team.env, self._forge_clock)) as forge:
             yield Watcher(forge, self.lander_store, spec, self.messages.append, runtime or real_runtime())
 
     def poll(self) -> None:
@@ -72,7 +85,7 @@ class ForgeSwarm(Swarm):
         assert spec.forge is not None
         with (
             mock.patch.dict(os.environ, env, clear=True),
-            closing(open_forge(spec.forge, self.team.env, real_runtime())) as forge,
+            closing(open_forge(spec.forge, self.team.env, self._forge_clock)) as forge,
         ):
             poller.Mirror(forge, self.lander_store, spec, self.messages.append, real_runtime()).poll(
                 lambda _: False
@@ -144,7 +157,7 @@ class ForgeSwarm(Swarm):
         assert spec.forge is not None
         with (
             mock.patch.dict(os.environ, env, clear=True),
-            closing(open_forge(spec.forge, env, real_runtime())) as forge,
+            closing(open_forge(spec.forge, env, self._forge_clock)) as forge,
         ):
             say = self.messages.append
             self._run(

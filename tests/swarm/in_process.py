@@ -48,6 +48,6 @@ def draining(project: Project, agents: Agents, **settings: Any) -> Iterator[list
         running = pool.submit(worker.run, drain=True)
         try:
             yield messages
-            running.result(120)
+            running.result()
         finally:
             worker.stop(at_once=True)

@@ -11,12 +11,14 @@ from contextlib import contextmanager
 from itertools import takewhile
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from tessera.core.runtime import real_runtime
 from tessera.swarm import blockers
 from tessera.swarm.attestation import archive
 from tessera.swarm.config import Landing, Provenance
 from tessera.swarm.lander import create_worker
+from tessera.swarm.landing import turns
 from tessera.swarm.spec import WorkerSpec
 from tests.swarm.project import Project
 from tests.system.agents.waiting import until
@@ -77,12 +79,26 @@ def lander(project: Project, publish: bool = False, **settings: Any) -> Iterator
         poll_seconds=0.05,
         provenance=Provenance(publish),
     )
-    with ThreadPoolExecutor(1) as pool:
+
+    def expects_more(_: turns.Turns, count: int) -> bool:
+        """Make a batch wait for exactly the branches that are ready, however long their claims take."""
+        ready = project.store.tasks(LANDINGS, "ready").tasks
+        leased = project.store.find_tasks(queue=LANDINGS, state="leased").tasks
+        due = [task for task in ready if not task.not_before and not is_stopping]
+        return len(due) + sum(task.worker == spec.name for task in leased) > count
+
+    is_stopping = False
+    with (
+        mock.patch.multiple(turns, QUIET_SECONDS=600, GATHER_SECONDS_MAX=600),
+        mock.patch.object(turns.Turns, "_expects_more", expects_more),
+        ThreadPoolExecutor(1) as pool,
+    ):
         worker = create_worker(spec, project.store, messages.append, real_runtime())
         running = pool.submit(worker.run)
         try:
             yield messages
         finally:
+            is_stopping = True
             until(lambda: worker.stop() or running.done(), "the lander to stop")
             running.result()
 

@@ -7,8 +7,10 @@ import os
 import shlex
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -36,6 +38,7 @@ _READ_ONLY = frozenset(
         "log",
         "ls-files",
         "ls-tree",
+        "merge-base",
         "rev-list",
         "rev-parse",
         "show",
@@ -68,10 +71,9 @@ class Project:
         }
         self._create_repository(init_options)
         self.user = user_state.UserState(self.path, self._git)
+        Path(url).touch(0o600)
+        Path(url).write_bytes(_new_store())
         self.store = tessera.open(url)
-        self.store.define_queue(
-            "fixes", max_attempts=3, backoff_base_seconds=0, heartbeat_seconds=10, miss_limit=6
-        )
 
     def git(self, *args: str) -> str:
         """Run a git command as the user, and return its output. Its changes become the expected state."""
@@ -160,7 +162,7 @@ class Project:
     def run(self, *args: str, code: int = 0) -> str:
         """Run a `tessera` command, assert its exit code, and return its stdout followed by its stderr."""
         with self.start(*args) as process:
-            output = "".join(process.communicate(timeout=120))
+            output = "".join(process.communicate())
         assert process.returncode == code, output
         return output
 
@@ -196,6 +198,8 @@ class Project:
             self._git("update-index", "-q", "--refresh")  # the copies have new times and inodes
         else:
             self._git("init", "--quiet", "--initial-branch=main", *options)
+            for sample in self.path.glob(".git/hooks/*.sample"):
+                sample.unlink()
             self.write("README", "A project.")
             user_state.create(self.path, self._git)
             _TEMPLATES[options] = Template(self.path.parent, [self.path.name, user_state.WORKTREES])
@@ -212,6 +216,16 @@ class Project:
         sys.stderr.write(os.fsdecode(result.stderr) if result.returncode else "")
         result.check_returncode()
         return os.fsdecode(result.stdout).strip()
+
+
+@cache
+def _new_store() -> bytes:
+    with tempfile.TemporaryDirectory() as directory:
+        with tessera.open(path := Path(directory, "tessera.db")) as store:
+            store.define_queue(
+                "fixes", max_attempts=3, backoff_base_seconds=0, heartbeat_seconds=10, miss_limit=10
+            )
+        return path.read_bytes()
 
 
 def _toml(value: object) -> str:

@@ -17,7 +17,10 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import Any
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
 
 SESSIONS = Path(os.environ["SCRIPTED_SESSIONS"])
 OPTIONS = [
@@ -148,6 +151,7 @@ def turn(session: str, prompt: str, model: str) -> str:
             Path(rest).touch()
             time.sleep(600)
         elif word == "think":  # block until cancelled; the next turn continues after this step
+            (SESSIONS / "thinking").touch()
             for line in sys.stdin:
                 if json.loads(line).get("method") == "session/cancel":
                     return "cancelled"

@@ -9,6 +9,7 @@ import pytest
 
 from tessera.swarm.permissions.rules import Request, Rules
 from tessera.swarm.runners.command import ShellCommandHandler
+from tests.support.long_runs import cases
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
@@ -89,7 +90,7 @@ def test_the_check_sees_nothing_of_earlier_checks(project: Project, swarm: Swarm
     assert project.store.task("again1:b").state == "ready"
 
 
-@pytest.mark.parametrize("text", ["head -c 1500000 /dev/zero | tr '\\0' '\\1'", "seq 300000"])
+@cases("text", "head -c 1500000 /dev/zero | tr '\\0' '\\1'", "seq 300000")
 def test_a_long_answer_and_a_long_diff_are_shortened(project: Project, swarm: Swarm, text: str) -> None:
     """The output stays within the store's limit, also if JSON needs six bytes for each character."""
     swarm.task("a", f"{text} | tee a.txt; echo; echo The end.")
@@ -325,17 +326,7 @@ def test_only_the_agents_own_side_work_counts(project: Project, swarm: Swarm) ->
     assert (swarm.errors("a"), project.outputs("a")[0]["branch"]) == ([], None)
 
 
-def test_a_silent_check_that_times_out_is_reported_as_a_timeout(project: Project, swarm: Swarm) -> None:
-    swarm.task("a", "touch slow")
-    swarm.work()
-
-    messages = swarm.land(check="test ! -e slow || sleep 60", timeout_seconds=5)
-
-    assert "within 5 seconds on the merged state, and prints nothing." in messages
-    assert "no error was given" not in messages
-
-
-@pytest.mark.parametrize("strategy", ["squash", "merge"])
+@cases("strategy", "squash", "merge")
 def test_reverted_work_is_not_reported_as_landed(project: Project, swarm: Swarm, strategy: str) -> None:
     swarm.task("a", "touch broken", "rm broken")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shlex
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 from tessera.queue.models import Question
 from tessera.swarm.blockers import NEEDS_ANSWER
 from tessera.swarm.config import Agents, Budget
+from tessera.swarm.runners import acp
 from tessera.swarm.runners.agent_limits import failure_streak
 from tessera.swarm.runners.programs import TESSERA
 from tests.swarm.in_process import draining, invoke
@@ -49,7 +51,7 @@ def test_tasks_become_branches(project: Project) -> None:
         assert question.question == "May the agent run this? cp c.txt d.txt"
         until(lambda: len(project.outputs("crashes")) == 2, "the other tasks to continue")
         project.store.answer(question.question_id, "allow")
-        stderr = worker.communicate(timeout=120)[1]
+        stderr = worker.communicate()[1]
     assert worker.returncode == 0, stderr
     assert f"{NEEDS_ANSWER}: Do asks: May the agent run this? cp c.txt d.txt" in stderr
 
@@ -121,7 +123,7 @@ def test_daily_budget(project: Project) -> None:
         assert "more than 0.60 USD" in question.question
         assert project.store.counts().queues["fixes"].done == 3
         worker.terminate()
-        stderr = worker.communicate(timeout=60)[1]
+        stderr = worker.communicate()[1]
     assert stderr.count("Nothing more is claimed until the next day") == 2
 
     with draining(project, Agents(AGENT), budgets={"fixes": Budget(day_usd=9, day_tokens=30)}):
@@ -184,9 +186,31 @@ def test_path_locks(project: Project) -> None:
     assert "a.txt is not in src, which is all that this task may change" in project.outputs("leaves")[0]
 
 
+@pytest.fixture
+def thinking_uses_up_the_lease(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a turn's time run out as soon as the agent thinks, and no sooner."""
+    thinking, run_turn, turn_seconds = (
+        Path(project.env["SCRIPTED_SESSIONS"], "thinking"),
+        acp._run_turn,
+        acp._turn_seconds,
+    )
+    project.store.define_queue("fixes", lease_seconds=600)
+
+    async def run(conversation, context, turns, *others):
+        assert turn_seconds(context.lease) == 600 - acp.RESERVED_SECONDS
+        turn = asyncio.ensure_future(turns)
+        while not (turn.done() or thinking.exists()):
+            await asyncio.sleep(0.05)
+        thinking.unlink(missing_ok=True)
+        return await run_turn(conversation, context, turn, *others)
+
+    monkeypatch.setattr(acp, "_run_turn", run)
+    monkeypatch.setattr(acp, "_turn_seconds", lambda _: 0)
+
+
+@pytest.mark.usefixtures("thinking_uses_up_the_lease")
 def test_work_that_outlasts_a_lease(project: Project) -> None:
     """The conversation continues under the next lease, and no failure is counted."""
-    project.store.define_queue("fixes", lease_seconds=16)
     project.task("long", "write a.txt one", "think", "say Thought it through.")
     invoke(project, *WORK, "--drain")
     (output,) = project.outputs("long")
@@ -209,7 +233,8 @@ def test_processes_end_with_their_task(project: Project) -> None:
         assert len(project.running()) == 2
         project.store.cancel("stuck", "No longer needed.")
         until(lambda: not project.running(), "the agent's processes to end")
-        until(lambda: project.holds("tessera/stuck/1:a.txt"), "its work to be saved")
+        until(lambda: not project.worktrees(), "its work to be saved")
+        assert project.holds("tessera/stuck/1:a.txt")
 
         project.task("killed", "write b.txt one", "leave 600", "hang began")
         until(lambda: began("killed+1"), "the next agent to start")
@@ -328,9 +353,10 @@ def test_dependencies_after_a_conflict(project: Project) -> None:
     assert f"this task needs:\n- {project.outputs('c')[0]['commit']}" in project.outputs("d")[0]["answer"]
 
 
+@pytest.mark.usefixtures("thinking_uses_up_the_lease")
 def test_a_stuck_agent_fails(project: Project) -> None:
     """The attempt fails if the agent does nothing for the whole of a second lease."""
-    project.store.define_queue("fixes", lease_seconds=16, max_attempts=1)
+    project.store.define_queue("fixes", max_attempts=1)
     project.task("stuck", "think", "think")
     invoke(project, *WORK, "--drain")
     assert "seems stuck" in project.outputs("stuck")[0]

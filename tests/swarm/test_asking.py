@@ -80,7 +80,7 @@ def test_a_late_answer_resumes_the_task(project: Project) -> None:
             assert project.store.task("a").state == "leased"
         finally:
             worker.stop()
-        running.result(120)
+        running.result()
     assert (project.store.task("a").state, project.running()) == ("waiting", [])
     assert open_question(project).question_id == question.question_id
     project.store.answer(question.question_id, "allow")
@@ -103,7 +103,7 @@ def test_an_answer_is_not_used_after_the_lease_has_ended(project: Project, tmp_p
             question = open_question(project)
             project.store.release("a", project.store.task("a").fencing_token)
             project.store.answer(question.question_id, "allow")
-            running.result(120)
+            running.result()
         finally:
             worker.stop(at_once=True)
     assert not runs.exists()

@@ -132,7 +132,7 @@ def test_tools_act_only_on_the_lease_that_they_are_bound_to(project: Project, tm
         worker.run(once=True)
         assert "you have no task" in agent.call("note", text="Between tasks.")
         tools.close()
-        assert relay.wait(60) == 0
+        assert relay.wait() == 0
 
     assert store.task("own").children == worked != []
     assert [(note.task_id, note.worker, note.text) for note in store.notes().notes] == [

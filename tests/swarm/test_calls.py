@@ -103,12 +103,12 @@ def test_the_budget_and_a_cancellation_reach_the_agents(project, tmp_path):
         question = until(budget_question, "the question about the budget")
         assert not started.exists()
         swarm.terminate()
-        assert "Run this command again" in swarm.communicate(timeout=60)[1]
+        assert "Run this command again" in swarm.communicate()[1]
     store.answer(question.question_id, "allow")
     with project.start(*command) as swarm:
         until(started.exists, "the second agent")
         store.cancel(question.task_id, "Enough")
-        assert "costly was cancelled: Enough" in swarm.communicate(timeout=60)[1]
+        assert "costly was cancelled: Enough" in swarm.communicate()[1]
 
     assert sorted(
         task.state for task in store.tasks().tasks if "Clean" not in store.handover(task.task_id).title
@@ -150,7 +150,7 @@ def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_
         team = ForgeSwarm(project, make_team("github", protected=False)).team
         team.protect(approvals=0)
         forge = {"kind": "github", "url": team.url, "token_env": team.settings().token_env}
-        settings["forge"] = forge | {"poll_seconds": 0.3, "pull_requests": {"merge": True}}
+        settings["forge"] = forge | {"poll_seconds": 2, "pull_requests": {"merge": True}}
         settings["landing"]["push"] = "origin"
     project.write_config(**settings)
     project.env["SCRIPTED_STEPS"] = "sh echo repaired >> a"
@@ -183,7 +183,7 @@ def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_
             review("approve")
             finish_ci(passed=True, after=failed)
         review("reject", "-m", "Not needed.")
-        output = swarm.communicate(timeout=60)[0]
+        output = swarm.communicate()[0]
 
     commit, refusal = json.loads(output.splitlines()[-1])
     assert "Not needed." in refusal

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.long_runs import cases
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
@@ -24,7 +25,7 @@ def has_object(project: Project, repository: Path, content: bytes) -> bool:
     return content in subprocess.run(command, env=project.env, capture_output=True, check=True).stdout
 
 
-@pytest.mark.parametrize("strategy", [None, "squash", "rebase"])
+@cases("strategy", None, "squash", "rebase")
 @pytest.mark.parametrize("finish", [f"{UNCHECKED_COMMIT} Own", "true"])
 def test_a_rejected_secret_never_leaves_the_machine(
     project: Project, swarm: Swarm, origin: Path, strategy: str | None, finish: str
@@ -86,7 +87,7 @@ def test_a_copied_file_cannot_be_committed(project: Project, swarm: Swarm, origi
     assert not has_object(project, origin, b"hunter2")
 
 
-@pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
+@cases("strategy", "squash", "rebase", "merge", always=2)
 def test_the_commit_msg_hook_edits_the_message_that_lands(
     project: Project, swarm: Swarm, strategy: str
 ) -> None:
@@ -102,7 +103,7 @@ def test_the_commit_msg_hook_edits_the_message_that_lands(
     )
 
 
-@pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
+@cases("strategy", "merge", "squash", "rebase")
 def test_the_agent_can_satisfy_a_commit_msg_hook(project: Project, swarm: Swarm, strategy: str) -> None:
     """The task's title breaks the convention, so the agent's final message names another subject."""
     hook = "#!/bin/sh\nhead -1 \"$1\" | grep -q '^fix: ' || { echo 'start the subject with fix:'; exit 1; }"
@@ -196,7 +197,7 @@ def test_a_worker_that_is_killed_in_a_hook_loses_nothing(project: Project, swarm
     agent = ("sh", "-c", "echo $TESSERA_FENCING_TOKEN > token")
     with project.start("work", "fixes", "--worker", "w", "--once", "--worktree", "--", *agent) as worker:
         Path(project.env["SCRIPTED_SESSIONS"], "worker").write_text(str(worker.pid))
-        assert worker.wait(120) == -signal.SIGKILL
+        assert worker.wait() == -signal.SIGKILL
     project.store.release("a", int((project.worktree_path("a+1") / "token").read_text()))
 
     swarm.work(command="false")

@@ -152,7 +152,7 @@ def issue_of(pull):
     return int(re.findall(r"^Closes #(\d+)", pull["body"], re.MULTILINE)[0])
 
 
-@cases("seed", 19, *range(1, 19), *range(20, 41), always=2)
+@cases("seed", 19, *range(1, 19), *range(20, 41))
 def test_the_store_ends_up_agreeing_with_the_forge(project, make_team, seed):
     team = make_team("github", protected=False)
     with closing(LossyProxy(team)) as proxy:

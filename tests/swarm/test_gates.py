@@ -10,6 +10,7 @@ import pytest
 from tessera.swarm.gates.findings import Rule
 from tests.forges.fixtures import *  # noqa: F403
 from tests.forges.team import Team
+from tests.support.long_runs import cases
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.landings import SharedRemote
 from tests.swarm.project import Project
@@ -58,7 +59,7 @@ def test_an_expected_value_may_change_but_not_after_a_failed_check(project: Proj
     assert "add(5, 2) == 4" in project.git("show", "main:test_a.py")
 
 
-@pytest.mark.parametrize("strategy", ["merge", "rebase", "squash"])
+@cases("strategy", "merge", "squash", "rebase", always=2)
 def test_a_secret_reaches_no_remote(
     project: Project, swarm: Swarm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, strategy: str
 ) -> None:

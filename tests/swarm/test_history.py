@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.long_runs import cases
 from tests.swarm.in_process import invoke
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
 COMMIT = "git add --all; git commit --no-verify -qm"  # the check of path locks would start Python
-every_strategy = pytest.mark.parametrize("strategy", ["squash", "rebase", "merge"])
 
 
 def subjects(project: Project, *options: str) -> list[str]:
@@ -78,7 +78,7 @@ def test_a_rebase_keeps_the_messages_and_authors_of_the_agents_commits(
     assert project.git("log", "-2", "--format=%(trailers:key=Task,valueonly)", "main").split() == ["a", "a"]
 
 
-@every_strategy
+@cases("strategy", "squash", "rebase", "merge")
 @pytest.mark.parametrize("dependency_lands_first", [False, True])
 def test_a_dependent_edits_the_lines_of_its_dependency(
     project: Project, swarm: Swarm, strategy: str, dependency_lands_first: bool
@@ -100,7 +100,7 @@ def test_a_dependent_edits_the_lines_of_its_dependency(
     assert (project.files(), project.branches()) == (["README", "a.txt", "user.txt"], ["main"])
 
 
-@pytest.mark.parametrize("strategy", ["squash", "rebase"])
+@cases("strategy", "rebase", "squash")
 def test_a_chain_of_dependents_that_start_before_their_dependency_lands(
     project: Project, swarm: Swarm, strategy: str
 ) -> None:
@@ -119,7 +119,7 @@ def test_a_chain_of_dependents_that_start_before_their_dependency_lands(
     assert subjects(project, "--first-parent") == [f"Do {name}" for name in "abcde"]
 
 
-@every_strategy
+@cases("strategy", "squash", "rebase", "merge")
 def test_a_dependent_does_not_undo_later_changes(project: Project, swarm: Swarm, strategy: str) -> None:
     """The user deletes one file of a landed task and edits another, before a dependent task starts."""
     swarm.task("a", "echo one > a.txt; echo one > gone.txt")
@@ -135,7 +135,7 @@ def test_a_dependent_does_not_undo_later_changes(project: Project, swarm: Swarm,
     assert project.git("show", "main:a.txt", "main:b.txt") == "edited\nedited"
 
 
-@pytest.mark.parametrize("strategy", ["rebase", "squash", "merge"])
+@cases("strategy", "rebase", "squash", "merge")
 def test_work_that_was_sent_back_lands_once(project: Project, swarm: Swarm, strategy: str) -> None:
     """One task has a conflict, one fails the check, and one depends on the conflicting one."""
     swarm.task("a", "echo a > shared.txt")
@@ -152,7 +152,7 @@ def test_work_that_was_sent_back_lands_once(project: Project, swarm: Swarm, stra
     assert (project.branches(), project.worktrees()) == (["main"], [])
 
 
-@every_strategy
+@cases("strategy", "squash", "merge", "rebase", always=2)
 def test_a_change_that_is_already_there_adds_no_empty_commit(
     project: Project, swarm: Swarm, strategy: str
 ) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import subprocess
 import time
@@ -11,11 +10,12 @@ from contextlib import suppress
 import psutil
 import pytest
 
+from tests.support.long_runs import LONG
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
 
-SEEDS = range(60 if os.environ.get("TESSERA_LONG") == "1" else 1)
-TASKS = 10
+SEEDS = range(60 if LONG else 1)
+TASKS = 10 if LONG else 6
 # Text in a process's command line. The empty string matches all processes, which are then killed together.
 VICTIMS = (
     "main up",
@@ -31,6 +31,7 @@ VICTIMS = (
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.usefixtures("new_interpreters")
 def test_kills(project: Project, seed: int) -> None:
     """Every task lands exactly once, and no process, worktree or git lock is left.
 

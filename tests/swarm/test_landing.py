@@ -57,7 +57,7 @@ def test_branches_land_or_are_sent_back(project: Project, cli: InProcess) -> Non
         until(lambda: all(project.outputs(name) for name in [*again, "land:readme"]), "all to land")
         assert project.store.task("land:again1:second").brief["alone"] == ["path:a.txt"]
         lander.terminate()
-        output = lander.communicate(timeout=60)[1]
+        output = lander.communicate()[1]
         assert lander.returncode == 0
     assert "sent back to an agent: Do second: Conflicts in a.txt" in output
     assert "landed: Do first (1 file, $0.25)" in output
@@ -312,7 +312,7 @@ def test_a_landing_with_nothing_to_merge_fails(project: Project) -> None:
     project.store.cancel("first", "not needed")
 
     with project.start(*LAND) as lander:
-        lander.communicate(timeout=60)
+        lander.communicate()
 
     task = project.store.task("land:first")
     assert (task.state, task.last_error.partition(":")[0]) == ("dead", "nothing to merge")

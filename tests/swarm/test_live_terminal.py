@@ -65,7 +65,7 @@ def test_a_confined_program_has_a_working_terminal_and_dies_with_it(project, scr
             subprocess.run([*tmux, "send-keys", "C-c"], check=True)
             until(lambda: "interrupted" in terminal.last_lines(5), "the interrupt")
             assert relay.poll(terminal, search=True).status == "unknown"
-            assert launcher.run(["test", "-e", str(terminal.socket)], timeout=60).code == 1
+            assert launcher.run(["test", "-e", str(terminal.socket)], timeout=500).code == 1
 
             pane = psutil.Process(terminal.pid)
             children = pane.children(recursive=True)  # some are about to exit

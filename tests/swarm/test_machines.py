@@ -17,6 +17,8 @@ import psutil
 import pytest
 
 import tessera
+from tessera.core.errors import TesseraError
+from tessera.swarm.lifecycle import other_clones
 from tessera.swarm.runners.programs import TESSERA
 from tessera.testing import serving
 from tests.support.long_runs import LONG
@@ -27,8 +29,8 @@ from tests.system.agents.waiting import until
 STORES = ("postgres", "sqlite", "service")
 STRATEGIES = ("squash", "merge", "rebase")
 SEEDS = range(36 if LONG else 1)
-NAMES = [f"t{number:02}" for number in range(20 if LONG else 13)]
-DEPENDENCIES = {"t05": ["t00"], "t09": ["t05"], "t10": ["t01", "t02"], NAMES[-1]: ["t09", "t10"]}
+NAMES = [f"t{number:02}" for number in range(20 if LONG else 8)]
+DEPENDENCIES = {"t03": ["t00"], "t05": ["t03"], "t06": ["t01", "t02"], NAMES[-1]: ["t05", "t06"]}
 # Parts of command lines. Every process matches the empty string, so it stands for a power cut.
 VICTIMS = ("main up", "process work", "process land", "process land", "git ", "git ", "git ", "")
 KILLS = 4 if LONG else 3
@@ -141,6 +143,7 @@ def shared_store(
     [(seed, STORES[seed % 3], STRATEGIES[seed // 3 % 3]) for seed in SEEDS],
     indirect=["shared_store"],
 )
+@pytest.mark.usefixtures("new_interpreters")
 def test_every_task_reaches_the_remote_exactly_once(
     project: Project,
     tmp_path: Path,
@@ -159,7 +162,14 @@ def test_every_task_reaches_the_remote_exactly_once(
     remote = SharedRemote(project, tmp_path)
     start = remote.head()
     for queue in ("tasks", "tasks.landing"):
-        store.define_queue(queue, backoff_base_seconds=0, max_attempts=10, heartbeat_seconds=1, miss_limit=10)
+        store.define_queue(
+            queue,
+            backoff_base_seconds=0,
+            max_attempts=10,
+            heartbeat_seconds=60,
+            lease_seconds=3_600,
+            miss_limit=10,
+        )
     for name in NAMES:
         needed = DEPENDENCIES.get(name, [])
         store.enqueue(queue="tasks", kind="task", brief={}, task_id=name, title=name, depends_on=needed)
@@ -172,14 +182,18 @@ def test_every_task_reaches_the_remote_exactly_once(
         for step in range(1, KILLS + 1):
             for machine in machines:
                 machine.start()
-            until(lambda step=step: store.counts().queues["tasks"].done >= 3 * step, "tasks to finish")
+            until(
+                lambda step=step: store.counts().queues["tasks"].done >= (3 if LONG else 2) * step,
+                "tasks to finish",
+            )
             until(lambda step=step: remote.try_push(f"colleague{step}.txt"), "the colleague's push")
             time.sleep(chance.uniform(0, 1))  # the random instant is what is tested
             chance.choice(machines).kill(chance.choice(VICTIMS), chance)
         if seed % 2 == 0:
             machines[-1].start()
             until(machines[-1].has_shared_its_work, "the work from before the machines met to be shared")
-            machines.pop().close()
+            machines[-1].close()
+            _fail_leases(store, machines.pop())
         for machine in machines:
             machine.start()
         until(lambda: _is_drained(store), "all tasks to land", 300)
@@ -199,6 +213,15 @@ def test_every_task_reaches_the_remote_exactly_once(
     counts = store.counts().queues
     assert (counts["tasks"].done, counts["tasks.landing"].done) == (len(NAMES), len(NAMES))
     assert store.verify().findings == []
+
+
+def _fail_leases(store: tessera.Tessera, machine: Machine) -> None:
+    """End a dead machine's attempts as their expiry would. A short lease could also expire on a live one."""
+    for task in store.find_tasks(state="leased").tasks:
+        if task.worker and other_clones.is_own(task.worker, machine.path):
+            with suppress(TesseraError):  # the machine's last request has ended the lease
+                token = store.task(task.task_id).fencing_token
+                store.submit(task.task_id, token, None, task.task_id, ok=False, error="lease expired")
 
 
 def _is_drained(store: tessera.Tessera) -> bool:

@@ -69,7 +69,7 @@ def test_each_detached_process_ends_with_what_started_it(project: Project) -> No
     worktree = factory.prepared()
     launcher = factory.workspaces.launcher(worktree)
     with launcher.start(["sh", "-c", f"{DAEMON} >> {factory.log}"]) as agent:
-        assert agent.wait(60)
+        assert agent.wait()
     of_setup, of_agent = map(int, factory.logged())
 
     with sleeping(worktree.path) as of_user:

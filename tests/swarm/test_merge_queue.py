@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from tessera.core.errors import Unavailable
 from tessera.swarm import blockers
+from tessera.swarm.config import Landing
 from tessera.swarm.landing import schedule
 from tessera.swarm.lifecycle import tasks
+from tessera.swarm.processes.launcher import Launcher
+from tessera.worker import Context
 from tests.swarm.landings import (
     LANDINGS,
     QUEUE,
@@ -24,6 +28,7 @@ from tests.swarm.landings import (
     problem,
 )
 from tests.swarm.project import Project
+from tests.swarm.shell_swarm import Swarm
 from tests.system.agents.waiting import until
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
@@ -35,20 +40,23 @@ def sent_back(project: Project, *names: str) -> set[str]:
 
 
 @pytest.mark.parametrize("broken", [None, *independent(20)] if LONG else ["t019"])
-def test_twenty_branches_need_few_checks(project: Project, tmp_path: Path, broken: str | None) -> None:
-    """The runs include the preflight, and the check of the repaired branch. The check takes no time."""
+def test_twenty_branches_need_few_checks(
+    project: Project, swarm: Swarm, tmp_path: Path, broken: str | None
+) -> None:
+    """The runs include the check of the repaired branch. The check takes no time."""
     check, branches = RecordedCheck(tmp_path, "test ! -e broken"), independent(20)
-    project.write_config({"command": "rm broken"}, landing={"check": check.command})
     start = project.git("rev-parse", "main")
     if broken:
         branches[broken]["broken"] = "text"
     finish(project, branches)
 
-    project.run("up", "--drain")
+    land(project, check=check.command, batch=Landing().batch)
+    swarm.work(command="rm broken")
+    land(project, check=check.command)
 
     assert files(project) == {f"{name}.txt" for name in branches}
     assert sent_back(project, *branches) == {broken} - {None}
-    assert check.runs <= (12 if broken else 3)
+    assert check.runs <= (11 if broken else 1)
     check.assert_only_passed_trees(project, since=start)
 
 
@@ -98,15 +106,26 @@ def test_a_check_that_fails_once_blames_no_branch(project: Project, tmp_path: Pa
     check.assert_only_passed_trees(project, since=start)
 
 
-def test_a_hanging_check_times_out(project: Project) -> None:
-    """The check outlasts the leases, prints nothing, and does not hold up the good branch."""
-    project.store.define_queue(LANDINGS, lease_seconds=8, heartbeat_seconds=4, miss_limit=3)
+def test_a_hanging_check_times_out(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The check prints nothing, and does not hold up the good branch."""
+    run = Launcher.run
+
+    def skip_the_wait(launcher, command, *, timeout, **options):
+        return run(
+            launcher, command, timeout=0 if (launcher.worktree.path / "hang").exists() else timeout, **options
+        )
+
+    monkeypatch.setattr(Launcher, "run", skip_the_wait)
     finish(project, {"good": {"good": "text"}, "hangs": {"hang": "text"}})
 
-    land(project, check="test ! -e hang || sleep 600", timeout_seconds=9)
+    with mock.patch.object(Context, "shows_life", autospec=True, side_effect=Context.shows_life) as renewal:
+        messages = land(project, check="test ! -e hang || sleep 600", timeout_seconds=500)
 
+    assert [call.args[1]() for call in renewal.call_args_list] == [True, True], "a check may outlast a lease"
     assert files(project) == {"good"}
-    assert "9 seconds" in outcome(project, "hangs")["why"]
+    assert "500 seconds" in outcome(project, "hangs")["why"]
+    assert "within 500 seconds on the merged state, and prints nothing." in messages
+    assert "no error was given" not in messages
 
 
 def test_a_target_that_fails_and_a_branch_that_fixes_it(project: Project, tmp_path: Path) -> None:

@@ -17,7 +17,8 @@ from tests.swarm.shell_swarm import Swarm
 
 STUB = "write stub.py TODO"
 TEST = "def test_add():\n    assert 1 + 2 == 3"
-SLOW_WRITER = "sh echo part1 > gen.txt; (sleep 600; echo part2 >> gen.txt) &"
+SLOW_WRITER = "sh echo part1 > gen.txt; mkfifo ready; (echo > ready; sleep 600; echo part2 >> gen.txt) &"
+SLOW_WRITER += " cat ready; rm ready"
 TOKEN = "ghp_" + "k3Zr9QmT7vLx2BnW8cYd4HsJ6fPa1UeG5oRi"
 # What a person must be shown, in an open question or as the task's error, and the scripted agent's steps.
 CONVERSATIONS = {
@@ -45,7 +46,7 @@ CONVERSATIONS = {
 COMMANDS = {
     "fails-in-color": ("No schema.", r"touch stub.py; printf '9\r❌ \033[31mFAILED\033[0m: No schema.'"),
     "fails-and-keeps-talking": ("No schema.", "touch stub.py; echo 'FAILED: No schema.'; echo Sorry."),
-    "exits-before-its-writer": ("background commands", SLOW_WRITER.removeprefix("sh ") + " sleep 0.2"),
+    "exits-before-its-writer": ("background commands", SLOW_WRITER.removeprefix("sh ")),
     "asks-as-a-command": ("Which port?", "touch stub.py; echo 'NEED INPUT: Which port?'"),
     "undoes-its-work-to-pass": ("Fixed it.", "touch broken", "rm broken; echo Fixed it."),
     "deletes-a-test": ("test_add", "rm test_a.py", "true"),

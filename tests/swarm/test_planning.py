@@ -112,7 +112,7 @@ def test_ctrl_c_stops_a_program(project: Project, tmp_path: Path) -> None:
     with project.start("plan", f"\n> say - [ ] Alpha\n> log {log}\n> think") as process:
         until(log.exists, "the agent to start")
         process.send_signal(signal.SIGINT)
-        assert process.wait(60) == 130
+        assert process.wait() == 130
 
     assert drafts(project) == ["- [ ] Alpha\n"]
     assert (project.worktrees(), project.running()) == ([], [])

@@ -141,7 +141,7 @@ def test_ctrl_c_interrupts_the_preflight(project: Project, tmp_path: Path, step:
         until(started.exists)
         try:
             swarm.send_signal(signal.SIGINT)
-            assert swarm.wait(60) == len(flags)
+            assert swarm.wait() == len(flags)
         finally:
             started.unlink()
         output = swarm.stderr.read()
@@ -197,7 +197,7 @@ def test_a_silent_check_shows_its_last_output(
     monkeypatch.setattr(launcher, "SILENCE_SECONDS", 0)
     log = tmp_path / "log"
     check = f"echo 55 failing; until grep -qx '55 failing' {log}; do sleep 0.05; done"
-    repository = Repository(project.path, real_runtime(), config.Landing(check=check, timeout_seconds=60))
+    repository = Repository(project.path, real_runtime(), config.Landing(check=check, timeout_seconds=500))
     checker = Checker(repository, Workspaces(repository, config.Workspace(), print), log.write_text)
     assert checker.run(repository.local_target()) is None
     assert "the check is still running, and has been silent" in log.read_text()

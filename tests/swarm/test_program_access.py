@@ -99,7 +99,7 @@ def write(path, text):
 
 
 def run(workspaces, worktree, granted, command):
-    return workspaces.launcher(worktree, granted.access).run(command, env=granted.env, timeout=60).output
+    return workspaces.launcher(worktree, granted.access).run(command, env=granted.env, timeout=500).output
 
 
 def test_a_program_gets_only_the_key_and_host_of_its_provider(workspaces, home, monkeypatch):

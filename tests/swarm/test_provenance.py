@@ -29,6 +29,7 @@ from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import work_in
+from tests.support.long_runs import cases
 from tests.swarm import landings
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.landings import predicates
@@ -138,7 +139,7 @@ def test_verify_in_a_clone(project: Project, swarm: Swarm, cli: InProcess, origi
         assert not path.with_name("other-state").exists()
 
 
-@pytest.mark.parametrize("object_format", ["sha256", "sha1"])
+@cases("object_format", "sha256", "sha1")
 def test_tampering(tmp_path: Path, project: Project, object_format: str) -> None:
     """A changed or replaced object fails, as does a changed, misplaced or foreign statement."""
     other = Project(tmp_path / "other", f"--object-format={object_format}")

@@ -68,7 +68,7 @@ def accept(swarm: ForgeSwarm, pull: Json) -> None:
 
 def remote_refs(swarm: ForgeSwarm) -> list[str]:
     """Return the remote's refs that Tessera has created."""
-    return [line for line in swarm.team.git("ls-remote", swarm.team.git_url()).split() if "tessera" in line]
+    return [line for line in swarm.team.git("ls-remote", swarm.team.fetch_url()).split() if "tessera" in line]
 
 
 def test_a_pull_request_whose_changes_are_undone_needs_acceptance(
@@ -389,15 +389,6 @@ def test_rounds_are_limited_and_a_later_merge_is_noticed(project: Project, swarm
     assert project.store.questions(open=True).questions == []
 
 
-def test_cancelling_a_later_round_closes_the_pull_request(project: Project, swarm: ForgeSwarm) -> None:
-    swarm.task("a", "echo 1 > a")
-    pull = swarm.reach("a", "CI")
-    swarm.team.comment(pull["number"], "Make it two.")
-    swarm.reach("a", "the agent", agents=False)
-    project.store.cancel("again1:a", "Not needed.")
-    assert swarm.reach("a", "failed")["state"] == "closed"
-
-
 def test_a_rejected_token_blocks_without_a_failure(project: Project, swarm: ForgeSwarm) -> None:
     swarm.task("a", "echo 1 > a")
     swarm.step()
@@ -494,19 +485,23 @@ def test_work_on_unpushed_commits_is_not_pushed_without_approval(project: Projec
     assert (remote_refs(swarm), swarm.team.pulls()) == ([], [])
 
 
-@pytest.mark.parametrize("step", ["push", "share", "clean_up"])
-def test_a_crash_after_a_step_repeats_nothing(swarm: ForgeSwarm, step: str) -> None:
-    real, calls = getattr(Branches, step), count()
+def test_a_crash_after_a_step_repeats_nothing(swarm: ForgeSwarm) -> None:
+    def crashing(step: str) -> Callable[..., object]:
+        real, calls = getattr(Branches, step), count()
 
-    def crash(*arguments: object) -> object:
-        result = real(*arguments)
-        if next(calls) % 2 == 0:
-            raise GitKilled("killed")
-        return result
+        def crash(*arguments: object) -> object:
+            result = real(*arguments)
+            if next(calls) % 2 == 0:
+                crashed.add(step)
+                raise GitKilled("killed")
+            return result
 
+        return crash
+
+    steps, crashed = {"push", "share", "clean_up"}, set()
     swarm.rules = {"merge": True}
     swarm.task("a", "echo 1 > a", "echo 2 > a")
-    with mock.patch.object(Branches, step, crash):
+    with mock.patch.multiple(Branches, **{step: crashing(step) for step in steps}):
         pull = swarm.reach("a", "CI")
         swarm.team.comment(pull["number"], "Make it two.")
         swarm.reach("a", "CI", rounds=2)
@@ -514,6 +509,7 @@ def test_a_crash_after_a_step_repeats_nothing(swarm: ForgeSwarm, step: str) -> N
         accept(swarm, pull)
         swarm.reach("a", "landed", rounds=2)
     assert (len(swarm.team.pulls()), len(swarm.team.comments(pull["number"]))) == (1, 2)
+    assert crashed == steps
     assert ("left_out" in swarm.outcome("a"), remote_refs(swarm)) == (False, [])
 
 

@@ -254,14 +254,17 @@ def test_a_branch_that_the_remote_rejects_does_not_take_its_batch_along(
     assert outcome(project, "a")["landed"] == remote.head()
 
 
-def test_unchecked_work_is_published_only_while_another_clone_needs_it(project, remote, tmp_path):
+def test_unchecked_work_is_published_only_while_another_clone_needs_it(
+    project, cli, remote, tmp_path, monkeypatch
+):
     def published():
         return remote.git("for-each-ref", "--format=%(refname)", "refs/tessera").split()
 
     project.write_config({"command": "touch $TESSERA_TASK_ID"}, landing={"push": "origin", "check": "false"})
     remote.hook("update", f"echo $1 >> {tmp_path}/pushed")
     project.task("a")
-    project.run("up", "--drain", code=1)
+    monkeypatch.setattr("tessera.swarm.supervisor.drain.BLOCKED_SECONDS", 0)
+    cli.run("up", "--drain", code=1)
     assert not (tmp_path / "pushed").exists()
 
     project.task("b")

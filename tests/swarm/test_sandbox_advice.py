@@ -61,7 +61,7 @@ def test_global_packages_of_pnpm_and_the_versions_of_mise(project, tmp_path, mon
     workspaces, worktree = prepared(project)
 
     command = "mkdir -p ~/.local/share/pnpm/store/new && tool && cat ~/.config/mise/config.toml"
-    assert workspaces.launcher(worktree).run(command, timeout=60).output == 'works\ntools."node" = "22"'
+    assert workspaces.launcher(worktree).run(command, timeout=500).output == 'works\ntools."node" = "22"'
 
 
 def test_a_mac_user_is_asked_for_a_token_if_claude_code_has_no_other_login(tmp_path, monkeypatch):

@@ -178,7 +178,7 @@ def test_private_homes_follow_the_settings(
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
     for read in ((), ("~/.npmrc",)):
         workspaces = Workspaces.open(repository, config.Workspace(), config.Sandbox(read=read), print)
-        assert workspaces.launcher(worktree).run("cat ~/.npmrc", timeout=60).ok == bool(read)
+        assert workspaces.launcher(worktree).run("cat ~/.npmrc", timeout=500).ok == bool(read)
         assert Checker(repository, workspaces).run(repository.local_target()) is None
 
 

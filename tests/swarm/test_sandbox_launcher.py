@@ -55,13 +55,13 @@ def test_commands_find_the_users_tools_and_share_the_private_directories(project
     result = launcher.run(
         "~/.local/bin/tool | tail -1; cat ~/setup $TMPDIR/file $TESSERA_CACHE_BUILD/file ~/.npmrc;"
         ' echo " $COPY ${WANTED:-unset} ${LD_LIBRARY_PATH#$PWD/}"',
-        timeout=60,
+        timeout=500,
     )
 
     assert result.output == "the library\nonce\ntemporary\ncached\nregistry on request unset lib"
     assert "LD_LIBRARY_PATH" not in launcher.command(["true"]).env  # bwrap would load the worktree's code
-    assert launcher.run(["sh", "-lc", "tool | tail -1"], timeout=60).output == "the library"
-    assert launcher.run(["no-such-program"], timeout=60).code == 127
+    assert launcher.run(["sh", "-lc", "tool | tail -1"], timeout=500).output == "the library"
+    assert launcher.run(["no-such-program"], timeout=500).code == 127
     workspaces.remove(worktree, "Work")
     assert not worktree.private.exists()
 

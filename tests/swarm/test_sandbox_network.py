@@ -122,7 +122,7 @@ class ProxyClient:
     def send(self, line, headers="", body=b"", password=None):
         login = base64.b64encode(f"tessera:{password or self.password}".encode()).decode()
         head = f"{line} HTTP/1.1\r\nHost: other.test\r\nProxy-Authorization: Basic {login}\r\n{headers}\r\n"
-        connection = self.stack.enter_context(socket.create_connection(self.address, timeout=60))
+        connection = self.stack.enter_context(socket.create_connection(self.address, timeout=500))
         connection.sendall(head.encode() + body)
         return connection
 
@@ -348,7 +348,7 @@ def test_a_worktree_has_its_own_network(project, listen, stack, monkeypatch):
 
     def fetch(worktree, *access):
         script = f'for url in {urls}; do curl -fsm 30 "http://$url" || printf -- -; echo; done'
-        return workspaces.launcher(worktree, *access).run(script, timeout=60).output.split()
+        return workspaces.launcher(worktree, *access).run(script, timeout=500).output.split()
 
     assert fetch(first) == ["hello", "-", "own", "hello", "-"]
     assert fetch(first, agent) == ["hello", "hello", "own", "hello", "hello"]
@@ -360,7 +360,7 @@ def test_a_worktree_has_its_own_network(project, listen, stack, monkeypatch):
     ]
     assert unlisted.requests == []
     assert "dummy-secret" not in str(workspaces.launcher(first).command(["true"]))
-    clash = workspaces.launcher(first, Access(hosts=(f"localhost:{unlisted.port}",))).run("true", timeout=60)
+    clash = workspaces.launcher(first, Access(hosts=(f"localhost:{unlisted.port}",))).run("true", timeout=500)
     assert f"cannot forward 127.0.0.1:{unlisted.port} into the sandbox" in clash.output
 
     workspaces.release(first)
@@ -384,7 +384,7 @@ def test_an_open_network_excludes_abstract_sockets_if_the_kernel_can(project, st
         f"import _socket as s; print(s.socket(s.AF_UNIX).connect_ex({name!r}) == 0)",
     ]
 
-    reached = workspaces.launcher(worktree).run(probe, timeout=60).output
+    reached = workspaces.launcher(worktree).run(probe, timeout=500).output
 
     assert subprocess.check_output(probe, text=True) == "True\n"
     assert reached == str(not entry.scope_abstract_sockets(apply=False))

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.long_runs import cases
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
@@ -38,7 +39,7 @@ def signatures(project: Project) -> set[str]:
     return set(project.git("log", "--format=%G?", "user-topic..main").split())
 
 
-@pytest.mark.parametrize("strategy", [None, "squash", "rebase"])
+@cases("strategy", None, "rebase", "squash", always=2)
 def test_a_remote_that_requires_signatures_accepts_the_work(
     project: Project, swarm: Swarm, origin: Path, strategy: str | None
 ) -> None:
@@ -78,7 +79,7 @@ def test_a_broken_signer_only_warns_by_default(project: Project, swarm: Swarm, k
     assert signatures(project) == {"N"}
 
 
-@pytest.mark.parametrize("strategy", ["merge", "squash"])
+@cases("strategy", "merge", "squash")
 def test_required_signing_waits_for_the_signer(
     project: Project, swarm: Swarm, key: Path, strategy: str
 ) -> None:

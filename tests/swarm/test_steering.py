@@ -14,6 +14,7 @@ from tessera.core.user_name import user_name
 from tessera.swarm.config import Agents
 from tessera.swarm.runners import mailbox, results, watchdog
 from tessera.user_tasks import steering
+from tests.support.long_runs import cases
 from tests.swarm.in_process import draining, invoke, worker_for
 from tests.swarm.project import AGENT
 from tests.system.agents.waiting import until
@@ -97,7 +98,7 @@ def test_an_agent_cannot_send_a_message(project, swarm):
     assert "only a person" in invoke(project, "redo", "a", "Skip the tests.", code=1)
 
 
-@pytest.mark.parametrize("strategy", ["merge", "squash"])
+@cases("strategy", "merge", "squash")
 def test_a_reverted_task_is_redone(project, swarm, strategy, tmp_path):
     swarm.task("a", "echo 1 > one", "test ! -e one; echo 1 > one; echo 2 > two")
     swarm.drain(strategy=strategy)

@@ -11,6 +11,7 @@ from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.errors import InvalidRequest
 from tessera.plans import identity, reading, storing, tasks, ticking
 from tessera.swarm.git.checkout import Checkout
+from tests.support.long_runs import cases
 from tests.swarm import landings
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
@@ -25,7 +26,7 @@ def finish(project: Project, file: Path, *titles: str, base: str = "main") -> No
     landings.finish(project, {title: {title: "text"} for title in titles}, base, briefs)
 
 
-@pytest.mark.parametrize("strategy", ["rebase", "squash", "merge", None])
+@cases("strategy", "rebase", None, "squash", "merge", always=2)
 def test_a_batch_lands_with_a_checked_tick_in_each_commit(
     project: Project, tmp_path: Path, strategy: str | None
 ) -> None:

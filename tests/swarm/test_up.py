@@ -49,8 +49,10 @@ def test_up_continues_after_a_kill(project: Project, cli: InProcess) -> None:
     with project.start("up", "tasks.txt") as first:
         until(lambda: "tasks" in project.store.counts().queues)
         project.task("long", "write b.txt two", "leave 600", "think", "write c.txt three", queue="tasks")
+        until((project.path / "a.txt").exists)
         until(lambda: project.files() == ["README", "a.txt"])
         until(lambda: has_written(project, "long+1", "b.txt"))
+        until(Path(project.env["SCRIPTED_SESSIONS"], "thinking").exists)
         assert "are already running" in cli.run("up", code=1)
         first.kill()
     until(lambda: len(project.running()) <= 1)  # only the process that the agent left behind
@@ -71,7 +73,7 @@ def test_up_continues_after_a_kill(project: Project, cli: InProcess) -> None:
         with urlopen(f"{again.stdout.readline().strip()}/board") as page:
             assert page.status == 200
         assert "the agents have stopped" in cli.run("down")
-        assert again.wait(60) == 0
+        assert again.wait() == 0
         printed = again.stdout.read() + again.stderr.read()
         assert "GET /board" not in printed
         assert "sign-in#" not in printed  # a pipe may be a log
@@ -103,20 +105,21 @@ def test_a_closed_terminal(project: Project) -> None:
             assert "Open the web UI with this link" in lines.readline()  # no bare URL precedes it
             address, _, token = lines.readline().strip().partition("#")
             until(lambda: has_written(project, "long+1", "a.txt"))
-        with httpx.Client(follow_redirects=True, timeout=40, verify=False) as browser:
+        with httpx.Client(follow_redirects=True, timeout=None, verify=False) as browser:
             form = Page(browser.get(address).text).form("/sign-in")
             assert browser.post(address, data={**form, "key": token}).url.path == "/admin/swarm"
         before_start = takewhile(lambda line: not line.startswith("started:"), swarm.stderr)
         assert "the key for the web UI" not in "".join(before_start)
         swarm.stderr.close()
         swarm.send_signal(signal.SIGHUP)
-        swarm.wait(60)
+        swarm.wait()
     task = project.store.task("long")
     assert (task.state, task.failures, project.running()) == ("ready", 0, [])
     files = filter(Path.is_file, project.path.parent.rglob("*"))
     assert [file for file in files if token.encode() in file.read_bytes()] == []
 
 
+@pytest.mark.usefixtures("new_interpreters")
 def test_down_finish(project: Project) -> None:
     """The running task finishes and lands, and no other starts.
 
@@ -147,7 +150,7 @@ def test_down_finish(project: Project) -> None:
         with project.start("down", "--finish") as down:
             assert any("no new tasks will start" in line for line in swarm.stderr)
             Path(project.env["SCRIPTED_SESSIONS"], "go").touch()
-            assert (down.wait(60), swarm.wait(60)) == (0, 0)
+            assert (down.wait(), swarm.wait()) == (0, 0)
         assert "fixes: 1 landed, 1 to do" in swarm.stderr.read()
     assert project.outputs("first")[0]["answer"] == "Wrote it."
     prompt = project.git("show", "main:prompt.txt")

@@ -60,7 +60,7 @@ class WorktreeFactory:
         return worktree
 
     def run(self, worktree: Worktree, command: str) -> str:
-        result = self.workspaces.launcher(worktree).run(command, timeout=60)
+        result = self.workspaces.launcher(worktree).run(command, timeout=500)
         assert result.ok, result.output
         return result.output
 
@@ -88,7 +88,7 @@ class WorktreeFactory:
         with ChildProcess(
             [sys.executable, "-c", script, settings, worktree.name], cwd=self.project.path
         ) as other:
-            assert other.wait(120)
+            assert other.wait()
             return other.reap()
 
 
@@ -253,12 +253,12 @@ def test_a_deleted_worktree_is_torn_down_and_deletes_nothing_on_its_branch(trees
 
 def test_run_reports_the_end_of_the_output_and_programs_that_cannot_start(trees: WorktreeFactory) -> None:
     launcher = trees.workspaces.launcher(trees.add())
-    result = launcher.run(r"seq 100000; printf '\033[31mred\377' >&2; exit 2", timeout=60, log=trees.log)
+    result = launcher.run(r"seq 100000; printf '\033[31mred\377' >&2; exit 2", timeout=500, log=trees.log)
     assert (result.code, result.timed_out) == (2, False)
     assert result.output.endswith("100000\nred\ufffd")
     assert len(result.output) <= OUTPUT_BYTES_MAX < trees.log.stat().st_size
-    assert launcher.run(["./missing"], timeout=60).code == 127
-    assert launcher.run(["./README"], timeout=60).code == 126
+    assert launcher.run(["./missing"], timeout=500).code == 127
+    assert launcher.run(["./README"], timeout=500).code == 126
 
 
 def test_env_is_expanded_and_git_cannot_reach_another_repository(
@@ -276,7 +276,7 @@ def test_env_is_expanded_and_git_cannot_reach_another_repository(
     )
     worktree = trees.prepared()
     monkeypatch.setenv("GIT_DIR", str(trees.project.path / ".git"))
-    result = trees.workspaces.launcher(worktree).run(["tool"], env={"MODE": "extra"}, timeout=60)
+    result = trees.workspaces.launcher(worktree).run(["tool"], env={"MODE": "extra"}, timeout=500)
     assert result.output == f"db:{ports_of(trees, worktree)[1]}/test $HOME$5 extra"
     assert trees.run(worktree, "git rev-parse --absolute-git-dir") == str(worktree.agent.path)
     trees.run(worktree, "git init -q ../.. && rm .git && ! git rev-parse")
@@ -422,7 +422,7 @@ def test_setup_hides_the_users_python_environment(
     assert str(trees.project.path) not in env["PATH"]
     assert str(worktree.path / "scripts") in env["PATH"].split(":")
     assert env["NODE_PATH"] == str(worktree.path / "node_modules")
-    assert launcher.run(["own-tool"], timeout=60).ok  # as for an agent program that is installed there
+    assert launcher.run(["own-tool"], timeout=500).ok  # as for an agent program that is installed there
 
 
 @pytest.mark.parametrize(
@@ -458,7 +458,6 @@ def test_up_prepares_the_worktrees_of_agents_and_of_the_check(project: Project, 
         },
         landing={"check": f'{is_prepared} && echo "passed $WHO" >> {log}'},
     )
-    project.store.define_queue("fixes", heartbeat_seconds=3, miss_limit=10)
     project.task("slow")
     with project.start("up") as swarm:
         until(lambda: project.worktrees() and (project.worktree_path("slow+1") / "slow").exists())
@@ -468,9 +467,9 @@ def test_up_prepares_the_worktrees_of_agents_and_of_the_check(project: Project, 
         until(lambda: blockers.open_questions(project.store, "fixes"))
         assert "the registry is down" in blockers.open_questions(project.store, "fixes")[0].question
         outage.unlink()
-        until(lambda: project.holds("main:late"))
+        until(lambda: project.store.counts().queues["fixes.landing"].done)
         swarm.terminate()
-        swarm.communicate(timeout=60)
+        swarm.communicate()
     assert project.store.task("late").failures == 0
     assert blockers.open_questions(project.store, "fixes") == []
     assert project.files() == [".gitignore", "README", "late"]

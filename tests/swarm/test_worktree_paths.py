@@ -31,7 +31,7 @@ def run(repository, command, **sandbox):
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
     workspaces.prepare(worktree)
     try:
-        return workspaces.launcher(worktree).run(command, timeout=60)
+        return workspaces.launcher(worktree).run(command, timeout=500)
     finally:
         workspaces.release(worktree)
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import os
+import stat
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 DIRECTORY = "user"  # in the checkout; holds all of the user's files
@@ -10,6 +13,7 @@ WORKTREES = "user-worktrees"  # next to the checkout
 TRACKED = ("user/edited", "user/staged")
 BRANCHES = ("user-topic", "user-worktree", "user-moved")
 _OWNED_BY_TESSERA = ("refs/heads/tessera/", "refs/heads/tessera-agents/", "refs/tessera/", "refs/remotes/")
+_outputs: dict[object, str] = {}
 
 
 def create(root: Path, git: Callable[..., str]) -> None:
@@ -64,17 +68,35 @@ class UserState:
         self._root = root
 
     def _snapshot(self) -> dict[str, object]:
-        git_dir = self._root / ".git"
-        files = [git_dir / "config", git_dir / "HEAD", git_dir / "logs" / "refs" / "stash"]
-        files += [*(self._root / DIRECTORY).rglob("*"), *self._worktrees.rglob("*")]
-        files += [file for name in ("present", "absent") for file in git_dir.glob(f"worktrees/{name}/*")]
-        state: dict[str, object] = {
-            str(file).removeprefix(f"{self._root}/"): (file.stat().st_mode, file.read_bytes())
-            for file in files
-            if file.is_file()
-        }
-        return state | {"index": self._git("ls-files", "--stage", "-v", DIRECTORY)}
+        names = ("config", "HEAD", "logs/refs/stash", "worktrees/present", "worktrees/absent")
+        files = _files(self._root, DIRECTORY, str(self._worktrees), *(f".git/{name}" for name in names))
+        return {**dict(files), "index": self._query(["index"], "ls-files", "--stage", "-v", DIRECTORY)}
 
     def _read_refs(self) -> dict[str, str]:
-        lines = self._git("for-each-ref", "--format=%(refname) %(objectname)").splitlines()
-        return dict(line.split(" ") for line in lines if not line.startswith(_OWNED_BY_TESSERA))
+        listing = self._query(
+            ["refs", "packed-refs", "reftable"], "for-each-ref", "--format=%(refname) %(objectname)"
+        )
+        return dict(
+            line.split(" ") for line in listing.splitlines() if not line.startswith(_OWNED_BY_TESSERA)
+        )
+
+    def _query(self, inputs: list[str], *args: str) -> str:
+        """Run git, unless it has already seen the same content in the files `inputs`."""
+        content = frozenset(_files(self._root / ".git", *inputs))
+        if (output := _outputs.get(content)) is None:
+            output = self._git(*args)
+            if content and content == frozenset(_files(self._root / ".git", *inputs)):
+                _outputs[content] = output
+        return output
+
+
+def _files(root: Path, *names: str) -> Iterator[tuple[str, tuple[int, bytes]]]:
+    """Yield the name, mode and content of each file at or below `names`."""
+    for name in names:
+        with suppress(FileNotFoundError, NotADirectoryError):
+            mode = os.stat(path := os.path.join(root, name)).st_mode
+            if stat.S_ISDIR(mode):
+                yield from _files(root, *(f"{name}/{entry}" for entry in os.listdir(path)))
+            else:
+                with open(path, "rb", 0) as file:
+                    yield name, (mode, file.read())

@@ -92,7 +92,7 @@ class Operation:
 def find(method: str, path: str) -> tuple[Operation, dict[str, str]]:
     """Return the operation of a request, and the parameters in its percent-encoded path."""
     for pattern, names, operation in _routes(method.lower(), path.count("/")):
-        if match := re.fullmatch(pattern, path):
+        if path.endswith(pattern.rpartition(")")[2]) and (match := re.fullmatch(pattern, path)):
             return operation, dict(zip(names, map(unquote, match.groups()), strict=True))
     raise Violation(f"GitHub has no operation {method} {path}")
 

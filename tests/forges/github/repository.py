@@ -347,9 +347,13 @@ class Repository(Merges):
             request, match[1], user, "refs/heads/main" if is_restricted else "", queued
         )
         if match[1] == "/git-receive-pack":
-            self._user = user
-            self._synchronize()
+            self.pushed(user)
         return response
+
+    def pushed(self, user: str) -> None:
+        """React to a push."""
+        self._user = user
+        self._synchronize()
 
     def _synchronize(self) -> None:
         """React to the branches that have moved."""

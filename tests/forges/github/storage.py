@@ -32,6 +32,8 @@ class Storage:
         self._env = {"PATH": os.environ["PATH"], "GIT_CONFIG_NOSYSTEM": "1"}
         (path / "hooks").mkdir(parents=True)
         self.git("init", "--bare", "--initial-branch=main", "--template=")
+        with (path / "config").open("a") as config:
+            config.write("[receive]\nautogc = false\n")
         (path / "hooks/update").write_text(_UPDATE_HOOK)
         (path / "hooks/update").chmod(0o755)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from urllib.parse import quote
 
@@ -21,6 +21,19 @@ class GitHubTeam(Team):
     def __init__(self, server: GitHub, name: str, directory: Path) -> None:
         super().__init__(server.origin, name, server.tokens, directory)
         self.server = server
+
+    def fetch_url(self) -> str:
+        return str(self.server.repository.storage.path)
+
+    def send(self, git: Callable[..., str], refspec: str, by: str = "maintainer") -> None:
+        """Skip HTTP if no rule can refuse the push."""
+        repository = self.server.repository
+        if by != "maintainer" or repository.queue:
+            super().send(git, refspec, by)
+            return
+        with self.server.lock:
+            git("push", "--quiet", self.fetch_url(), refspec)
+            repository.pushed(by)
 
     def _label_key(self, name: str) -> str:
         return name

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import signal
 import subprocess
 import time
 from collections import Counter
 from collections.abc import Callable
+from contextlib import chdir
 from typing import NamedTuple
 
 import httpx
+from click.testing import CliRunner
 
 import tessera
+from tessera.cli.main import main
 from tessera.swarm.blockers import NEEDS_ANSWER
 from tests.forges.proxy import LossyProxy
 from tests.forges.serving import Server
@@ -197,7 +201,10 @@ class Scenario:
             comments = self._bot_comments(pull["number"])
             assert len(set(comments)) == len(comments), comments
             assert sum(BLOCKED not in comment for comment in comments) <= ROUNDS[issue] - 1, comments
-            self.home.run("tessera", "verify", commit)
+            with chdir(self.home.project):
+                env = dict.fromkeys(os.environ) | self.home.env
+                verified = CliRunner().invoke(main, ["verify", commit], env=env)
+            assert verified.exit_code == 0, verified.output
             places[issue] = history.index(commit)
         assert places[PARSER] < places[MANUAL]
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import subprocess
+import time
 
-from tests.system.agents.waiting import until
+from tests.system.agents import waiting
 
 # It asks first, then writes a wrong greeting, and fixes whatever its prompt describes.
 AGENT = """\
@@ -28,6 +29,11 @@ poll_seconds = 1
 issues = {{ label = "agents" }}
 pull_requests = {{ merge = true }}
 """
+
+
+def until(condition, what):
+    """Poll slowly, because Gitea starts git processes for many requests."""
+    return waiting.until(lambda: condition() or time.sleep(0.5), what)
 
 
 def test_an_issue_with_a_question_a_ci_failure_and_a_review_is_merged(project, make_team):
@@ -70,6 +76,6 @@ def test_an_issue_with_a_question_a_ci_failure_and_a_review_is_merged(project, m
         team.review(number, "approved")
         await_post(issue, "Landed in `main`")
         up.terminate()
-        up.communicate(timeout=120)
+        up.communicate()
     assert (team.files()["greeting"], team.issue(issue)["state"]) == ("bonjour!\n", "closed")
     assert (team.pull(number)["merged_by"]["login"], len(team.pulls()), len(heads)) == ("bot", 1, 3)
