@@ -77,13 +77,13 @@ class Receiver:
         self._server.shutdown()
         self._server.server_close()
 
-    def wait(self, matches: Callable[[Received], bool], seconds: float = 15) -> Received:
+    def wait(self, matches: Callable[[Received], bool], seconds: float = 120) -> Received:
         """Wait for a message that matches, and return the first one."""
         with self._arrived:
             assert self._arrived.wait_for(lambda: any(map(matches, self.got)), seconds), self.got
             return next(filter(matches, self.got))
 
-    def wait_for_refusals(self, number: int, seconds: float = 15) -> list[float]:
+    def wait_for_refusals(self, number: int, seconds: float = 120) -> list[float]:
         """Wait until `number` messages have been rejected, and return the rejection times."""
         with self._arrived:
             assert self._arrived.wait_for(lambda: len(self.refused) >= number, seconds)

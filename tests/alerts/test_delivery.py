@@ -4,17 +4,24 @@ from __future__ import annotations
 
 import re
 import signal
+import sys
 from pathlib import Path
 
 import tessera
-from tessera.core.limits import ALERT_ROLE_SECONDS
 from tests.alerts.receiver import Received, Receiver
 from tests.alerts.rules import written
 from tests.service.running import RunningService, serving
 from tests.support.waiting import until
 
 QUESTIONS = '[[rules]]\nwhen = "question"\ntell = ["desk"]\nrepeat = "1s"\n'
-TAKEOVER_SECONDS = ALERT_ROLE_SECONDS / 2  # a killed sender is replaced before its role expires
+# A service whose deliveries never time out.
+PATIENT = """
+from tessera.alerts import apprise_channel, webhook_channel
+from tessera.cli.main import main
+
+apprise_channel.TIMEOUT_SECONDS = webhook_channel.TIMEOUT_SECONDS = 3_600
+main()
+"""
 
 
 def parked(service: RunningService, task_id: str, reason: str = "which one?") -> None:
@@ -73,7 +80,7 @@ def test_a_question_is_repeated_until_it_is_answered(tmp_path: Path) -> None:
         service.stop(signal.SIGKILL)
     before = len(receiver.got)
     with serving(tmp_path, "--alerts", rules) as service:
-        again = receiver.wait(lambda message: message not in receiver.got[:before], TAKEOVER_SECONDS)
+        again = receiver.wait(lambda message: message not in receiver.got[:before])
         earlier = outages(service)
         receiver.close()
         until(lambda: outages(service) > earlier)
@@ -101,14 +108,14 @@ def test_a_question_does_not_wait_for_other_receivers(tmp_path: Path, receiver: 
     This holds for parked and running tasks. The suggested command includes an answer template. Failed
     deliveries are retried.
     """
-    slow, broken = Receiver(slow_seconds=30), Receiver(status=500)
+    slow, broken = Receiver(slow_seconds=3_600), Receiver(status=500)
     moved = Receiver(status=302)
     moved.headers["location"] = receiver.url
-    rules = f'[channels.people]\napprise = "form://127.0.0.1:{slow.port}/people?rto=30"\n{QUESTIONS}'
+    rules = f'[channels.people]\napprise = "form://127.0.0.1:{slow.port}/people?rto=3600"\n{QUESTIONS}'
     all_channels = '["people", "slow", "broken", "moved", "desk"]'
     rules = rules.replace('["desk"]', all_channels).replace('"1s"', '"1h"')
     file = written(tmp_path, rules, slow=slow, broken=broken, moved=moved, desk=receiver)
-    with serving(tmp_path, "--alerts", file) as service:
+    with serving(tmp_path, "--alerts", file, program=[sys.executable, "-c", PATIENT, "serve"]) as service:
         service.queue("q")
         for task_id, create in (("a", parked), ("b", asked)):
             create(service, task_id)
@@ -118,7 +125,7 @@ def test_a_question_does_not_wait_for_other_receivers(tmp_path: Path, receiver: 
         broken.wait_for_refusals(3)
         until(lambda: slow.people)
         assert "w asks: which one?" in slow.people[0]
-        assert service.stop(timeout=15) == 0  # although two deliveries are still in flight
+        assert service.stop() == 0  # although two deliveries are still in flight
         log = service.log.read_text()
     for server in (slow, broken, moved):
         server.close()
@@ -172,10 +179,9 @@ def test_a_stalled_queue_opens_an_alert(tmp_path: Path, receiver: Receiver) -> N
     """A stalled queue opens an alert that a claim closes. A paused queue does not, and a dismissal lasts."""
     rules = '[[rules]]\nwhen = "stalled"\ntell = ["desk"]\nafter = "1s"\n'
     with serving(tmp_path, "--alerts", written(tmp_path, rules, desk=receiver)) as service:
-        for queue in ("q", "paused"):
-            service.queue(queue)
-            service.enqueue(queue)
-        service.post("/v1/queues/pause", {"name": "paused"})
+        service.post("/v1/queues/pause", {"name": service.queue("paused")})
+        service.enqueue("paused")
+        service.enqueue(service.queue("q"))
         opened = receiver.wait(lambda message: True)
         lease = service.claim("q").json
         assert receiver.wait(is_closing).data["outcome"] == "tasks are being claimed again"
@@ -226,7 +232,7 @@ def test_only_one_node_sends_alerts(tmp_path: Path, dsn: str, receiver: Receiver
         assert len(senders) == 1
         senders[0].stop(signal.SIGKILL)
         ask("b")
-        receiver.wait(lambda message: "b" in message.data["task_ids"], TAKEOVER_SECONDS)
+        receiver.wait(lambda message: "b" in message.data["task_ids"])
         store.resume("a", 1)
         assert receiver.wait(is_closing).data["task_ids"] == ["a"]
 

@@ -22,8 +22,9 @@ from tessera.cli.main import main
 from tessera.core.errors import Unavailable
 from tessera.library import Door, Tessera
 from tests.service.running import serving
+from tests.support import preloaded
 
-TIMEOUT_SECONDS = 20  # how long a test waits for output from a subprocess
+TIMEOUT_SECONDS = 120  # how long a test waits for output from a subprocess
 
 
 class Cli:
@@ -47,7 +48,7 @@ class Cli:
     @contextmanager
     def process(self, *args: str) -> Iterator[subprocess.Popen[str]]:
         """Start a command as a subprocess, and kill it on exit if it is still running."""
-        with subprocess.Popen(
+        with preloaded.Popen(
             [sys.executable, "-m", "tessera.cli.main", *args],
             env=self.env,
             text=True,

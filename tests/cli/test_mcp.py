@@ -326,7 +326,7 @@ def test_a_cancelled_claim_over_stdio_leases_nothing(tmp_path: Path, backend: st
                 send("notifications/cancelled", params={"requestId": 1})
         bridge.stdin.close()
         ids = [json.loads(line)["id"] for line in bridge.stdout]
-        assert (ids, bridge.wait(20)) == ([2], 0)
+        assert (ids, bridge.wait(120)) == ([2], 0)
         service.enqueue("q")
         time.sleep(0.3)
         assert service.get("/v1/counts").json["queues"]["q"]["ready"] == 1

@@ -103,7 +103,7 @@ def test_follow(cli, enqueue) -> None:
         second = enqueue()
         assert json.loads(follower.stdout.readline())["task_id"] == second
         follower.send_signal(signal.SIGINT)
-        assert follower.wait(timeout=20) == 0
+        assert follower.wait(timeout=120) == 0
 
 
 def test_follow_prints_one_text_line_per_event(cli, enqueue) -> None:

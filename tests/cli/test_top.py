@@ -26,7 +26,16 @@ from tessera.wake.terminal_screen import Display
 from tessera.worker import Context, Release, Worker
 from tests.cli.conftest import TIMEOUT_SECONDS
 from tests.service.running import serving
+from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.reviews import COMMIT, SECOND_ROUND, park_for_review
+
+IN_TERMINAL = """
+import os
+from tessera.cli.main import main
+
+os.login_tty(0)
+main(prog_name="tessera")
+"""
 
 
 class Terminal:
@@ -39,14 +48,12 @@ class Terminal:
         self.resize(100, 30)
         self.settings = termios.tcgetattr(self._slave)
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "tessera.cli.main", "top", "--store", url],
+            [sys.executable, "-c", IN_TERMINAL, "top", "--store", url],
             env={**os.environ, "TERM": "xterm-256color", "COLUMNS": "100", "LINES": "30", **env},
-            preexec_fn=self._take_terminal,
+            stdin=self._slave,
+            stdout=self._slave,
+            stderr=self._slave,
         )
-
-    def _take_terminal(self) -> None:
-        """Make this the process's controlling terminal."""
-        os.login_tty(self._slave)
 
     def resize(self, columns: int, rows: int) -> None:
         fcntl.ioctl(self._slave, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))

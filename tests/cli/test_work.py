@@ -41,7 +41,7 @@ def test_a_drain_explains_that_its_queue_is_paused(cli, store, enqueue) -> None:
     with cli.process(*WORK, "--drain", "--", "cat") as process:
         assert "tessera unpause q" in process.stderr.readline()
         store.resume_queue("q")
-        assert process.wait(20) == 0
+        assert process.wait(120) == 0
 
 
 def test_quiet_omits_successful_tasks(cli, enqueue) -> None:

@@ -56,7 +56,7 @@ def logged(worker, words: str) -> str:
 
 
 def get(url: str, **headers: str) -> httpx.Response:
-    return httpx.get(url, headers=headers, trust_env=False, verify=False, timeout=30)
+    return httpx.get(url, headers=headers, trust_env=False, verify=False, timeout=120)
 
 
 def test_a_crashed_process_is_replaced(cli, store, enqueue) -> None:
@@ -119,7 +119,7 @@ def test_the_grace_period_or_a_second_signal_cuts_off_a_step(cli, store, enqueue
         if "1h" in flags:
             logged(worker, "stopping")
             worker.terminate()
-        assert worker.wait(50) == 0
+        assert worker.wait(120) == 0
     assert (store.task(task_id).state, store.task(task_id).failures) == ("ready", 0)
 
 

@@ -12,10 +12,11 @@ import sys
 import pytest
 
 from tessera.testing import serving
+from tests.support.preloaded import fork_python  # noqa: F401
 
 WORK = ("work", "q", "--worker", "w1", "--poll", "0.01")
 TESSERA = f"{shlex.quote(sys.executable)} -m tessera.cli.main"
-EXIT_TIMEOUT_SECONDS = 20
+EXIT_TIMEOUT_SECONDS = 120
 
 
 def wait_for_exit(process: subprocess.Popen[str]) -> str:

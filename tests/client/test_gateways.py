@@ -6,7 +6,7 @@ from email.utils import formatdate
 import pytest
 
 import tessera
-from tessera.errors import InvalidRequest, RateLimited, TesseraError
+from tessera.errors import InvalidRequest, RateLimited, TesseraError, Unavailable
 from tests.client.conftest import reply
 
 SHA256 = hashlib.sha256(b"text").hexdigest()
@@ -19,7 +19,10 @@ def behind(fake_server, world):
 
 
 @pytest.mark.parametrize("headers", [{"etag": f'W/"{SHA256}"'}, {"x-sha256": SHA256}])
-def test_a_weakened_or_removed_etag(behind, headers):
+def test_a_weakened_or_removed_etag(behind, fake_server, headers):
+    with pytest.raises(Unavailable, match="corrupt"):
+        behind(reply(200, b"next", **headers)).get_blob(SHA256)
+    fake_server.responses.clear()
     assert behind(reply(200, b"text", **headers)).get_blob(SHA256) == b"text"
 
 

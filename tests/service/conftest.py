@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.service.running import RunningService, serving
+from tests.service.running import FOREVER_SECONDS, RunningService, serving, with_limits
 
 
 @pytest.fixture(scope="module")
@@ -16,6 +16,15 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService
     with serving(tmp_path_factory.mktemp("service")) as running:
         yield running
         assert running.process.poll() is None
+        assert "Traceback" not in running.log.read_text()
+
+
+@pytest.fixture(scope="module")
+def patient_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService]:
+    """Run a service that lets requests wait for `FOREVER_SECONDS`, so that they end only if woken."""
+    program = with_limits(WAIT_SECONDS_MAX=FOREVER_SECONDS, TOOL_WAIT_SECONDS_MAX=FOREVER_SECONDS)
+    with serving(tmp_path_factory.mktemp("patient"), program=program) as running:
+        yield running
         assert "Traceback" not in running.log.read_text()
 
 

@@ -12,6 +12,7 @@ from typing import Any
 import tessera
 from conformance.receipts import receipt as receipt_of
 from tests.service.running import HOST, RunningService
+from tests.support.waiting import until
 
 QUEUE = "load"
 RETRYABLE = (429, 503)
@@ -40,17 +41,16 @@ class Load:
 
     def reach(self, receipts: int) -> None:
         """Wait until the given number of submits has been acknowledged or no tasks remain."""
-        end = time.monotonic() + 30
-        while len(self.receipts) < receipts and any(thread.is_alive() for thread in self._threads):
-            assert time.monotonic() < end, "the load is too slow"
-            time.sleep(0.01)
+        until(
+            lambda: len(self.receipts) >= receipts or not any(thread.is_alive() for thread in self._threads)
+        )
 
     def finish(self) -> None:
         """Wait until every task has finished, as long as there is progress."""
         before, end = -1, 0.0
         while (done := self._service.get("/v1/counts").json["queues"][QUEUE]["done"]) < self._all():
             if done > before:
-                before, end = done, time.monotonic() + 40
+                before, end = done, time.monotonic() + 120
             assert time.monotonic() < end, "the work did not finish"
             time.sleep(0.05)
         self.stop()
@@ -65,7 +65,7 @@ class Load:
     def join(self) -> None:
         """Wait for the clients to exit."""
         for thread in self._threads:
-            thread.join(30)
+            thread.join(120)
             assert not thread.is_alive()
 
     def remember(self, directory: Path) -> None:
@@ -89,7 +89,7 @@ class Load:
 
     def _work(self, number: int) -> None:
         worker, held = f"worker-{number}", None
-        connection = http.client.HTTPConnection(HOST, self._service.port, timeout=20)
+        connection = http.client.HTTPConnection(HOST, self._service.port, timeout=120)
         while not self._end.is_set():
             try:
                 held = self._step(connection, worker, held)

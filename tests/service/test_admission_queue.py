@@ -22,7 +22,7 @@ def run_scenario(
     """Run a scenario against a new admission queue."""
 
     async def main() -> Any:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(120):
             return await scenario(AdmissionQueue(real_runtime(), EngineMetrics(), pending, seconds, None))
 
     return asyncio.run(main())

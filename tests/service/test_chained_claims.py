@@ -46,7 +46,7 @@ async def polling_on(path: str) -> AsyncIterator[LongPolling]:
     polling = LongPolling(engine, Settings(store=path), real_runtime(), Notifier(), Metrics(), LOCAL)
     engine.watch(polling.on_commit)
     try:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(120):
             yield polling
     finally:
         polling.stop()

@@ -32,8 +32,8 @@ def check_withdrawal(service: RunningService, path: str) -> None:
     assert claim(kinds=[]).status == 204
     task_id = service.enqueue(queue)
 
-    assert abandoned.result(10).status == 204
-    assert (staying.result(10).json["task_id"], staying.result().json["attempts"]) == (task_id, 1)
+    assert abandoned.result(120).status == 204
+    assert (staying.result(120).json["task_id"], staying.result().json["attempts"]) == (task_id, 1)
     service.enqueue(queue)
     assert claim().status == 200, "the idempotency key can be used again"
 

@@ -6,7 +6,6 @@ import plistlib
 import re
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from configparser import ConfigParser
 from pathlib import Path
@@ -18,6 +17,7 @@ import yaml
 from tessera.cli.workers.work import work
 from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, STOP_SECONDS_MAX
 from tessera.worker.shutdown import KILL_SECONDS
+from tests.support.waiting import until
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 
@@ -101,9 +101,7 @@ def test_the_launchd_job_starts_the_wake_service_and_logs_failures(home: Path) -
     with subprocess.Popen(job["ProgramArguments"], env=env) as service:
         try:
             command = [program, "wake", "endpoints"]
-            until = time.monotonic() + 30
-            while subprocess.run(command, env=env, capture_output=True, check=False).returncode:
-                assert time.monotonic() < until, "the service does not respond"
-                time.sleep(0.2)
+            until(lambda: any(path.is_socket() for path in home.rglob("*")))
+            until(lambda: subprocess.run(command, env=env, capture_output=True, check=False).returncode == 0)
         finally:
             service.terminate()

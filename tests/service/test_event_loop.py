@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import sys
 from pathlib import Path
 
@@ -21,7 +22,7 @@ arrived, heard = Connection.on_message_complete, pathlib.Path(sys.argv.pop(1))
 def stay_busy(connection):
     path = connection.url
     arrived(connection)
-    for _ in range(500 * path.endswith(b"heartbeat")):
+    for _ in range(12_000 * path.endswith(b"heartbeat")):
         if heard.exists():
             print("the client has it", file=sys.stderr)
             return
@@ -93,7 +94,9 @@ main()
 def test_simultaneous_connections_are_accepted_in_batches(tmp_path: Path) -> None:
     """Simultaneous connections are accepted several per loop iteration."""
     with serving(tmp_path, program=[sys.executable, "-c", SLOW_TURNS, "serve"]) as service:
+        service.process.send_signal(signal.SIGSTOP)
         crowd = [service.raw() for _ in range(4 * ACCEPTS_PER_TURN)]
+        service.process.send_signal(signal.SIGCONT)
         crowd[-1].sendall(b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n")
         assert read_reply(crowd[-1]).status == 200
         for client in crowd:

@@ -12,6 +12,7 @@ from io import StringIO
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 import tessera
@@ -32,6 +33,7 @@ from tessera.service.waiting import LongPolling
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
 from tests.service.running import Reply, RunningService, read_reply
+from tests.support.waiting import until
 
 VARIES = re.compile(rb"\d{4}-\d\d-\d\dT[0-9:.]+Z|\b[a-z]{1,3}_[0-9a-f]{12,}\b")  # timestamps and ids
 
@@ -64,7 +66,7 @@ def assert_silent(sock: socket.socket, seconds: float) -> None:
     sock.settimeout(seconds)
     with pytest.raises(TimeoutError):
         sock.recv(1)
-    sock.settimeout(10)
+    sock.settimeout(120)
 
 
 @pytest.mark.parametrize(("path", "body", "headers"), [
@@ -213,12 +215,17 @@ def test_an_in_flight_request_completes_during_shutdown(own_service: RunningServ
     with own_service.raw(whole[:-5]) as sock:
         own_service.get("/healthz")
         own_service.process.terminate()
+        until(
+            lambda: all(
+                each.status != "LISTEN" for each in psutil.Process(own_service.process.pid).net_connections()
+            )
+        )
         assert_silent(sock, 0.1)
         sock.sendall(whole[-5:])
         reply = read_reply(sock)
 
     assert (reply.status, reply.headers["connection"]) == (200, "close")
-    assert own_service.process.wait(30) == 0
+    assert own_service.process.wait(120) == 0
 
 
 class RecordingWriter:

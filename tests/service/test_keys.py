@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import re
 import sqlite3
-import time
 from pathlib import Path
 
 import pytest
 
 import tessera
 from tessera.core.limits import WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
-from tests.service.running import BackgroundCall, RunningService, read_reply, serving
+from tests.service.running import (
+    FOREVER_SECONDS,
+    BackgroundCall,
+    RunningService,
+    read_reply,
+    serving,
+)
 
 
 def invalid_key(number: int) -> str:
@@ -117,24 +122,22 @@ def test_an_expired_key_is_rejected(service: RunningService) -> None:
     assert service.get("/v1/queues", key=key).code == "unauthorized"
 
 
-def test_revoking_a_key_fails_its_waiting_claim(service: RunningService) -> None:
+def test_revoking_a_key_fails_its_waiting_claim(patient_service: RunningService) -> None:
     """Revoking a key fails its waiting claim with `unauthorized`."""
-    service.queue("revoked")
-    issued = service.post("/v1/admin/keys", {"queues": ["revoked"]}).json
+    patient_service.queue("revoked")
+    issued = patient_service.post("/v1/admin/keys", {"queues": ["revoked"]}).json
     waiting = BackgroundCall(
-        service.post,
+        patient_service.post,
         "/v1/tasks/claim",
-        {"queue": "revoked", "worker": "w", "wait_seconds": 30},
+        {"queue": "revoked", "worker": "w", "wait_seconds": FOREVER_SECONDS},
         key=issued["key"],
     )
-    service.until_waiting(1)
-    start = time.monotonic()
-    assert service.post(f"/v1/admin/keys/{issued['grant']['key_id']}/revoke").status == 200
+    patient_service.until_waiting(1)
+    assert patient_service.post(f"/v1/admin/keys/{issued['grant']['key_id']}/revoke").status == 200
     assert waiting.result().code == "unauthorized"
 
-    assert time.monotonic() - start < 15  # it did not run into its timeout
-    service.enqueue("revoked")
-    assert service.claim("revoked").status == 200
+    patient_service.enqueue("revoked")
+    assert patient_service.claim("revoked").status == 200
 
 
 def test_the_edge_secret_is_checked_first(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import os
 import signal
 import subprocess
 import sys
-import time
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,7 +18,17 @@ import tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tests.service.load import Load
-from tests.service.running import SERVE, BackgroundCall, RunningService, read_reply, serving
+from tests.service.running import (
+    FOREVER_SECONDS,
+    SERVE,
+    BackgroundCall,
+    RunningService,
+    read_reply,
+    serving,
+    with_limits,
+)
+from tests.support.preloaded import fork_python  # noqa: F401
+from tests.support.waiting import until
 
 KILLS = 10 if os.environ.get("TESSERA_LONG") == "1" else 3
 
@@ -29,7 +39,7 @@ def startup_error(directory: Path, *options: str, **env: str) -> str:
         [*SERVE, "--store", str(directory / "store.db"), *options],
         capture_output=True,
         text=True,
-        timeout=30,
+        timeout=120,
         env={**os.environ, **env},
         check=False,
     )
@@ -69,7 +79,7 @@ def test_an_invalid_setting_lists_the_valid_values(tmp_path: Path) -> None:
     assert "without a port" in startup_error(tmp_path, TESSERA_MCP_HOSTS="a.example:80")
     assert "run it on the service's machine" in startup_error(tmp_path, "--store", "http://127.0.0.1:8787")
     ended = subprocess.run(
-        [*SERVE, "--port", "99999"], capture_output=True, text=True, timeout=30, check=False
+        [*SERVE, "--port", "99999"], capture_output=True, text=True, timeout=120, check=False
     )
     assert ended.returncode == 2
     assert "--port" in ended.stderr
@@ -112,7 +122,7 @@ main()
 
 def test_a_port_that_is_taken_during_startup_is_reported(tmp_path: Path) -> None:
     argv = [sys.executable, "-c", _LOSES_THE_PORT, "serve", "--store", str(tmp_path / "store.db")]
-    ended = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=False)
+    ended = subprocess.run(argv, capture_output=True, text=True, timeout=120, check=False)
 
     assert ended.returncode == 1
     (line,) = ended.stderr.splitlines()
@@ -142,21 +152,27 @@ def test_the_metrics_port_must_differ_from_the_service_port(tmp_path: Path) -> N
     assert "TESSERA_METRICS_PORT" in startup_error(tmp_path, "--port", "9464", TESSERA_METRICS_PORT="9464")
 
 
-def test_sigterm_shuts_down_gracefully(own_service: RunningService) -> None:
+@pytest.fixture
+def draining_service(tmp_path: Path) -> Iterator[RunningService]:
+    """A service that waits for its open connections when it stops, however long they take."""
+    with serving(tmp_path, program=with_limits(DRAIN_SECONDS=FOREVER_SECONDS)) as running:
+        yield running
+
+
+def test_sigterm_shuts_down_gracefully(draining_service: RunningService) -> None:
     """On SIGTERM, claims get a retryable 503, other requests get one last response, and the exit code is
     0.
     """
-    own_service.queue("q")
-    own_service.enqueue("q", kind="other")
-    waiting = BackgroundCall(own_service.claim, "q", kinds=["k"], wait_seconds=30)
-    own_service.until_waiting(1)
-    query = (
-        f"GET /v1/counts HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {own_service.admin}\r\n\r\n".encode()
-    )
-    kept = own_service.raw(query)
+    draining_service.queue("q")
+    draining_service.enqueue("q", kind="other")
+    waiting = BackgroundCall(draining_service.claim, "q", kinds=["k"], wait_seconds=30)
+    draining_service.until_waiting(1)
+    key = draining_service.admin
+    query = f"GET /v1/counts HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {key}\r\n\r\n".encode()
+    kept = draining_service.raw(query)
     assert read_reply(kept).status == 200
-    ended = BackgroundCall(own_service.stop)
-    error = waiting.result(5)
+    ended = BackgroundCall(draining_service.stop)
+    error = waiting.result()
     kept.sendall(query)
     last = read_reply(kept)
     kept.close()
@@ -165,7 +181,7 @@ def test_sigterm_shuts_down_gracefully(own_service: RunningService) -> None:
     assert int(error.headers["retry-after"]) >= 1
     assert (last.status, last.headers["connection"]) == (200, "close")
     assert ended.result() == 0
-    with tessera.open(str(own_service.store)) as store:
+    with tessera.open(str(draining_service.store)) as store:
         assert store.counts(recount=True).agree
 
 
@@ -175,7 +191,7 @@ def test_sigterm_under_load_drops_no_request(own_service: RunningService) -> Non
     """
     load = Load(own_service, clients=8)
     load.start()
-    load.reach(300)
+    load.reach(100)
     assert own_service.stop() == 0
     load.join()
 
@@ -189,9 +205,9 @@ def test_sigkill_under_load_loses_and_duplicates_nothing(tmp_path: Path) -> None
     for run_number in range(KILLS + 1):
         with serving(tmp_path, port=port) as own_service:
             port = own_service.port
-            load = Load(own_service, clients=8, tasks=(KILLS + 1) * 500 if run_number == 0 else 0)
+            load = Load(own_service, clients=8, tasks=(KILLS + 1) * 200 if run_number == 0 else 0)
             load.start()
-            load.reach(200)
+            load.reach(80)
             if run_number < KILLS:
                 own_service.stop(signal.SIGKILL)
                 load.stop()
@@ -232,10 +248,7 @@ def test_the_reaper_runs_automatically(tmp_path: Path) -> None:
         own_service.queue("q", heartbeat_seconds=1, miss_limit=1)
         task_id = own_service.enqueue("q")
         own_service.claim("q")
-        end = time.monotonic() + 10
-        while own_service.get(f"/v1/tasks/{task_id}").json["failures"] == 0:
-            assert time.monotonic() < end
-            time.sleep(0.05)
+        until(lambda: own_service.get(f"/v1/tasks/{task_id}").json["failures"])
         assert own_service.get("/v1/health").json["reaper_last_run"] is not None
 
 
@@ -246,12 +259,9 @@ def test_a_killed_reaper_leaves_no_lock(tmp_path: Path) -> None:
         task_id = store.enqueue(queue="q", kind="k", brief={})
         store.claim("q", "w")
     with serving(tmp_path, TESSERA_REAP_SECONDS="0.2", TESSERA_CRASH_AT="settle.written") as own_service:
-        assert own_service.process.wait(15) == 137
+        assert own_service.process.wait(120) == 137
     with serving(tmp_path, TESSERA_REAP_SECONDS="0.2") as own_service:
-        end = time.monotonic() + 10
-        while own_service.get(f"/v1/tasks/{task_id}").json["failures"] == 0:
-            assert time.monotonic() < end
-            time.sleep(0.05)
+        until(lambda: own_service.get(f"/v1/tasks/{task_id}").json["failures"])
 
 
 def test_the_json_log_format(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from tests.lite.workspace_helpers import SECRETS, Steps, next_of, put, set_up_wo
 from tests.service import tools
 from tests.service.pages.ui_client import UiClient
 from tests.service.running import Reply, RunningService, serving
+from tests.support.waiting import until
 
 CLAIM = {"agent_id": "agt_ann", "idempotency_key": "once"}
 WORKSPACES = (("ws_a", "drafts"), ("ws_b", "letters"))
@@ -207,11 +208,8 @@ def test_a_service_completes_an_abandoned_claim(tmp_path: Any) -> None:
         put(store)
         Steps(store, next_of(key="left")).until("settle_claim").die()
     with serving(tmp_path, TESSERA_REAP_SECONDS="1") as service:
-        reply = service.get("/v1/tasks", timeout=40)
-        until = time.monotonic() + 30
-        while reply.json["tasks"][0]["state"] != "leased" and time.monotonic() < until:
-            reply = service.get("/v1/tasks", timeout=40)
-        assert reply.json["tasks"][0]["worker"] == "agt_ann"
+        until(lambda: service.get("/v1/tasks").json["tasks"][0]["state"] == "leased")
+        assert service.get("/v1/tasks").json["tasks"][0]["worker"] == "agt_ann"
 
 
 def test_logs_contain_no_secrets(service: RunningService, keys: dict[str, str]) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import time
 from typing import Any
 
 import pytest
@@ -12,7 +11,7 @@ from mcp import Client
 from mcp.shared.exceptions import MCPDeprecationWarning, MCPError
 
 import tessera
-from tests.service.running import BackgroundCall, RunningService, serving
+from tests.service.running import FOREVER_SECONDS, BackgroundCall, RunningService, serving
 from tests.service.tools import (
     DEFAULT_TOOLS,
     HANDSHAKE,
@@ -96,17 +95,15 @@ def test_h06_an_empty_claim_is_not_an_error(service: RunningService, mode: str) 
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_a_waiting_claim_returns_when_a_task_arrives(service: RunningService, mode: str) -> None:
+def test_a_waiting_claim_returns_when_a_task_arrives(patient_service: RunningService, mode: str) -> None:
     """A claim with `wait_seconds` returns as soon as a task arrives."""
-    queue = service.queue(f"idle-{mode}")
-    start = time.monotonic()
+    queue = patient_service.queue(f"idle-{mode}")
     background_call = BackgroundCall(
-        call, service, "claim", mode=mode, queue=queue, worker="w", wait_seconds=25
+        call, patient_service, "claim", mode=mode, queue=queue, worker="w", wait_seconds=FOREVER_SECONDS
     )
-    time.sleep(0.2)
-    task_id = service.enqueue(queue)
+    patient_service.until_waiting(1)
+    task_id = patient_service.enqueue(queue)
     assert good(background_call.result())["lease"]["task_id"] == task_id
-    assert time.monotonic() - start < 20
 
 
 @pytest.mark.parametrize("mode", MODES)
@@ -142,29 +139,31 @@ def test_h02_a_cancelled_submit_can_be_retried(service: RunningService) -> None:
         assert len(store.results(lease["task_id"])) == 1
 
 
-def test_a_disconnected_waiter_claims_nothing(service: RunningService) -> None:
+def test_a_disconnected_waiter_claims_nothing(patient_service: RunningService) -> None:
     """A task that arrives after a waiting client disconnects stays ready."""
-    queue = service.queue("gone")
+    queue = patient_service.queue("gone")
 
     async def act(client: Client) -> None:
-        given = {"queue": queue, "worker": "w", "wait_seconds": 20}
+        given = {"queue": queue, "worker": "w", "wait_seconds": FOREVER_SECONDS}
+        claim = asyncio.create_task(client.call_tool("claim", given))
+        await asyncio.to_thread(patient_service.until_waiting, 1)
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(client.call_tool("claim", given), 0.5)
+            await asyncio.wait_for(claim, 0)
 
-    talk(service, act)
-    service.enqueue(queue)
-    time.sleep(0.3)  # time for a claim that is still waiting to take the task
-    assert service.get("/v1/counts").json["queues"][queue]["ready"] == 1
+    talk(patient_service, act)
+    patient_service.until_waiting(0)
+    patient_service.enqueue(queue)
+    assert patient_service.get("/v1/counts").json["queues"][queue]["ready"] == 1
 
 
 @pytest.mark.parametrize("path", ["/mcp", "/mcp/short"])
-def test_a_cancelled_claim_leases_nothing(service: RunningService, path: str) -> None:
+def test_a_cancelled_claim_leases_nothing(patient_service: RunningService, path: str) -> None:
     """A cancelled waiting claim returns no lease, even if its request stays open. Other keys cannot cancel
     it.
     """
-    queue = service.queue(f"cancelled{path.count('/')}")
-    key = service.key()
-    given = {"queue": queue, "worker": "w", "wait_seconds": 20}
+    queue = patient_service.queue(f"cancelled{path.count('/')}")
+    key = patient_service.key()
+    given = {"queue": queue, "worker": "w", "wait_seconds": FOREVER_SECONDS}
     claim = {
         "jsonrpc": "2.0",
         "id": 77,
@@ -172,18 +171,15 @@ def test_a_cancelled_claim_leases_nothing(service: RunningService, path: str) ->
         "params": {"name": "claim", "arguments": given},
     }
     cancel = {"jsonrpc": "2.0", "method": "notifications/cancelled", "params": {"requestId": 77}}
-    start = time.monotonic()
-    background_call = BackgroundCall(service.post, path, claim, key=key)
-    service.until_waiting(1)
-    assert service.post(path, cancel, key=service.key()).status == 202
-    time.sleep(0.2)
-    assert background_call.is_alive()
-    assert service.post(path, cancel, key=key).status == 202
+    background_call = BackgroundCall(patient_service.post, path, claim, key=key)
+    patient_service.until_waiting(1)
+    assert patient_service.post(path, cancel, key=patient_service.key()).status == 202
+    assert patient_service.is_waiting(1)
+    assert patient_service.post(path, cancel, key=key).status == 202
     assert background_call.result().json["result"]["structuredContent"]["lease"] is None
-    assert time.monotonic() - start < 15
-    service.enqueue(queue)
-    time.sleep(0.2)
-    assert service.get("/v1/counts").json["queues"][queue]["ready"] == 1
+    patient_service.until_waiting(0)
+    patient_service.enqueue(queue)
+    assert patient_service.get("/v1/counts").json["queues"][queue]["ready"] == 1
 
 
 def test_eight_clients_share_two_hundred_tasks(service: RunningService) -> None:

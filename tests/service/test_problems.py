@@ -196,8 +196,9 @@ def test_request_ids_are_logged(service: RunningService) -> None:
 @pytest.mark.parametrize("path", ["/healthz", "/v1/nothing", "/v1/queues"])
 def test_responses_have_a_date_and_problems_a_title(service: RunningService, path: str) -> None:
     """`Date` is the time of the response, and a problem's title is its status phrase."""
+    before = time.time()
     reply = service.get(path)
 
-    assert abs(parsedate_to_datetime(reply.headers["date"]).timestamp() - time.time()) < 60
+    assert before - 60 < parsedate_to_datetime(reply.headers["date"]).timestamp() <= time.time()
     if reply.status != 200:
         assert reply.json["title"] == HTTPStatus(reply.status).phrase

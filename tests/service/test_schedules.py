@@ -14,6 +14,8 @@ from pathlib import Path
 import tessera
 from conformance.backends.served import Clock
 from tessera.core.runtime import real_runtime
+from tests.support.preloaded import fork_python  # noqa: F401
+from tests.support.waiting import until
 
 HOUR = 3_600
 
@@ -41,10 +43,7 @@ def test_clock_jumps_give_one_task_per_slot(dsn: str, tmp_path: Path) -> None:
 
         def await_tasks(*slots: str) -> None:
             """Wait until exactly the given slots have tasks."""
-            until = time.monotonic() + 30
-            while (made := {task.task_id for task in store.tasks("q").tasks}) != set(slots):
-                assert time.monotonic() < until, made
-                time.sleep(0.05)
+            until(lambda: {task.task_id for task in store.tasks("q").tasks} == set(slots))
 
         clock.push(299)
         first = ("night:2027-03-28T01:00:00Z", "often:2027-03-28T01:00:00Z")

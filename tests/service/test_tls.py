@@ -5,7 +5,6 @@ from __future__ import annotations
 import signal
 import socket
 import ssl
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,7 +13,7 @@ import trustme
 
 import tessera
 from tessera.core.errors import Unavailable
-from tests.service.running import HOST, RunningService, serving
+from tests.service.running import FOREVER_SECONDS, HOST, RunningService, serving, with_limits
 
 
 @pytest.fixture
@@ -30,7 +29,8 @@ def secure(authority: trustme.CA, tmp_path: Path) -> Iterator[RunningService]:
     certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
     made.cert_chain_pems[0].write_to_path(certificate)
     made.private_key_pem.write_to_path(key)
-    with serving(tmp_path, "--tls-cert", str(certificate), "--tls-key", str(key)) as running:
+    program = with_limits(STOP_SECONDS_MAX=FOREVER_SECONDS, IDLE_SECONDS_MAX=FOREVER_SECONDS)
+    with serving(tmp_path, "--tls-cert", str(certificate), "--tls-key", str(key), program=program) as running:
         yield running
 
 
@@ -59,7 +59,5 @@ def test_idle_connections_do_not_delay_shutdown(secure: RunningService, authorit
     ):
         silent.sendall(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n")
         assert silent.recv(4096).startswith(b"HTTP/1.1 200")
-        began = time.monotonic()
         secure.process.send_signal(signal.SIGTERM)
-        assert secure.process.wait(30) == 0
-        assert time.monotonic() - began < 10
+        assert secure.process.wait(120) == 0

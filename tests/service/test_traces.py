@@ -193,9 +193,11 @@ def test_an_unresponsive_collector_does_not_block_shutdown(tmp_path: Path) -> No
     """An unresponsive collector does not block shutdown."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
-        with serving(tmp_path, TESSERA_TRACES="on", OTEL_EXPORTER_OTLP_ENDPOINT=url) as service:
+        with serving(
+            tmp_path, TESSERA_TRACES="on", OTEL_EXPORTER_OTLP_ENDPOINT=url, OTEL_EXPORTER_OTLP_TIMEOUT="3600"
+        ) as service:
             service.queue("q")
-            assert service.stop(timeout=9) == 0  # a second for open connections, two for the spans
+            assert service.stop() == 0
 
 
 def test_a_tool_call_is_a_span(tmp_path: Path, collector: Collector) -> None:

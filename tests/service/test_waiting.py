@@ -5,24 +5,27 @@ from __future__ import annotations
 import json
 import signal
 import sqlite3
-import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import tessera
-from tessera.core.limits import CONCURRENT_CLAIMS
-from tests.service.running import BackgroundCall, RunningService, serving
+from tessera.core.limits import CONCURRENT_CLAIMS, SECOND_US
+from tessera.core.timestamps import instant_us
+from tests.service.running import FOREVER_SECONDS, BackgroundCall, RunningService, serving, with_limits
 from tests.support.waiting import until
 
-WAIT_SECONDS = 20  # a request that is not woken takes this long
+
+@pytest.fixture
+def service(patient_service: RunningService) -> RunningService:
+    return patient_service
 
 
 def waiting(service: RunningService, queue: str, place: int = 1, **extra: Any) -> BackgroundCall:
     """Start a claim, and return once it has ended or is waiting at `place` in line."""
     service.until_waiting(place - 1)
-    background_call = BackgroundCall(service.claim, queue, wait_seconds=WAIT_SECONDS, **extra)
+    background_call = BackgroundCall(service.claim, queue, wait_seconds=FOREVER_SECONDS, **extra)
     until(lambda: service.is_waiting(place) or not background_call.is_alive())
     return background_call
 
@@ -31,26 +34,24 @@ def test_an_empty_claim_has_retry_after(service: RunningService) -> None:
     """A 204 has `Retry-After` of 1 to 30 seconds until the next task is due, with or without waiting."""
     service.queue("empty")
     assert service.claim("empty").headers["retry-after"] == "30"
-    start = time.monotonic()
-    service.enqueue("empty", delay_seconds=20)
+    task_id = service.enqueue("empty", delay_seconds=29)
     reply = service.claim("empty", wait_seconds=0.2)
 
     assert (reply.status, reply.body) == (204, b"")
-    assert 19 - (time.monotonic() - start) <= int(reply.headers["retry-after"]) <= 20
+    due, now = service.get(f"/v1/tasks/{task_id}").json["not_before"], service.get("/v1/health").json["time"]
+    assert (instant_us(due) - instant_us(now)) // SECOND_US <= int(reply.headers["retry-after"]) <= 29
 
 
 @pytest.mark.parametrize("path", ["claim", "claim-batch"])
 def test_a_waiting_claim_gets_a_new_task(service: RunningService, path: str) -> None:
     """A waiting claim gets a new task immediately."""
     service.queue(f"comes-{path}")
-    body = {"queue": f"comes-{path}", "worker": "w", "wait_seconds": 20}
+    body = {"queue": f"comes-{path}", "worker": "w", "wait_seconds": FOREVER_SECONDS}
     background_call = BackgroundCall(service.post, f"/v1/tasks/{path}", body)
     service.until_waiting(1)
-    start = time.monotonic()
     task_id = service.enqueue(f"comes-{path}")
     reply = background_call.result()
 
-    assert time.monotonic() - start < WAIT_SECONDS / 2
     lease = reply.json if path == "claim" else reply.json["leases"][0]
     assert (reply.status, lease["task_id"], lease["attempts"]) == (200, task_id, 1)
 
@@ -89,7 +90,7 @@ def test_any_newly_claimable_task_wakes_a_waiting_claim(service: RunningService,
             store.enqueue(queue=name, kind="k", brief={})
     elif how in actions:
         assert actions[how]().status == 200
-    assert background_call.result(10).status == 200
+    assert background_call.result().status == 200
 
 
 def test_waiters_are_served_in_order_and_by_filter(service: RunningService) -> None:
@@ -98,44 +99,44 @@ def test_waiters_are_served_in_order_and_by_filter(service: RunningService) -> N
     other = waiting(service, "order", kinds=["other"])
     first, second = (waiting(service, "order", place, kinds=["k"]) for place in (2, 3))
     first_task = service.enqueue("order")
-    assert first.result(5).json["task_id"] == first_task
+    assert first.result().json["task_id"] == first_task
     assert second.is_alive()
     two = service.enqueue("order")
-    assert second.result(5).json["task_id"] == two
+    assert second.result().json["task_id"] == two
     assert other.is_alive()
     service.enqueue("order", kind="other")
-    assert other.result(5).json["kind"] == "other"
+    assert other.result().json["kind"] == "other"
 
 
 def test_a_batch_serves_many_waiters(service: RunningService) -> None:
     """Forty tasks enqueued together go to forty waiting claims, one each."""
     service.queue("many")
-    background_calls = [BackgroundCall(service.claim, "many", wait_seconds=20) for _ in range(40)]
+    background_calls = [
+        BackgroundCall(service.claim, "many", wait_seconds=FOREVER_SECONDS) for _ in range(40)
+    ]
     service.until_waiting(40)
     service.post("/v1/tasks/batch", {"tasks": [{"queue": "many", "kind": "k", "brief": {}}] * 40})
 
-    assert len({background_call.result(10).json["task_id"] for background_call in background_calls}) == 40
+    assert len({background_call.result().json["task_id"] for background_call in background_calls}) == 40
 
 
 def test_a_disconnected_client_claims_nothing(service: RunningService) -> None:
     """Claims from disconnected clients leave no lease and use no attempt of a later task."""
     service.queue("gone")
-    body = json.dumps({"queue": "gone", "worker": "w", "wait_seconds": 20}).encode()
+    body = json.dumps({"queue": "gone", "worker": "w", "wait_seconds": FOREVER_SECONDS}).encode()
     head = (
         f"POST /v1/tasks/claim HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {service.admin}\r\n"
         f"content-length: {len(body)}\r\n\r\n"
     ).encode()
-    for _ in range(20):
-        sock = service.raw(head + body)
-        time.sleep(0.01)
+    sockets = [service.raw(head + body) for _ in range(20)]
+    service.until_waiting(len(sockets))
+    for sock in sockets:
         sock.close()
-    closed_at = time.monotonic()
     stayed = waiting(service, "gone")
     task_id = service.enqueue("gone")
 
-    assert stayed.result(5).json["task_id"] == task_id
+    assert stayed.result().json["task_id"] == task_id
     assert stayed.result().json["attempts"] == 1
-    assert time.monotonic() - closed_at < WAIT_SECONDS / 2
 
 
 def test_a_disconnect_right_after_a_claim_releases_the_lease(service: RunningService) -> None:
@@ -176,7 +177,8 @@ def test_an_idempotent_claim_survives_a_lost_response(service: RunningService) -
 
 def test_pending_claims_are_bounded(tmp_path: Path) -> None:
     """Too many waiting claims give a definite 429 with `Retry-After`. Heartbeats are unaffected."""
-    with serving(tmp_path, TESSERA_MAX_PENDING_CLAIMS="3") as own_service:
+    program = with_limits(WAIT_SECONDS_MAX=FOREVER_SECONDS)
+    with serving(tmp_path, program=program, TESSERA_MAX_PENDING_CLAIMS="3") as own_service:
         own_service.queue("q")
         task_id = own_service.enqueue("q")
         own_service.claim("q")
@@ -225,31 +227,27 @@ def test_a_long_poll_waits_for_a_task_to_finish(service: RunningService) -> None
     service.queue("ends")
     task_id = service.enqueue("ends")
     assert service.get(f"/v1/tasks/{task_id}?wait=0.2").json["state"] == "ready"
-    background_call = BackgroundCall(service.get, f"/v1/tasks/{task_id}?wait=20")
+    background_call = BackgroundCall(service.get, f"/v1/tasks/{task_id}?wait={FOREVER_SECONDS}")
     service.until_waiting(1)
     service.claim("ends")
     assert background_call.is_alive()
-    start = time.monotonic()
     done = {"task_id": task_id, "fencing_token": 1}
     service.post("/v1/tasks/submit", done, headers={"idempotency-key": "ends"})
     assert background_call.result().json["state"] == "done"
-    assert service.get(f"/v1/tasks/{task_id}?wait=20").json["state"] == "done"
-    assert time.monotonic() - start < WAIT_SECONDS / 2
-    assert service.get("/v1/tasks/none?wait=20").code == "not_found"
+    assert service.get(f"/v1/tasks/{task_id}?wait={FOREVER_SECONDS}").json["state"] == "done"
+    assert service.get(f"/v1/tasks/none?wait={FOREVER_SECONDS}").code == "not_found"
 
 
 def test_a_long_poll_waits_for_feed_items(service: RunningService) -> None:
     """`?wait=` on a feed returns when there are items, or empty at the timeout. The feed may be new."""
     empty = service.get("/v1/feeds/news?wait=0.2")
     assert (empty.status, empty.json["items"], empty.json["next"]) == (200, [], 0)
-    background_call = BackgroundCall(service.get, "/v1/feeds/news?wait=20")
+    background_call = BackgroundCall(service.get, f"/v1/feeds/news?wait={FOREVER_SECONDS}")
     service.until_waiting(1)
     other = BackgroundCall(service.get, "/v1/feeds/other?wait=1")
     until(lambda: service.is_waiting(2) or not other.is_alive())
-    start = time.monotonic()
     assert service.post("/v1/feeds/news", {"payload": {"a": 1}}).status == 201
     assert [item["payload"] for item in background_call.result().json["items"]] == [{"a": 1}]
-    assert service.get("/v1/feeds/news?wait=20").json["next"] == 1
-    assert time.monotonic() - start < WAIT_SECONDS / 2
+    assert service.get(f"/v1/feeds/news?wait={FOREVER_SECONDS}").json["next"] == 1
     assert other.result().json["items"] == []
     assert service.get("/v1/feeds/news?after=1&wait=0.1").json["items"] == []

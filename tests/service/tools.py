@@ -30,7 +30,7 @@ async def session(
 ) -> Any:
     """Run `act` with a new official client and return its result."""
     sent = {"authorization": f"Bearer {key or service.admin}", **headers}
-    async with httpx2.AsyncClient(headers=sent, timeout=40, verify=False) as http:
+    async with httpx2.AsyncClient(headers=sent, timeout=120, verify=False) as http:
         transport = streamable_http_client(f"http://{HOST}:{service.port}{path}", http_client=http)
         async with Client(transport, mode=mode) as client:
             return await action(client)

@@ -26,6 +26,7 @@ from tessera.surface import SURFACE
 from tests.service.openapi.error_scan import raised_by
 from tests.service.operation_data import ROWS, OperationData, call_operation
 from tests.service.running import Reply, RunningService, serving
+from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.refusals import EVERY_VERB, REFUSALS
 
 OPERATIONS = {

@@ -104,7 +104,7 @@ def test_every_response_is_documented(
             if fits:
                 _use_existing_ids(container, populated.known, data)
         case.headers["Authorization"] = data.draw(st.sampled_from(populated.keys[key]))
-        response = case.call(base_url=f"http://{HOST}:{populated.service.port}", session=session, timeout=30)
+        response = case.call(base_url=f"http://{HOST}:{populated.service.port}", session=session, timeout=120)
         skipped = SKIPPED_CHECKS.get(response.status_code)
         if any(value in (None, "null") for value in (case.query or {}).values()):
             skipped = skipped or CHECKS.get_one("negative_data_rejection")  # `null` omits an optional number

@@ -76,7 +76,7 @@ def test_a_browser_holds_three_waits_until_the_service_stops(own_service: Runnin
         version, returned = next_version(ui, "0"), SimpleQueue[str]()
         calls = [BackgroundCall(lambda: returned.put(next_version(ui, version))) for _ in range(4)]
 
-        assert returned.get(timeout=10) == version
+        assert returned.get(timeout=120) == version
         assert returned.empty()
         assert own_service.stop() == 0
         for call in calls:

@@ -51,7 +51,7 @@ class UiClient:
         self._service = service
         hooks = {"response": [self._keep_cookies]}
         self.http = httpx.Client(
-            base_url=f"http://{HOST}:{service.port}", timeout=40, event_hooks=hooks, verify=False
+            base_url=f"http://{HOST}:{service.port}", timeout=120, event_hooks=hooks, verify=False
         )
 
     def _keep_cookies(self, _: httpx.Response) -> None:
