@@ -87,7 +87,7 @@ def test_cut_after_a_crash(
         ]
         for place in {
             len(operations),
-            *(rng.randrange(len(crashing.operations), len(operations)) for _ in range(3)),
+            *(rng.randrange(len(crashing.operations), len(operations)) for _ in range(3 if LONG else 1)),
         }:
             cut(before, operations[:place], tmp_path / "left", rng)
         shutil.rmtree(catalog)

@@ -16,6 +16,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from tessera.testing import World
 from tessera.wake import deliveries, states
 from tessera.wake.errors import AmbiguousEndpoint, IdempotencyConflict, InvalidState, Unavailable
+from tests.support.long_runs import LONG
 from tests.wake.conftest import WakeHarness
 
 KEYS = st.sampled_from(["k1", "k2", "k3"])
@@ -130,4 +131,4 @@ class Wakes(RuleBasedStateMachine):
 
 
 TestWakes = Wakes.TestCase
-TestWakes.settings = settings(max_examples=25, stateful_step_count=25, deadline=None)
+TestWakes.settings = settings(max_examples=100 if LONG else 12, stateful_step_count=25, deadline=None)

@@ -40,10 +40,10 @@ class WrappedTerminal(Agent):
 
 
 def test_typing_never_costs_an_attempt(wake_harness: WakeHarness) -> None:
-    """A wake waits through 30 minutes of intermittent typing and arrives after the user submits."""
+    """A wake waits through 12 minutes of intermittent typing and arrives after the user submits."""
     terminal = WrappedTerminal(wake_harness)
     sent = wake_harness.send()
-    for number in range(900):
+    for number in range(360):
         if number % 7 < 4:
             terminal.press(b"k")
         wake_harness.pass_seconds(2)

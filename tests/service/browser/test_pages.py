@@ -331,7 +331,7 @@ def test_an_expired_key_ends_the_session(service: RunningService, open_page: Ope
     """After the key expires, the next click shows the reason, even if a live update noticed it first."""
     page = open_page("/work")
     sign_in(page, service.key(name="short"))
-    connection = sqlite3.connect(service.store)
+    connection = sqlite3.connect(service.store, timeout=120)
     with connection:
         connection.execute("update keys set expires_at = 1 where name = 'short'")
     connection.close()

@@ -15,8 +15,9 @@ def test_adapters_have_a_node_that_is_new_enough(home: Home) -> None:
 
 
 def test_programs_have_only_loopback(home: Home) -> None:
-    """As root, as in CI, the programs run in a network namespace of their own."""
+    """As root, as in CI, the programs run in a network namespace of their own. They always have a proxy."""
     code = "import socket; print(*(name for _, name in socket.if_nameindex()))"
-    own_namespace = os.readlink("/proc/thread-self/ns/net") != os.readlink(f"/proc/{os.getppid()}/ns/net")
-    assert own_namespace == (os.geteuid() == 0)
-    assert not own_namespace or home.run("python", "-c", code).split() == ["lo"]
+    if os.geteuid() == 0:
+        assert os.readlink("/proc/thread-self/ns/net") != os.readlink(f"/proc/{os.getppid()}/ns/net")
+        assert home.run("python", "-c", code).split() == ["lo"]
+    assert home.env["HTTPS_PROXY"] == home.model.url

@@ -42,7 +42,7 @@ export const state: string | undefined = data?.state;
 
 def run_node(*command: str, cwd: Path, **env: str) -> subprocess.CompletedProcess[str]:
     """Run a Node.js program to completion."""
-    argv = ["node", *command]
+    argv = ["node", "--max-opt=1", *command]  # too short-lived for the optimizing compilers to pay off
     path = {"PATH": str(Path(shutil.which("node") or "node").parent)}
     return subprocess.run(
         argv, cwd=cwd, env={**path, **env}, capture_output=True, text=True, timeout=120, check=False
