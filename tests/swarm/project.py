@@ -74,6 +74,9 @@ class Project:
         Path(url).touch(0o600)
         Path(url).write_bytes(_new_store())
         self.store = tessera.open(url)
+        self.store.define_queue(
+            "fixes", max_attempts=3, backoff_base_seconds=0, heartbeat_seconds=10, miss_limit=10
+        )
 
     def git(self, *args: str) -> str:
         """Run a git command as the user, and return its output. Its changes become the expected state."""
@@ -221,10 +224,7 @@ class Project:
 @cache
 def _new_store() -> bytes:
     with tempfile.TemporaryDirectory() as directory:
-        with tessera.open(path := Path(directory, "tessera.db")) as store:
-            store.define_queue(
-                "fixes", max_attempts=3, backoff_base_seconds=0, heartbeat_seconds=10, miss_limit=10
-            )
+        tessera.open(path := Path(directory, "tessera.db")).close()
         return path.read_bytes()
 
 

@@ -96,6 +96,7 @@ def test_a_descendant_is_found_outside_the_worktree(tmp_path: Path) -> None:
 def test_a_shell_job_is_unfinished_work_and_a_helper_is_not(tmp_path: Path) -> None:
     code = """
 import os, pathlib, subprocess
+from tessera.core.runtime import real_runtime
 from tessera.swarm.processes import strays
 from tessera.swarm.runners.background import Background
 
@@ -110,7 +111,7 @@ with start("echo; read") as agent:
     with start("sh -c 'echo; sleep 600; : job' & read") as helper:
         helper.stdout.readline()
         print(*background.commands(), sep="\\n")
-        strays.end_of_worktree(worktree)
+        strays.end_of_worktree(worktree, real_runtime())
 """
     env = os.environ | simulating("darwin")
     output = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, env=env, text=True)

@@ -274,7 +274,9 @@ class Git:
         revisions = (arg.removesuffix("^{tree}") for arg in args[1:] if not arg.startswith("-"))
         if self.facts is None or not all(map(ref_files.OBJECT_ID.fullmatch, revisions)):
             return self.run(*args)
-        if (output := self.facts.get(args)) is None and len(output := self.run(*args)) <= FACT_BYTES_MAX:
+        if (known := self.facts.get(args)) is not None:
+            return known
+        if len(output := self.run(*args)) <= FACT_BYTES_MAX:
             if len(self.facts) >= FACTS_MAX:
                 self.facts.clear()
             self.facts[args] = output
