@@ -30,7 +30,11 @@ def empty(gitea: Gitea, request: pytest.FixtureRequest, tmp_path: Path) -> Itera
 
 
 def _warnings(settings: config.Forge, env: dict[str, str]) -> list[str]:
-    return [line.removeprefix("warning: ") for line in check(settings, env) if line.startswith("warning: ")]
+    return [
+        line.removeprefix("warning: ")
+        for line in check(settings, env, real_runtime())
+        if line.startswith("warning: ")
+    ]
 
 
 def test_only_proven_write_access_is_trusted_in_an_organization(empty: Team, world: World) -> None:
@@ -99,7 +103,9 @@ def test_a_token_that_can_only_read_is_refused(empty: Team) -> None:
     wanted = {"name": "tests", "scopes": ["read:user", "write:issue", "read:repository"]}
     token = team.http.post("/users/reader/tokens", json=wanted, auth=("reader", password)).json()["sha1"]
     with pytest.raises(InvalidRequest, match=r"required=\[write:repository"):
-        list(check(team.settings(pull_requests=config.PullRequests()), {TOKEN_VARIABLE: token}))
+        list(
+            check(team.settings(pull_requests=config.PullRequests()), {TOKEN_VARIABLE: token}, real_runtime())
+        )
 
 
 _WORKFLOW = """\
