@@ -195,6 +195,7 @@ class Daemon:
         self.registry = repositories(directory, "api", "web")
         self.env = {
             **os.environ,
+            "TERM": "xterm",  # editors and pagers need one, and CI may set none
             "TESSERA_WAKE_HOME": str(directory / "run"),
             "TESSERA_WAKE_STATE": str(directory / "state"),
             "TESSERA_WAKE_GITA_DIR": str(self.registry.parent),
