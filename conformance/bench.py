@@ -28,6 +28,7 @@ AT_ONCE = {"backoff_base_seconds": 0, "backoff_cap_seconds": 0}
 _PAGE = 1_000
 _EVENTS_PAGE = 10_000
 T = TypeVar("T")
+_log_ends: dict[Backend, int] = {}  # as of the previous test
 
 
 class Bench:
@@ -38,7 +39,7 @@ class Bench:
         self.queues: list[str] = []
         self._run = f"{label}-{secrets.token_hex(4)}"
         self._names = count(1)  # thread-safe
-        self.began_after = end_of_log(backend.client)
+        self.began_after = _log_ends[backend] = end_of_log(backend.client, _log_ends.get(backend, 0))
 
     @property
     def client(self) -> Tessera:
@@ -196,8 +197,10 @@ def code_of(act: Callable[[], object]) -> str | None:
     return None
 
 
-def end_of_log(client: Tessera) -> int:
-    """Return the `seq` of the last event, found by binary search."""
+def end_of_log(client: Tessera, known: int = 0) -> int:
+    """Return the `seq` of the last event. Unless it is soon after `known`, find it by binary search."""
+    if known and len(page := client.events(after=known, limit=_PAGE)) < _PAGE:
+        return page[-1].seq if page else known
     low, high = 0, 1
     while client.events(after=high, limit=1):
         low, high = high, high * 2

@@ -23,25 +23,33 @@ QUICK := $(addprefix tests/,core access queue limits/operations lineage schedule
 # The parts of `make test`, which run concurrently. `test-parallel` runs whatever no other part does.
 
 CHECKED := tests/system/repository/test_source_rules.py tests/system/repository/test_docs.py
-# Thousands of short tests, and those that need the slow MCP and Hedera SDKs or a Gitea. They run in one process,
-# since every parallel process would collect them and pay for those. They must finish before the parallel ones.
-SERIAL := $(addprefix tests/,access core forges library lite mcp plans queue system/operations system/cases/test_claims_log.py \
-	$(addprefix cli/,test_help.py test_lite.py test_lite_proving.py test_mcp.py) storage/test_postgres_statements.py \
-	$(addprefix service/,openapi test_body_limits.py test_lite.py test_mcp.py test_mcp_errors.py test_mcp_short.py))
+# Thousands of short tests, and those that import the slow MCP and Hedera SDKs. Every parallel process would collect
+# them, so each of these groups runs in one process instead. They must finish before the parallel tests.
+SERIAL_operations := $(addprefix tests/,access core files forges handover library limits lineage lite plans queue recall records \
+	retention schedules statistics steps transcripts triage waits workflows system/cases/test_claims_log.py system/documents system/operations)
+SERIAL_commands := $(addprefix tests/,cli client mcp service/pages)
+SERIAL_service := tests/service/openapi $(sort $(wildcard tests/service/test_*.py))
+SERIAL_storage := $(addprefix tests/,storage/test_postgres_statements.py upkeep $(addprefix system/,crash model powercut race sizes))
+SERIAL := $(SERIAL_operations) $(SERIAL_commands) $(SERIAL_service) $(SERIAL_storage)
+SERIAL_TARGETS := test-operations test-commands test-service test-storage
+# The largest conformance workloads. `make test` runs them in-process, and `make test-slow` on further backends.
+LARGE := concurrent_claims_lease_each_task_once or after_mixed_outcomes or several_queues_are_served_by_weight
 # The conformance tests that `make test` runs through the Cloudflare Worker.
 THROUGH_THE_EDGE := $(addprefix conformance/,service/test_t11_mcp.py service/test_t22_pages.py test_st03_objects.py)
 # Those that it runs on D1. The whole suite takes several minutes there: make suite BACKEND=d1
 ON_D1 := $(addprefix conformance/,test_t05_fencing.py test_t08_split.py)
 # Those that it runs through PgBouncer. `make test-slow` runs them all.
-POOLED := $(sort $(wildcard conformance/test_t0[124-8]_*.py conformance/test_t2[78]_*.py conformance/test_st0[13]_*.py))
+POOLED := $(sort $(wildcard conformance/test_t05_*.py conformance/test_t2[78]_*.py conformance/test_st01_*.py))
 
 test-conventions: .venv/dev
 	$(BIN)/python -m pytest $(CHECKED) $(NOT_SLOW)
 
-test-packages: test-serial test-parallel
+test-packages: test-parallel test-serial
 
-test-serial: test-tools
-	$(PYTEST) $(SERIAL) $(NOT_SLOW)
+test-serial: $(SERIAL_TARGETS)
+
+$(SERIAL_TARGETS): test-%: test-tools
+	$(PYTEST) $(SERIAL_$*) $(NOT_SLOW)
 
 test-parallel: test-tools
 	$(PYTEST) tests $(NOT_SLOW) $(IN_PARALLEL) $(addprefix --ignore ,$(CHECKED) $(SERIAL) tests/frameworks)
@@ -53,13 +61,19 @@ test-frameworks: .venv/dev
 # These need only Python, so they run while the other tools download.
 test-sqlite: .venv/dev
 	$(MAKE) --no-print-directory suite
-	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=http
+	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=http SUITE="conformance -k 'not ($(LARGE))'"
 
 test-backends: test-sqlite test-tools
-	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=postgres
+	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=postgres SUITE="conformance -k 'not ($(LARGE))'"
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=pgbouncer SUITE="$(POOLED)"
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
+
+test-slow: test-large-workloads
+
+test-large-workloads: test-tools
+	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=http SUITE="conformance -k '$(LARGE)'"
+	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=postgres SUITE="conformance -k '$(LARGE)'"
 
 ##@ Conformance and interoperability
 
@@ -90,4 +104,4 @@ mcp-conformance: .venv/dev .venv/mcp  ## the official MCP conformance suite and 
 	$(BIN)/python -m pytest interop/mcp
 
 .PHONY: test-conventions test-packages test-serial test-parallel test-frameworks test-sqlite test-backends suite edge
-.PHONY: suite-stub lock-suite agents mcp-conformance
+.PHONY: $(SERIAL_TARGETS) test-large-workloads suite-stub lock-suite agents mcp-conformance

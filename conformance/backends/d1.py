@@ -30,7 +30,6 @@ class D1Backend(StoreBackend):
 class ServedD1Backend(HttpBackend):
     """A service on a D1 database, with a clock that the suite advances instead of sleeping."""
 
-    slowness = 20
     settings = {"TESSERA_D1_SECRET": SECRET}
 
     def __init__(self) -> None:

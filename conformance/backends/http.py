@@ -37,7 +37,7 @@ class HttpBackend(ServiceBackend):
     """A loopback service on a new store, with a clock that the suite advances instead of sleeping."""
 
     settings: Mapping[str, str] = {}  # environment variables for the service
-    slowness = 1  # factor by which the service's clock runs slower than real time
+    slowness = 60  # factor by which the service's clock is slowed, so that short leases survive a pause
 
     def __init__(self) -> None:
         self._home = tempfile.TemporaryDirectory(prefix="tessera-conformance-")

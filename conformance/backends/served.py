@@ -3,8 +3,8 @@
 python -m conformance.backends.served STORE CLOCK [SLOWNESS]
 
 Leases expire by the wall clock, so tests can advance it instead of sleeping. CLOCK is a shared 8-byte file
-that holds the offset in microseconds. SLOWNESS slows the clock by that factor, so that on a slow store short
-leases outlast a test's calls.
+that holds the offset in microseconds. SLOWNESS slows the clock by that factor, so that short leases outlast a
+test's calls on a slow store or a busy machine.
 """
 
 from __future__ import annotations

@@ -17,6 +17,7 @@ from docs.python_api import members
 from docs.settings_pages import described_fields
 from tessera.cli.common import environment
 from tessera.testing import serving
+from tests.support.preloaded import fork_python  # noqa: F401
 from tests.system.repository.test_doc_examples import PASTED
 
 ROOT = Path(__file__).parents[3]
@@ -205,6 +206,13 @@ def _run(page: Path, tmp_path: Path, env: dict[str, str]) -> None:
     )
 
     assert (ran.returncode, re.sub(r"(?m)^worker \S+ started \(.*\)\n", "", ran.stderr)) == (0, "")
+
+
+def test_every_conformance_file_is_described() -> None:
+    listed = re.findall(
+        r"(?m)^\| `(test_\w+\.py)`", (ROOT / "conformance/README.md").read_text(encoding="utf-8")
+    )
+    assert sorted(listed) == sorted(path.name for path in (ROOT / "conformance").rglob("test_*.py"))
 
 
 def test_a_nested_field_has_its_own_description() -> None:
