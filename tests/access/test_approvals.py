@@ -118,7 +118,7 @@ def test_concurrent_use_creates_one_key(harness: StoreHarness) -> None:
     start, made = Barrier(8), []
 
     def issue() -> None:
-        start.wait(10)
+        start.wait(120)
         try:
             made.append(harness.store.issue_key(**PUBLIC, approval=token))
         except TesseraError as rejection:

@@ -103,6 +103,7 @@ numbers = st.integers(-INTEGER_MAX, INTEGER_MAX) | st.floats(allow_nan=False, al
 values = st.recursive(
     st.none() | st.booleans() | numbers | st.text(),
     lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
+    max_leaves=25,
 )
 
 

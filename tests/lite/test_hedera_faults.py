@@ -262,7 +262,7 @@ def test_slow_node_discovery_does_not_block_calls(
     nodes, known = log_of(network, world)._network, threading.Event()
     opens = nodes._open
     monkeypatch.setattr("tessera.lite.hedera_network.ATTEMPT_SECONDS", 0.05)
-    monkeypatch.setattr(nodes, "_open", lambda: known.wait(30) and opens())
+    monkeypatch.setattr(nodes, "_open", lambda: known.wait(120) and opens())
     topic = network.add_topic()
     with pytest.raises(Unavailable, match="still being looked up") as raised:
         nodes.sign(topic, message())

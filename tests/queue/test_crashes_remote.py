@@ -23,7 +23,7 @@ def d1_urls() -> Iterator[list[str]]:
         yield list(databases.urls)
 
 
-@pytest.fixture(params=["postgres", "d1"])
+@pytest.fixture(params=["postgres", pytest.param("d1", marks=pytest.mark.slow)])
 def harness(request: pytest.FixtureRequest) -> Iterator[StoreHarness]:
     url = (
         request.getfixturevalue("d1_urls").pop()

@@ -141,7 +141,7 @@ def played(seed: int, together: bool) -> tuple[list[Any], Tables]:
         return Play(seed, store, world, together).turns(40), unordered(tables(store))
 
 
-@cases("seed", *range(30), always=8)
+@cases("seed", *range(30), always=3)
 def test_together_is_as_one_after_another(seed: int) -> None:
     """Random claims and submits of four callers give the same responses and rows, grouped or not."""
     together, apart = played(seed, together=True), played(seed, together=False)

@@ -163,7 +163,7 @@ def test_damage_does_not_stop_time(harness: StoreHarness, damage: str) -> None:
         daemon=True,
     )
     work.start()
-    work.join(10)
+    work.join(120)
     assert done[1:] == ["late", "other"]
 
 

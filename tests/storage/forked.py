@@ -13,7 +13,7 @@ import tessera
 from tessera.library import Tessera
 from tests.support.raw_sql import open_sqlite
 
-TIMEOUT_SECONDS = 20  # how long to wait for a child's output
+TIMEOUT_SECONDS = 120  # how long to wait for a child's output
 
 
 class Child:

@@ -59,7 +59,7 @@ def test_a_failed_database_sync_ends_the_process(tmp_path: Path, monkeypatch: py
 
     async def scenario(engine: LoopEngine) -> None:
         await engine.submit(enqueue, OWNER, SPEC)
-        assert "could not sync" in ended.get(timeout=30)
+        assert "could not sync" in ended.get(timeout=120)
 
     run_scenario(tmp_path, real_runtime(), scenario)
 

@@ -11,10 +11,11 @@ import pytest
 
 import tessera
 from tessera.testing import World
+from tests.support.long_runs import LONG
 from tests.support.raw_sql import open_sqlite
 
 PAGE = 4_096
-FLIPS = 150
+FLIPS = 150 if LONG else 45
 
 
 def test_corrupt_blobs_are_never_returned(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -7,7 +7,7 @@ import threading
 from tessera.storage.jobs import Job
 from tessera.storage.sqlite.group_commit import GroupCommit, Waiter
 
-TIMEOUT_SECONDS = 10.0  # seconds; more than any of these threads needs
+TIMEOUT_SECONDS = 120  # seconds; more than any of these threads needs
 
 
 def new_waiter() -> Waiter:

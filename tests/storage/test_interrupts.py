@@ -27,7 +27,7 @@ from tessera.storage.sqlite.thread_engine import DirectEngine
 SPEC = TaskSpec(queue="q", kind="k", brief=Raw(b"{}"))
 # Signal handlers can run after these opcodes: function entry, call return and backward jump.
 INTERRUPTIBLE_OPCODES = frozenset({"RESUME", "CALL", "CALL_FUNCTION_EX", "JUMP_BACKWARD"})
-TIMEOUT_SECONDS = 10.0
+TIMEOUT_SECONDS = 120
 
 
 class Interrupt:

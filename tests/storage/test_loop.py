@@ -55,7 +55,7 @@ def test_operations_of_a_turn_share_a_commit(
     async def scenario(engine: LoopEngine) -> None:
         before, syncs = commits(world), world.reached.count("commit.synced")
         ran = threading.Event()  # a real sync could finish before the second half runs
-        monkeypatch.setattr(wal, "fdatasync", lambda _: ran.wait(30))
+        monkeypatch.setattr(wal, "fdatasync", lambda _: ran.wait(120))
         pending = asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(100)))
         while world.reached.count("enqueue.written") < 100:
             await asyncio.sleep(0)
@@ -106,7 +106,7 @@ def test_no_result_before_the_sync(tmp_path: Path, world: World, monkeypatch: py
 
     def slow(fd: int) -> None:
         entered.set()
-        disk.wait(10)
+        disk.wait(120)
         real(fd)
 
     async def scenario(engine: LoopEngine) -> None:

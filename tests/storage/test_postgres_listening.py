@@ -36,7 +36,7 @@ def many_open_files() -> Iterator[None]:
 def is_notified(dsn: str, received: list[CommitSummary]) -> bool:
     """Send notifications, and return True if the listener receives one before the timeout."""
     runtime = real_runtime()
-    until = runtime.elapsed_us() + 20_000_000
+    until = runtime.elapsed_us() + 120_000_000
     with psycopg.connect(dsn, autocommit=True) as other:
         while runtime.elapsed_us() < until:
             other.execute("select pg_notify('tessera', %s)", (encoded(NOTIFICATION, "another node"),))

@@ -10,12 +10,12 @@ import pytest
 import tessera
 from conformance.backends.pgbouncer import pgbouncer
 from tessera.core.errors import Unavailable
-from tessera.core.runtime import real_runtime
 from tessera.storage.port import CommitSummary
 from tessera.storage.postgres.connection import connect
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
+from tessera.testing import World
 from tests.storage.silent_proxy import SilentProxy
 from tests.storage.verified_store import verified_store
 from tests.support.waiting import until
@@ -59,16 +59,26 @@ def test_an_unanswered_commit_is_applied_once(proxy: SilentProxy, caplog: pytest
         assert [lease.task_id for lease in store.claim_batch("q", "w", 2)] == [task_id]
 
 
-def test_the_listener_reconnects(proxy: SilentProxy, caplog: pytest.LogCaptureFixture) -> None:
+def test_the_listener_reconnects(
+    proxy: SilentProxy, store_dsn: str, caplog: pytest.LogCaptureFixture, request: pytest.FixtureRequest
+) -> None:
+    """It reports later commits. With a stopped clock, behind a pooler only new events cause reports."""
     caplog.set_level("INFO", "tessera.storage")
     received: list[CommitSummary] = []
+    world = World()
     with (
-        closing(Database(Dsn(proxy.dsn), real_runtime())) as database,
+        closing(Database(Dsn(proxy.dsn), world.runtime())) as database,
         closing(Listener(database, received.append)),
+        verified_store(store_dsn) as other,
     ):
         until(lambda: received)
         proxy.silence()
-        until(lambda: "listening again" in caplog.text)
+        until(lambda: world.pass_seconds(1) or "listening again" in caplog.text)
+        is_pooled = request.node.callspec.params["proxy"] == "pooled"
+        for _ in range(4):  # reconnecting alone causes up to three reports
+            received.clear()
+            other.enqueue(queue="q", kind="k", brief={})
+            until(lambda: any(is_pooled or "q" in summary.ready for summary in received))
 
 
 def test_a_slow_statement_is_not_interrupted(proxy: SilentProxy) -> None:

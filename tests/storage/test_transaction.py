@@ -79,7 +79,7 @@ def test_a_failing_operation_does_not_affect_its_group_commit(
 
     def slow(tx: Any, runtime: Any) -> str:
         started.set()
-        release.wait(10)
+        release.wait(120)
         return "slow"
 
     def broken(tx: Any, runtime: Any) -> None:
@@ -96,7 +96,7 @@ def test_a_failing_operation_does_not_affect_its_group_commit(
 
     threads = [threading.Thread(target=call, args=("slow", slow))]
     threads[0].start()
-    started.wait(10)
+    started.wait(120)
     for name, *operation in (("a", enqueue, OWNER, SPEC), ("bad", broken), ("b", enqueue, OWNER, SPEC)):
         threads.append(threading.Thread(target=call, args=(name, *operation)))
         threads[-1].start()
@@ -120,12 +120,12 @@ def test_concurrent_threads_share_a_commit(engine: DirectEngine) -> None:
 
     def slow(tx: Any, runtime: Any) -> None:
         started.set()
-        release.wait(10)
+        release.wait(120)
 
     results: list[Any] = []
     first = threading.Thread(target=engine.submit, args=(slow,))
     first.start()
-    started.wait(10)
+    started.wait(120)
     before = engine._writer.wal.committed
     others = [
         threading.Thread(target=lambda: results.append(engine.submit(enqueue, OWNER, SPEC).result()))

@@ -154,7 +154,7 @@ def test_a_slow_disk_does_not_stop_the_loop(
         assert alone.done()
         engine.meter.sync_us = SPOT_SYNC_US_MAX + 1
         disk_done = threading.Event()  # without it, the thread can finish before the loop's turn does
-        monkeypatch.setattr(wal, "fdatasync", lambda _: disk_done.wait(10))
+        monkeypatch.setattr(wal, "fdatasync", lambda _: disk_done.wait(120))
         alone = engine.submit(enqueue, OWNER, SPEC)
         await asyncio.sleep(0)
         assert not alone.done()

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import psycopg
 
 import tessera
+from tests.support.waiting import until
 
 QUEUE = {"lease_seconds": 3_600, "heartbeat_seconds": 600}
 LOCK_LOG = "select pg_advisory_xact_lock(1413829459, 2)"  # as every release does before it appends events
@@ -28,5 +29,4 @@ def verified_store(dsn: str) -> Iterator[tessera.Tessera]:
 def wait_for_lock_waiter(dsn: str) -> None:
     """Block until some session is waiting for a lock in the database."""
     with psycopg.connect(dsn, autocommit=True) as observer:
-        while observer.execute(_WAITING).fetchone() is None:
-            pass
+        until(lambda: observer.execute(_WAITING).fetchone() is not None)

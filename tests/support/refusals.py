@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
@@ -209,6 +209,16 @@ def refused(
             operation(*args, **fields)
 
     return _expect_error(code, call)
+
+
+def all_refused(
+    harness: StoreHarness, code: str, operation: Callable[..., Any], calls: Iterable[tuple[Any, ...]]
+) -> None:
+    """Assert that an operation fails with `code` for each tuple of arguments, and that no table changes."""
+    before = dump(harness.path)
+    for args in calls:
+        _expect_error(code, operation, *args)
+    assert dump(harness.path) == before
 
 
 def refused_after_lapse(

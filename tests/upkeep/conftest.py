@@ -13,6 +13,7 @@ import pytest
 
 import tessera
 from tessera.testing import World
+from tests.support.preloaded import fork_python  # noqa: F401
 from tests.upkeep import sample_data
 
 

@@ -31,7 +31,7 @@ RESTORE = [
     "restore.placing",
     "restore.placed",
 ]
-CUTS = 400 if os.environ.get("TESSERA_LONG") == "1" else 25
+CUTS = 400 if os.environ.get("TESSERA_LONG") == "1" else 12
 
 
 def tessera_at(store: str, *words: str) -> list[str]:

@@ -26,6 +26,7 @@ from tessera.upkeep import import_finish, import_lines
 from tessera.upkeep.models import ExportEntries
 from tessera.upkeep.rows import NotExported
 from tests.support import raw_sql
+from tests.support.long_runs import LONG
 from tests.system.cloudflare.databases import Databases
 from tests.upkeep.export_scenario import CARRIED, DAY, OMITTED, REBUILT, Scenario, tables_of
 
@@ -240,12 +241,12 @@ def resumes(url: str, original: Original) -> None:
 def test_an_import_resumes_after_a_kill_at_every_crash_point(
     original: Original, crash_points: Counter[str], tmp_path: Path
 ) -> None:
-    """The import is killed after each commit, and once at every other crash point."""
+    """The import is killed after every fifth commit (each if LONG), and at every other crash point."""
     assert {"define_queue.written", "define_limit.written", "import_entries.written"} < crash_points.keys()
     empty = tmp_path / "empty.db"
     tessera.open(str(empty), runtime=original.world().runtime()).close()
     for point, times in crash_points.items():
-        for nth in range(1, times + 1) if point == "commit.written" else [times]:
+        for nth in range(times, 0, -1 if LONG else -5) if point == "commit.written" else [times]:
             url = str(shutil.copy(empty, tmp_path / f"{point}-{nth}.db"))
             assert killed(url, original, point, nth)
             resumes(url, original)
@@ -258,12 +259,12 @@ def test_an_import_resumes_after_many_kills_on_postgres(
     tessera.open(dsn, runtime=original.world().runtime()).close()
     nth = 1
     while killed(dsn, original, "commit.written" if nth % 2 else "import_entries.written", nth):
-        nth += 1
+        nth += 1 if LONG else 3
     assert nth > 7
     resumes(dsn, original)
 
 
-@pytest.mark.parametrize("engine", ["sqlite", "postgres", "d1"])
+@pytest.mark.parametrize("engine", ["sqlite", "postgres", pytest.param("d1", marks=pytest.mark.slow)])
 def test_many_rows_of_each_kind(
     store: Tessera, world: World, new_url: Callable[[str], str], engine: str
 ) -> None:
@@ -303,7 +304,7 @@ def test_many_rows_of_each_kind(
         assert copy.verify().findings == []
 
 
-@pytest.mark.parametrize("engine", ["sqlite", "postgres", "d1"])
+@pytest.mark.parametrize("engine", ["sqlite", "postgres", pytest.param("d1", marks=pytest.mark.slow)])
 def test_cursors_that_jumped_at_a_restore(new_url: Callable[[str], str], engine: str) -> None:
     """A reader that holds any cursor of the old store misses nothing in the new one."""
     path = new_url("sqlite")
@@ -321,16 +322,16 @@ def test_cursors_that_jumped_at_a_restore(new_url: Callable[[str], str], engine:
         assert copy.verify().findings == []
 
 
-@pytest.mark.parametrize("what", get_args(get_type_hints(ExportEntries)["what"]))
-def test_pages_of_one_entry(original: Original, what: str, tmp_path: Path) -> None:
+def test_pages_of_one_entry(original: Original, tmp_path: Path) -> None:
     with tessera.open(str(tmp_path / "copy.db"), runtime=original.world().runtime()) as store:
         store.import_lines(original.lines)
-        page = store.export_entries(what, limit=1, format=5)
-        entries = page.entries
-        while page.next is not None:
-            page = store.export_entries(what, limit=1, after=page.next, format=5)
-            entries += page.entries
-        assert entries == store.export_entries(what, format=5).entries != []
+        for what in get_args(get_type_hints(ExportEntries)["what"]):
+            page = store.export_entries(what, limit=1, format=5)
+            entries = page.entries
+            while page.next is not None:
+                page = store.export_entries(what, limit=1, after=page.next, format=5)
+                entries += page.entries
+            assert entries == store.export_entries(what, format=5).entries != [], what
 
 
 def test_extreme_documents(store: Tessera, world: World, tmp_path: Path) -> None:

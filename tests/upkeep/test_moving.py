@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from pathlib import Path
 
 import psycopg
@@ -11,6 +12,7 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidRequest, StaleLease, Unavailable
 from tessera.storage.transfer_tables import tables
+from tessera.testing_postgres import database
 from tessera.upkeep import migrate_store
 from tests.system.crash import points
 from tests.upkeep.conftest import SampleStore
@@ -80,19 +82,26 @@ def test_a_crash_while_migrating_to_postgres(sample: SampleStore, dsn: str, poin
     assert back(dsn, sample.directory) == before
 
 
+@pytest.fixture(scope="module")
+def migrated_dsn(sample_template: SampleStore, postgres: str) -> Iterator[str]:
+    """The sample store on PostgreSQL, for tests that only read it."""
+    with database(postgres) as dsn:
+        tessera.migrate_store(sample_template.path, dsn)
+        yield dsn
+
+
 @pytest.mark.parametrize("point", ["page:5", "verified", "placing", "finished"])
-def test_a_crash_while_migrating_to_a_file(sample: SampleStore, dsn: str, point: str) -> None:
+def test_a_crash_while_migrating_to_a_file(sample: SampleStore, migrated_dsn: str, point: str) -> None:
     """The target file appears only when it is complete, and running the migration again completes it."""
     before, file = contents(sample.path), sample.directory / "new.db"
-    tessera.migrate_store(sample.path, dsn)
-    crash_at(point, dsn, str(file))
+    crash_at(point, migrated_dsn, str(file))
 
     if point != "finished":
         assert not file.exists()
-        assert tessera.migrate_store(dsn, str(file)).resumed == (point != "placing")
+        assert tessera.migrate_store(migrated_dsn, str(file)).resumed == (point != "placing")
     assert contents(str(file)) == before
     with pytest.raises(InvalidRequest, match="exists"):
-        tessera.migrate_store(dsn, str(file))
+        tessera.migrate_store(migrated_dsn, str(file))
 
 
 def test_every_crash_point_is_covered() -> None:

@@ -14,7 +14,10 @@ from tests.system.model.engines import D1, Postgres, Sqlite
 from tests.waits.family import Family
 
 _numbers = count(1)
-REMOTE = [pytest.param(name, marks=pytest.mark.external) for name in ("postgres", "d1")]
+REMOTE = [
+    pytest.param("postgres", marks=pytest.mark.external),
+    pytest.param("d1", marks=[pytest.mark.external, pytest.mark.slow]),
+]
 
 
 @pytest.fixture(scope="module", params=["sqlite", *REMOTE])

@@ -35,6 +35,9 @@ def test_steps_and_tasks_are_counted_separately(harness):
     harness.leased(task_id="t", uses=["llm"])
 
     assert start(harness, "a").may_start
+    assert not start(harness, "b").may_start
+    harness.store.enqueue(queue="q", kind="k", brief={}, uses=["llm"])
+    assert harness.store.claim("q", "w") is None
 
 
 def test_rejections(harness, lease):

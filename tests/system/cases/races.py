@@ -31,7 +31,7 @@ def run_concurrently(actions: Sequence[Callable[[], Any]]) -> list[Any]:
     start = Barrier(len(actions))
 
     def run(action: Callable[[], Any]) -> Any:
-        start.wait(timeout=30)
+        start.wait(timeout=120)
         return attempt(action)
 
     with ThreadPoolExecutor(len(actions)) as pool:

@@ -17,9 +17,10 @@ import psycopg
 
 from tessera.testing_postgres import SETTINGS as DEFAULT_SETTINGS
 from tessera.testing_postgres import Server, on_database
+from tests.support.waiting import until
 
 DATABASE = "tessera"
-EXIT_TIMEOUT_SECONDS = 30
+EXIT_TIMEOUT_SECONDS = 120
 SETTINGS = {
     **DEFAULT_SETTINGS,
     "max_wal_senders": "4",
@@ -93,6 +94,4 @@ def attach_standby(standby: Cluster, primary: Cluster) -> None:
     standby.follow(primary)
     primary.ask("alter system set synchronous_standby_names = 'standby'")
     primary.ask("select pg_reload_conf()")
-    while primary.ask("select sync_state from pg_stat_replication") != [("sync",)]:
-        assert primary.process is not None
-        assert primary.process.poll() is None
+    until(lambda: primary.ask("select sync_state from pg_stat_replication") == [("sync",)])

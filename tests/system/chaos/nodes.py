@@ -11,6 +11,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from tests.support import preloaded
+
 HOST = "127.0.0.1"
 SERVE = [sys.executable, "-m", "tessera.cli.main", "serve"]
 
@@ -55,7 +57,7 @@ class Node:
         command = [*SERVE, "--store", self._store, "--port", str(self._port)]
         env = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
         with self.log.open("a") as log:
-            self._process = subprocess.Popen(
+            self._process = preloaded.Popen(
                 command,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
@@ -100,7 +102,7 @@ class Worker:
         self._read = 0
         self._log = directory / f"{name}.log"
         with self._log.open("a") as log:
-            self._process = subprocess.Popen(
+            self._process = preloaded.Popen(
                 [
                     sys.executable,
                     "-m",

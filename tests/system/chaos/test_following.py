@@ -12,6 +12,7 @@ from pathlib import Path
 import tessera
 from tessera.library import Tessera
 from tessera.queue.models import Event
+from tests.support.preloaded import fork_python  # noqa: F401
 
 NODES, EVENTS = (8, 110_000) if os.environ.get("TESSERA_LONG") == "1" else (4, 2_000)
 TIMEOUT_SECONDS = 900

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
+from pathlib import Path
 from time import monotonic
 
 import psycopg
@@ -16,14 +17,14 @@ from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.queue.models import Lease, Receipt
 from tessera.testing_postgres import database
-from tests.service.running import BackgroundCall
+from tests.service.running import FOREVER_SECONDS, BackgroundCall, serving, with_limits
 from tests.storage.verified_store import LOCK_LOG
+from tests.support.waiting import until
 from tests.system.chaos.faults import TERMINATE_BACKENDS
 from tests.system.chaos.nodes import Node
 from tests.system.race.concurrency import run_concurrently, run_in_threads
 
 LONG_LEASE = {"lease_seconds": 3_600, "heartbeat_seconds": 600}
-SOON_SECONDS = 2.0  # a node that relied on polling would take longer (see LISTEN_SECONDS)
 
 
 @pytest.fixture(scope="module")
@@ -59,17 +60,17 @@ def test_n05_postgres_revoked_key_is_rejected_by_all_nodes(nodes: list[Tessera])
                 holder.counts()
 
 
-def test_n06_postgres_waiting_claims_are_notified(nodes: list[Tessera]) -> None:
-    """N06: a claim waiting at one node gets a task enqueued at the other before its next poll."""
+def test_n06_postgres_waiting_claims_are_notified(nodes: list[Tessera], shared: str, tmp_path: Path) -> None:
+    """N06: a claim waiting at a node that never polls gets a task enqueued at another."""
     nodes[0].define_queue("notified", **LONG_LEASE)
-    for _ in range(3):
-        waiting = BackgroundCall(nodes[1].claim, "notified", "w", wait_seconds=20)
-        nodes[1].counts()  # give the waiting claim time to arrive
-        start = monotonic()
-        task_id = nodes[0].enqueue(queue="notified", kind="k", brief={})
-        lease = waiting.result()
-        assert lease.task_id == task_id
-        assert monotonic() - start < SOON_SECONDS
+    never = dict.fromkeys(("WAIT_SECONDS_MAX", "WAITERS_TICK_SECONDS", "LISTEN_SECONDS"), FOREVER_SECONDS)
+    with serving(tmp_path, "--store", shared, program=with_limits(**never)) as other:
+        other.admin = nodes[0].issue_key(scopes=["admin"]).key
+        for _ in range(3):
+            waiting = BackgroundCall(other.claim, "notified", wait_seconds=FOREVER_SECONDS)
+            other.until_waiting(1)
+            task_id = nodes[0].enqueue(queue="notified", kind="k", brief={})
+            assert waiting.result().json["task_id"] == task_id
 
 
 def test_n07_postgres_retry_at_another_node_is_idempotent(nodes: list[Tessera]) -> None:
@@ -141,8 +142,7 @@ def test_n09_postgres_concurrent_reapers_expire_a_lease_once(shared: str) -> Non
         ids = stores[0].enqueue_batch([{"queue": "lapse", "kind": "k", "brief": {}}] * 40)
         first = stores[0].claim_batch("lapse", "gone", 40)
         due = max(lease.expires_at for lease in first)
-        while stores[0].health().time <= due:  # about a second, on the database's clock
-            pass
+        until(lambda: stores[0].health().time > due)
         stores[0].define_queue("lapse", **{**quick, **LONG_LEASE})
         reaps = [store.reap for store in stores]
         claims = [lambda store=store: store.claim_batch("lapse", "heir", 40) for store in stores]
@@ -176,8 +176,8 @@ def test_n10_postgres_terminated_connections_cause_no_errors(nodes: list[Tessera
 
 
 def retry_while_unavailable(action: Callable[[], Receipt]) -> Receipt:
-    """Retry an action for up to 30 seconds while it fails with a definite `Unavailable`."""
-    end = monotonic() + 30
+    """Retry an action for up to two minutes while it fails with a definite `Unavailable`."""
+    end = monotonic() + 120
     while True:
         try:
             return action()
@@ -195,13 +195,12 @@ def test_n11_postgres_locked_overdue_tasks_do_not_block_claims(nodes: list[Tesse
     late = nodes[0].enqueue(queue="held", kind="late", brief={}, delay_seconds=0.2)
     with psycopg.connect(shared, application_name="somebody else") as holder:
         holder.execute("select 1 from tasks where task_id = %s for update", (late,))
-        while nodes[0].health().time < str(nodes[0].task(late).not_before):
-            pass
+        until(lambda: nodes[0].health().time >= str(nodes[0].task(late).not_before))
         for node in nodes:
             task_id = node.enqueue(queue="held", kind="k", brief={})
-            lease = BackgroundCall(node.claim, "held", "w").result(5)
+            lease = BackgroundCall(node.claim, "held", "w").result()
             assert lease.task_id == task_id
-            assert BackgroundCall(node.reap).result(5) >= 0
+            assert BackgroundCall(node.reap).result() >= 0
         holder.rollback()
     lease = nodes[1].claim("held", "w", wait_seconds=5)
     assert lease is not None
@@ -241,4 +240,4 @@ def test_n13_postgres_waiting_claim_gets_unlocked_task(nodes: list[Tessera], sha
         waiting = BackgroundCall(nodes[1].claim, "let-go", "w", wait_seconds=30)
         assert nodes[0].claim("let-go", "w") is None
         holder.rollback()
-    assert waiting.result(4).task_id == task_id
+    assert waiting.result().task_id == task_id

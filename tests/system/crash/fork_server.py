@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from tessera.core.runtime import real_runtime
 from tessera.testing import DEATH
 from tests.system.crash.scenario import Scenario
 
@@ -26,6 +27,8 @@ TIMEOUT_SECONDS = 60
 def crashing_scenarios() -> Iterator[Callable[..., None]]:
     """Yield a function that runs `Scenario(*arguments)` in a new process until it crashes at a given
     point.
+
+    The point is `name:n` for the nth hit in the process, or `name:n@step` for the nth hit in that step.
     """
     with subprocess.Popen(
         [sys.executable, "-m", __name__],
@@ -43,6 +46,18 @@ def crashing_scenarios() -> Iterator[Callable[..., None]]:
         yield die_at
 
 
+def _run_until(point: str, arguments: list[str]) -> None:
+    os.environ["TESSERA_CRASH_AT"], _, step = point.partition("@")
+    crash, scenario = real_runtime().reach, None
+
+    def reach(name: str) -> None:
+        if not step or int(step) == (len(scenario.responses) if scenario else 0):
+            crash(name)
+
+    scenario = Scenario(*arguments, reach=reach)
+    scenario.run()
+
+
 def _serve() -> None:
     # One full run loads the modules that are imported lazily.
     with tempfile.TemporaryDirectory() as directory:
@@ -54,8 +69,7 @@ def _serve() -> None:
         point, *arguments = json.loads(line)
         if (child := os.fork()) == 0:
             signal.alarm(TIMEOUT_SECONDS)
-            os.environ["TESSERA_CRASH_AT"] = point
-            Scenario(*arguments).run()
+            _run_until(point, arguments)
             os._exit(0)
         _, status = os.waitpid(child, 0)
         sys.stdout.write(f"{os.waitstatus_to_exitcode(status)}\n")

@@ -10,9 +10,10 @@ import hashlib
 import os
 import shutil
 import tempfile
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from functools import cache
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 
@@ -34,18 +35,23 @@ DAMAGED = ("f",)  # tasks whose brief the scenario corrupts on purpose
 
 
 @cache
-def baseline_run(engine: str) -> tuple[Counter[str], dict[str, Any]]:
-    """Run the scenario without a crash. Return the hit count of each crash point and the final state."""
-    passed: Counter[str] = Counter()
+def baseline_run(engine: str) -> tuple[Counter[str], dict[str, Any], list[tuple[str, int]]]:
+    """Run the scenario without a crash.
+
+    Return the hit count of each crash point, the final state, and every hit with the number of its step.
+    """
+    hits, scenario = [], None
+
+    def reach(point: str) -> None:
+        hits.append((point, len(scenario.responses) if scenario else 0))
+
     with tempfile.TemporaryDirectory() as directory:
         path = f"{directory}/store.db"
-        scenario = Scenario(
-            path, f"{directory}/responses", engine, reach=lambda point: passed.update([point])
-        )
+        scenario = Scenario(path, f"{directory}/responses", engine, reach=reach)
         scenario.run()
         scenario.store.close()
         assert_consistent(path, damaged=DAMAGED)
-        return passed, final_state(path)
+        return Counter(point for point, _ in hits), final_state(path), hits
 
 
 def final_state(path: str) -> dict[str, Any]:
@@ -123,23 +129,27 @@ def final_state(path: str) -> dict[str, Any]:
 def crash_cases() -> list[tuple[str, str]]:
     """Return the (crash point, engine) pairs to test.
 
-    By default each operation crashes once, after the writes of its last call, when there is most to roll
-    back. Commit points are tested three times. The event loop engine differs only in when it commits and
-    syncs, so it gets only the commit points. With TESSERA_LONG=1, every hit of every point is tested.
+    By default these are the commit points. With TESSERA_LONG=1, every hit of every point is tested.
     """
     crash_points = []
     for engine in ("direct", "loop"):
         for point, times in sorted(baseline_run(engine)[0].items()):
-            if LONG:
-                chosen = set(range(times))
-            elif point.startswith("commit."):
-                chosen = {0, times // 2, times - 1}
-            elif engine == "direct" and not point.endswith(".read"):
-                chosen = {times - 1}
-            else:
-                continue
-            crash_points += [(f"{point}:{nth + 1}", engine) for nth in sorted(chosen)]
+            if LONG or point.startswith("commit."):
+                chosen = range(times) if LONG else [0 if engine == "direct" else times - 1, times // 2]
+                crash_points += [(f"{point}:{nth + 1}", engine) for nth in chosen]
     return crash_points
+
+
+def crash_series() -> list[list[str]]:
+    """Divide the operations' crash points into series that each interrupt a step at most once.
+
+    An operation crashes after the writes of its last call, when there is most to roll back.
+    """
+    hits, by_step = baseline_run("direct")[2], defaultdict(list)
+    for point, step in sorted(dict(hits).items(), key=lambda hit: hit[1]):
+        if not (point.startswith("commit.") or point.endswith(".read")):
+            by_step[step].append(f"{point}:{hits.count((point, step))}@{step}")
+    return [list(filter(None, series)) for series in zip_longest(*by_step.values())]
 
 
 def test_scenario_reaches_every_crash_point() -> None:
@@ -183,8 +193,27 @@ def test_crash(die_at: Callable[..., None], scratch_directory: Path, crash_point
     assert_consistent(store, damaged=DAMAGED)
     assert final_state(store) == baseline_run("direct")[1]
 
-    if LONG or crash_point.startswith("commit."):  # elsewhere, the crash leaves the store as after a commit
-        assert_others_can_finish(later)
+    assert_others_can_finish(later)
+
+
+@pytest.mark.parametrize("series", crash_series())
+def test_every_operation_crashes(
+    die_at: Callable[..., None], scratch_directory: Path, series: list[str]
+) -> None:
+    """One store survives a crash in one operation after another."""
+    store, responses = str(scratch_directory / "store.db"), str(scratch_directory / "responses")
+    for crash_point in series:
+        print("crashing at", crash_point)  # noqa: T201
+        die_at(crash_point, store, responses)
+        scenario = Scenario(store, responses)
+        with scenario.store:
+            assert_consistent(store, damaged=DAMAGED)
+            assert_no_acknowledged_write_lost(scenario)
+    scenario = Scenario(store, responses)
+    with scenario.store:
+        scenario.run()
+    assert_consistent(store, damaged=DAMAGED)
+    assert final_state(store) == baseline_run("direct")[1]
 
 
 def assert_others_can_finish(directory: Path) -> None:

@@ -40,7 +40,9 @@ def compare_tasks(model: Model, read_again: Callable[[str], dict[str, Any]] | No
     expect("task ids", list(model.observed.tasks), list(model.tasks))
     for task_id, task in model.tasks.items():
         actual, expected = model.observed.tasks[task_id], task_view(task, model.now)
-        if read_again and any(actual.get(name) != value for name, value in expected.items()):
+        if list(map(actual.get, expected)) == list(expected.values()):
+            continue
+        if read_again:
             actual = read_again(task_id)
         expect("task", actual, expected, task_id)
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import tessera
 from tessera.core.runtime import Runtime
 from tessera.testing_postgres import database
+from tests.support.long_runs import LONG
 from tests.system.cloudflare.databases import Databases
 
 MEMORY = Path("/dev/shm")  # these tests are about what is stored, not about disks
@@ -21,7 +22,8 @@ class Sqlite:
 
     name = "Sqlite()"
     has_sql_access = True
-    full_read_interval = 1  # in calls; in between, only tasks that should have changed are read
+    # In calls. In between, only tasks that should have changed are read.
+    full_read_interval = 1 if LONG else 10
 
     def __enter__(self) -> Sqlite:
         self.cleanup = ExitStack()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 from contextlib import closing
+from itertools import product
 from typing import Any
 
 import msgspec
@@ -16,7 +17,7 @@ from tessera.surface import SURFACE
 from tests.support.example_requests import REQUESTS
 from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
-from tests.support.refusals import EVERY_VERB, REFUSALS, refusals_store_nothing, refused
+from tests.support.refusals import EVERY_VERB, REFUSALS, all_refused, refusals_store_nothing, refused
 
 VERBS = sorted(SURFACE)
 MALFORMED_BODIES = [
@@ -51,16 +52,15 @@ def test_the_sample_requests_are_well_formed(populated: StoreHarness, operation:
         assert error.code in {"not_found", "invalid_state"}  # noqa: PT017 - most samples succeed
 
 
-@pytest.mark.parametrize("operation", VERBS)
-def test_invalid_keys_are_rejected(populated: StoreHarness, operation: str) -> None:
+def test_invalid_keys_are_rejected(populated: StoreHarness) -> None:
     """Unknown, revoked and expired keys are rejected, whatever the request contains."""
     everything = {"scopes": ["admin"], "effect_classes": ["read", "write-repo"]}
     revoked, expired = populated.key(**everything), populated.key(**everything, days=1)
     populated.store.revoke_key(populated.store.keys()[0].key_id)
     populated.world.pass_seconds(DAY_SECONDS)
     for key in (populated.store.as_key("nobody's"), revoked, expired):
-        for request in (body(operation), b"no request at all"):
-            refused(populated, "unauthorized", key._transport.call, operation, request)
+        requests = [(name, raw) for name in VERBS for raw in (body(name), b"no request at all")]
+        all_refused(populated, "unauthorized", key._transport.call, requests)
 
 
 def test_arbitrary_strings_are_unauthorized(harness: StoreHarness) -> None:
@@ -79,11 +79,9 @@ def test_a_key_is_valid_until_its_last_microsecond(harness: StoreHarness, grant:
     refused(harness, "unauthorized", key.queues)
 
 
-@pytest.mark.parametrize("operation", VERBS)
-def test_malformed_bodies_are_rejected(populated: StoreHarness, operation: str) -> None:
+def test_malformed_bodies_are_rejected(populated: StoreHarness) -> None:
     """Every operation rejects a body that is not a UTF-8 JSON object, however long or nested it is."""
-    for raw in MALFORMED_BODIES:
-        refused(populated, "invalid_request", populated.raw, operation, raw)
+    all_refused(populated, "invalid_request", populated.raw, product(VERBS, MALFORMED_BODIES))
 
 
 @pytest.mark.parametrize("operation", VERBS)

@@ -12,13 +12,14 @@ from typing import Any
 import apsw
 
 import tessera
+from tests.support.long_runs import LONG
 from tests.support.raw_sql import open_sqlite
 from tests.system.crash.files import assert_files_consistent
 from tests.system.powercut.disk import DiskTrace
 from tests.system.powercut.test_power_cut import trace
 
 __all__ = ["trace"]
-CUTS = 60
+CUTS = 60 if LONG else 16
 
 
 def check(path: str, acknowledged: list[Any]) -> None:
@@ -55,9 +56,10 @@ def test_power_cut_during_upload(trace: DiskTrace, tmp_path: Path) -> None:
             worker.join()
     apsw.set_default_vfs("unix")
     rng = random.Random(7)
-    syncs = [position for at in trace.syncs() for position in (at, at + 1)]
+    first = [entry.kind for entry in trace.entries].index("ack") + 1
+    syncs = [position for at in trace.syncs() if at >= first for position in (at, at + 1)]
     positions = set(rng.sample(syncs, min(len(syncs), CUTS // 2)))
-    positions |= {rng.randrange(1, len(trace.entries)) for _ in range(CUTS // 2)}
+    positions |= {rng.randrange(first, len(trace.entries)) for _ in range(CUTS // 2)}
     checked = 0
     for number, cut in enumerate(sorted(positions)):
         cut_directory = tmp_path / f"cut-{number}"

@@ -31,7 +31,7 @@ from tests.support.raw_sql import open_sqlite
 from tests.system.powercut.disk import DiskTrace, RecordingVFS
 
 LONG = "TESSERA_LONG" in os.environ
-CUTS = 2_000 if LONG else 60
+CUTS = 2_000 if LONG else 30
 OPERATIONS = {name: row.run() for name, row in SURFACE.items()}
 
 
@@ -48,8 +48,9 @@ def trace(monkeypatch: pytest.MonkeyPatch) -> Iterator[DiskTrace]:
 def cut_everywhere(trace: DiskTrace, directory: Path) -> None:
     """Simulate power cuts around syncs and at random points, and check the store after each."""
     rng = random.Random(20261130)
-    syncs = [position for at in trace.syncs() for position in (at, at + 1)]
-    positions = {rng.randrange(1, len(trace.entries)) for _ in range(CUTS // 2)}
+    first = [entry.kind for entry in trace.entries].index("ack") + 1
+    syncs = [position for at in trace.syncs() if at >= first for position in (at, at + 1)]
+    positions = {rng.randrange(first, len(trace.entries)) for _ in range(CUTS // 2)}
     positions |= set(rng.sample(syncs, min(len(syncs), CUTS // 2)))
     checked = 0
     for number, cut in enumerate(sorted(positions)):
@@ -78,13 +79,14 @@ def check(path: str, acknowledged: list[tuple[str, Any]]) -> None:
     assert (events.get(1, 0), events.get(4, 0)) == (tasks, results)
     with tessera.open(path) as store:
         assert store.counts(recount=True).agree
+        tokens = {task.task_id: task.fencing_token for task in store.tasks(limit=1_000).tasks}
         for operation, response in acknowledged:
             if operation == "define_queue":
                 assert response.name in store.counts().queues
             elif operation == "enqueue":
-                store.task(response.task_id)
+                assert response.task_id in tokens
             elif operation == "claim":
-                assert store.task(response.task_id).fencing_token >= response.fencing_token
+                assert tokens[response.task_id] >= response.fencing_token
             elif operation == "submit":
                 stored = {result.idempotency_key: result.sha256 for result in store.results(response.task_id)}
                 assert stored[response.idempotency_key] == response.sha256

@@ -12,15 +12,16 @@ import tessera
 from tessera.core.limits import SECOND_US
 from tessera.queue.models import Lease
 from tessera.testing import World
+from tests.support.long_runs import LONG
 from tests.system.crash.invariants import assert_consistent
 from tests.system.race.concurrency import events_of_type, fill, processes, rounds, run_in_threads
 
-TASKS = 1_000
+TASKS = 1_000 if LONG else 200
 
 
 @pytest.mark.parametrize("used", [[0], [1], [0, 1]], ids=["direct", "loop", "both"])
-def test_eight_threads_share_a_thousand_tasks(handles: list[tessera.Tessera], used: list[int]) -> None:
-    """Eight threads claim and submit 1,000 tasks. Each task is leased once and completed once."""
+def test_eight_threads_share_the_tasks(handles: list[tessera.Tessera], used: list[int]) -> None:
+    """Eight threads claim and submit many tasks. Each task is leased once and completed once."""
     ids = fill(handles[used[0]], "q", TASKS)
 
     def work(number: int) -> list[Lease]:
@@ -40,8 +41,8 @@ def test_eight_threads_share_a_thousand_tasks(handles: list[tessera.Tessera], us
     assert handles[1].counts().queues["q"].done == TASKS
 
 
-def test_eight_processes_share_a_thousand_tasks(path: str, tmp_path: Path) -> None:
-    """Eight processes claim 1,000 tasks. Each task is leased once, to the process that recorded it."""
+def test_eight_processes_share_the_tasks(path: str, tmp_path: Path) -> None:
+    """Eight processes claim many tasks. Each task is leased once, to the process that recorded it."""
     with tessera.open(path) as store:
         ids = fill(store, "q", TASKS)
     with processes(8, path, tmp_path) as workers:

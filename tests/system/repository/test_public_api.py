@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import gc
 import re
 import subprocess
 from collections.abc import Iterator
@@ -30,7 +31,13 @@ IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|impo
 
 def load_api(source: Path) -> griffe.Module:
     """Parse the package in the directory `source`, and mark only its declared modules as public."""
-    package = griffe.load("tessera", search_paths=[source], try_relative_path=False, allow_inspection=False)
+    gc.disable()  # it would rescan the growing tree again and again
+    try:
+        package = griffe.load(
+            "tessera", search_paths=[source], try_relative_path=False, allow_inspection=False
+        )
+    finally:
+        gc.enable()
     for module in public_modules(package):
         for member in module.members.values():
             if not member.is_alias and member.is_module:

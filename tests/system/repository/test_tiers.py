@@ -31,6 +31,7 @@ def test_no_test_is_defined_conditionally() -> None:
     conditional = [
         f"{path.relative_to(TESTS)}::{node.name}"
         for path in TESTS.rglob("test_*.py")
+        if b" def test_" in path.read_bytes()
         for statement in ast.parse(path.read_bytes()).body
         if isinstance(statement, ast.If | ast.Try)
         for node in ast.walk(statement)

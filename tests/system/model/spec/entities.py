@@ -6,6 +6,7 @@ import hashlib
 import json
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 SECOND = 1_000_000
@@ -286,6 +287,7 @@ def receipt_hash(task_id: str, token: int, ok: bool, output: Any, error: str | N
     return sha256({"task_id": task_id, "fencing_token": token, "ok": ok, "output": output, "error": error})
 
 
+@lru_cache(4_096)
 def wire_time(instant: int | None) -> str | None:
     """Format an instant as RFC 3339 in UTC with microseconds."""
     if instant is None:

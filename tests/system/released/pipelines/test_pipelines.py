@@ -13,7 +13,9 @@ from tests.system.released.fixtures import load_dump, unpack
 ARCHIVES = {path.name.removesuffix(".tar.xz"): path for path in Path(__file__).parent.glob("*.tar.xz")}
 
 
-@pytest.mark.parametrize("engine", ["sqlite", pytest.param("postgres", marks=pytest.mark.external)])
+@pytest.mark.parametrize(
+    "engine", ["sqlite", pytest.param("postgres", marks=[pytest.mark.external, pytest.mark.slow])]
+)
 @pytest.mark.parametrize("version", sorted(ARCHIVES))
 def test_pipelines_finish(version: str, engine: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     """Results, calls, idempotency keys, questions, children and costs are the same: nothing is repeated."""
