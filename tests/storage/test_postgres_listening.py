@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import resource
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import psycopg
 import pytest
@@ -16,6 +16,7 @@ from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.notifications import encoded
+from tests.support.waiting import until
 
 FILES = 1_100  # more than `select` supports
 NOTIFICATION = CommitSummary(ready=frozenset({"q"}))
@@ -54,6 +55,25 @@ def test_the_listener_works_with_many_open_files(dsn: str, store: object) -> Non
         assert is_notified(dsn, received)
         listener.close()
     database.close()
+
+
+def test_a_notification_during_the_listeners_own_query_is_reported(dsn: str, store: object) -> None:
+    """The query reads it from the socket, which is then no longer readable."""
+    database, received = Database(Dsn(dsn), real_runtime()), list[CommitSummary]()
+    with psycopg.connect(dsn, autocommit=True) as other:
+
+        def callback(summary: CommitSummary) -> None:
+            received.append(summary)
+            if len(received) == 1:
+                other.execute("select pg_notify('tessera', '')")
+
+        class Notified(Listener):
+            def _check_stalled(self, connection: psycopg.Connection) -> None:
+                if len(received) == 2:
+                    connection.execute("select pg_notify('tessera', $1)", (encoded(NOTIFICATION, "other"),))
+
+        with closing(database), closing(Notified(database, callback)):
+            until(lambda: any(summary.ready for summary in received))
 
 
 def test_the_listener_recovers_from_any_error(

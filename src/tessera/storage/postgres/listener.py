@@ -56,6 +56,8 @@ class Listener:
                 connection, _ = connect(self._database.dsn)
                 with connection:
                     if not connection.is_pooled:
+                        # For notifications that a query reads from the socket.
+                        connection.add_notify_handler(lambda notice: self._deliver(notice.payload))
                         connection.execute(f"listen {self._database.channel}")
                     connection.run("sweep_marks")
                     log.info("listening again" if outage_logged else "listening")
@@ -87,10 +89,14 @@ class Listener:
         if not ready:
             self._callback(EVERYTHING)
             return True
-        for notice in connection.notifies(timeout=0):
-            if (news := decoded(notice.payload, self._database.node)) is not None:
-                self._callback(news)
+        connection.pgconn.consume_input()
+        while notice := connection.pgconn.notifies():
+            self._deliver(notice.extra.decode())
         return True
+
+    def _deliver(self, payload: str) -> None:
+        if (news := decoded(payload, self._database.node)) is not None:
+            self._callback(news)
 
     def _poll(self, connection: Connection) -> bool:
         """Report any new events, then pause. Return False when the listener is closing."""
