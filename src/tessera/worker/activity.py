@@ -24,6 +24,7 @@ _ATTRIBUTES: Final[dict[type, tuple[str, str]]] = {
 }
 _NOT_USER_CODE: Final = {"tessera", *sys.stdlib_module_names}
 _abandoned: set[threading.Thread] = set()
+_reading_stack = threading.Lock()
 
 
 @dataclass(eq=False, slots=True)
@@ -51,8 +52,8 @@ class Activity:
     def position(self, thread: threading.Thread | None = None) -> str:
         """Describe the line of user code that the runner, or else the given thread, has reached."""
         runner = thread or self.runner
-        if isinstance(runner, threading.Thread) and (top := sys._current_frames().get(runner.ident or 0)):
-            stack = (frame for frame, _ in walk_stack(top))
+        if isinstance(runner, threading.Thread):
+            stack = _stack_of(runner)
             frames = [*takewhile(lambda frame: not frame.f_code.co_qualname.startswith("Guarded."), stack)]
         else:
             frames = [*frames_of(runner.get_coro())][::-1] if isinstance(runner, asyncio.Task) else []
@@ -79,6 +80,23 @@ def has_too_many_threads() -> bool:
     if _abandoned:
         _abandoned.difference_update([each for each in _abandoned.copy() if not each.is_alive()])
     return len(_abandoned) >= ABANDONED_THREADS_MAX
+
+
+def _stack_of(thread: threading.Thread) -> list[FrameType]:
+    """Return the frames of a running thread, innermost first.
+
+    Python 3.11 can collect garbage while it creates a frame object. A finalizer may then let the thread
+    return from that frame, and Python would read freed memory. So collection is paused.
+    """
+    with _reading_stack:
+        was_enabled = gc.isenabled()
+        gc.disable()
+        try:
+            top = sys._current_frames().get(thread.ident or 0)
+            return [frame for frame, _ in walk_stack(top)] if top else []
+        finally:
+            if was_enabled:
+                gc.enable()
 
 
 def frames_of(awaitable: object) -> Iterator[FrameType]:
