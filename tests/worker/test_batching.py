@@ -96,7 +96,7 @@ def test_overlapping_batches_on_postgres_run_each_task_once(store_dsn) -> None:
 def test_tasks_share_requests_within_the_limits(store, tap) -> None:
     """Claims start small, batches have at most 100 entries, and no more is leased than can run."""
     enqueue(store, 600)
-    worker, leased, full = tap.worker(250), [], asyncio.Event()
+    worker, leased, started, full = tap.worker(250), [], [], asyncio.Event()
     inherited: ContextVar[int | None] = ContextVar("inherited", default=None)
 
     def count_leases(verb: str, send: Callable[[], Any]) -> Any:
@@ -108,7 +108,8 @@ def test_tasks_share_requests_within_the_limits(store, tap) -> None:
     async def wait_until_full(lease, context):
         assert inherited.get() is None
         inherited.set(1)
-        if lease.brief["n"] == 249:
+        started.append(lease)
+        if len(started) == 250:
             full.set()
         await full.wait()
 
@@ -117,7 +118,8 @@ def test_tasks_share_requests_within_the_limits(store, tap) -> None:
 
     assert tap.words() == {"done": 600}
     assert max(leased) == 250
-    assert [claim["limit"] for claim in tap.sent("claim_batch")][:9] == [1, 2, 4, 8, 16, 32, 64, 100, 23]
+    claims = [claim for claim in tap.sent("claim_batch") if claim.get("kinds") != []]  # not the watchdog's
+    assert [claim["limit"] for claim in claims][:9] == [1, 2, 4, 8, 16, 32, 64, 100, 23]
     assert max(len(request["submits"]) for request in tap.sent("submit_and_claim")) == 100
     assert len(tap.sent(*SUBMITS)) < 30
 
