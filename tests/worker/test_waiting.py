@@ -98,3 +98,11 @@ def test_fastest_response_sets_the_clock_offset(world, store) -> None:
     clock.observe(-20_000_000, lease.claimed_at)
 
     assert deadline_us(clock, lease) == 9_200_000
+
+
+def test_the_clock_offset_is_corrected_after_the_machine_has_slept() -> None:
+    clock = StoreClock()
+    clock.observe(0, "2026-01-01T00:00:00.000000Z", 1_000)
+    clock.observe(1_000_000, "2026-01-01T08:00:00.000000Z", 9_000_000)  # a long poll
+
+    assert clock.local_us("2026-01-01T08:00:10.000000Z") == 18_999_000

@@ -44,6 +44,7 @@ from tessera.transcripts.rows import StreamRow
 
 CHUNK, RESET, GAP = "chunk", "reset", "gap"
 _CURSOR: Final = re.compile(r"([0-9]{1,16})\.([0-9]{1,6})\.(.+)")
+_NUMBERED_KEY: Final = re.compile(r"(.+)\.seq\.([0-9]+)")
 _CHUNKS: Final = msgspec.json.Decoder(list[Raw])
 
 
@@ -77,6 +78,7 @@ def append_streams(
     """Append chunks and resets to the streams of leased tasks, atomically.
 
     An append with the same `key` as the task's previous one is ignored, so a repeated request adds nothing.
+    A key of the form `WRITER.seq.NUMBER` is also ignored after the same writer's key with a higher number.
     """
     if len({append.task_id for append in request.appends}) < len(request.appends):
         raise InvalidRequest("appends: two appends are for the same task")
@@ -88,7 +90,7 @@ def append_streams(
     ends = operations.ends_of(tx, held)
     new = []
     for task, append in zip(held, request.appends, strict=True):
-        if Label.parse(ends[task.serial].label).key != append.key:
+        if not _is_repeat(append.key, Label.parse(ends[task.serial].label).key):
             entries = [_entry(append.key, part) for part in append.parts]
             new += operations.rows_after(tx, task, ends[task.serial], entries)
     runtime.reach("append_streams.read")
@@ -132,6 +134,12 @@ def streams(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadStre
             for place, each in enumerate(zip(current, cursors, strict=True))
         ]
     )
+
+
+def _is_repeat(key: str, last_key: str) -> bool:
+    """Return True if an append is stored already. A request that timed out can arrive after later ones."""
+    new, last = _NUMBERED_KEY.fullmatch(key), _NUMBERED_KEY.fullmatch(last_key)
+    return new[1] == last[1] and int(new[2]) <= int(last[2]) if new and last else key == last_key
 
 
 def _entry(key: str, part: StreamPart) -> operations.Text:

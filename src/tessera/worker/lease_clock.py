@@ -48,6 +48,8 @@ class StoreClock:
         self._offset_min_us = bound if self._offset_min_us is None else max(self._offset_min_us, bound)
         if received_us is not None:
             other = received_us - instant_us(stamp)
+            if other < self._offset_min_us:  # the local clock has fallen behind, as when a laptop sleeps
+                self._offset_min_us = max(bound, other - int(self.uncertainty_seconds * SECOND_US))
             self._offset_max_us = other if self._offset_max_us is None else min(self._offset_max_us, other)
 
     def local_us(self, stamp: str) -> int:

@@ -94,6 +94,7 @@ class WorkerRun:
         self._listener = listener
         self._runtime = runtime
         self._clock = StoreClock()
+        self._unanswered_since_us: dict[str, int] = {}  # by the claim's idempotency key
         self._stopping = asyncio.Event()  # set when no more tasks may be claimed
         self._attempts: dict[Attempt, None] = {}  # ordered, so that a simulation repeats exactly
         self._last: Report | None = None
@@ -292,13 +293,15 @@ class WorkerRun:
             elif decision:
                 return decision
         sent_us, limit = self._runtime.elapsed_us(), slots.claim_limit
+        self._unanswered_since_us.setdefault(key, sent_us)
         claim = self._claim(queues, key, self._settings.wait_seconds if self._waits else 0, limit)
         response = await self._unless_stopped(claim, 0 if self._waits else LAST_CLAIM_SECONDS)
         if response is None:
             await self._release_orphans(key)
             return None
+        first_sent_us = self._unanswered_since_us.pop(key)  # a repeated claim returns the first one's times
         if isinstance(response, Leases):
-            self._observe(sent_us, response.leases)
+            self._observe(first_sent_us, response.leases)
             slots.take(len(response.leases), limit)
             return response.leases
         slots.take(0, limit)

@@ -20,9 +20,10 @@ ENDING = ("submit", "release", "park", "split", "fan_out", "suspend")
 
 @dataclass
 class Grant:
-    """A lease, and the operation that ended it."""
+    """A lease, the token with which it was renewed or reclaimed, and the operation that ended it."""
 
     lease: models.Lease
+    requested_with: int | None = None
     ended_by: str | None = None
 
 
@@ -77,10 +78,7 @@ class Ledger:
             return
         grant = self.grants[task_id][-1]
         # A renewal or a reclaim can be repeated with the token that it replaced.
-        is_repeat = isinstance(outcome, models.Lease) and any(
-            (each.lease.fencing_token, each.lease.worker) == (token, outcome.worker)
-            for each in self.grants[task_id][-2:-1]
-        )
+        is_repeat = isinstance(outcome, models.Lease) and token == grant.requested_with
         is_live = (token == grant.lease.fencing_token or is_repeat) and grant.ended_by in (None, operation)
         self._require(is_live, f"a stale write was accepted: {what}")
         if operation in ENDING:
@@ -93,7 +91,7 @@ class Ledger:
             grant.lease = outcome
         elif isinstance(outcome, models.Lease):
             grant.ended_by = None if operation == "reclaim" else "renewal"
-            self.grants[task_id].append(Grant(outcome))
+            self.grants[task_id].append(Grant(outcome, token))
 
     def _is_replay(self, receipt: models.Receipt, output: Any) -> bool:
         first, _ = self.receipts.setdefault(receipt.idempotency_key, (receipt, output))

@@ -7,6 +7,7 @@ import pytest
 import tessera
 from tessera.core.errors import Unavailable
 from tests.support.simulation.cluster import sleep
+from tests.support.streams import events_of, shown
 
 
 @pytest.mark.parametrize("is_async", [True, False])
@@ -128,3 +129,40 @@ def test_an_app_and_a_stream_reader_wait_for_the_store_on_its_clock(cluster, nod
 
     assert [event.data for event in handle.stream() if event.type == "chunk"] == ["hello"]
     assert 100 < cluster.now < 110
+
+
+def test_an_append_that_arrives_after_later_ones_adds_nothing(cluster, store, app, start_app):
+    appends = []
+    cluster.observers.append(lambda name, request, _: name == "append_streams" and appends.append(request))
+
+    @app.task
+    def flow(context: tessera.SyncTaskContext):
+        for letter in "abcdefghijkl":
+            context.step("say", context.emit, letter)
+        for request in appends.copy():
+            cluster.call("append_streams", request)
+
+    task_id = flow.enqueue().task_id
+    start_app()
+    cluster.until(lambda: store.task(task_id).state == "done")
+
+    assert (len(appends), shown(events_of(store, task_id))) == (24, "abcdefghijkl")
+
+
+def test_a_lease_from_a_repeated_claim_is_renewed_in_time(cluster, store, node, start_handler):
+    store.define_queue("q", heartbeat_seconds=5, miss_limit=4, lease_seconds=30)
+
+    def lose_the_first_lease(operation, request, outcome):
+        if operation == "claim" and cluster.now < 10:
+            node.disconnect(10)
+
+    def work(lease, context):
+        for _ in range(10):
+            context.progress("working")
+            sleep(7)
+
+    cluster.observers.append(lose_the_first_lease)
+    task_id = start_handler(work)
+    cluster.until(lambda: store.task(task_id).state in ("done", "dead"))
+
+    assert (store.task(task_id).state, store.task(task_id).failures) == ("done", 0)

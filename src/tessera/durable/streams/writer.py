@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -111,6 +112,11 @@ class StreamWriter:
     def _shared(self) -> _SharedRequests:
         return _SHARED.setdefault(self._held.link.store, _SharedRequests())
 
+    @cached_property
+    def _keys(self) -> Iterator[str]:
+        writer = self._held.link.runtime.new_id("")[-12:]
+        return (f"{writer}.seq.{number}" for number in itertools.count())
+
     def _take(self, count: int) -> int:
         """Move up to `count` parts into the next append, and return their number."""
         with self._lock:
@@ -119,7 +125,7 @@ class StreamWriter:
                 parts.append(self._parts.popleft())
                 size += parts[-1].size
             self._size -= size
-            key, task_id = self._held.link.runtime.new_id("")[-12:], self._held.lease.task_id
+            key, task_id = next(self._keys), self._held.lease.task_id
             self._unconfirmed = {"task_id": task_id, "key": key, "parts": [part.fields() for part in parts]}
         return len(parts)
 
