@@ -21,6 +21,7 @@ import tessera
 from tests.cli.conftest import Cli
 from tests.service.running import serving
 from tests.support.long_runs import cases
+from tests.support.waiting import until
 
 TESSERA = [sys.executable, "-m", "tessera.cli.main"]
 USER_CONFIG = '# mine\nmodel = "x" # stays\n\n[mcp_servers.other]\ncommand = "y"\n'
@@ -66,15 +67,15 @@ def test_install_without_a_terminal_suggests_yes(cli: Cli, tmp_path: Path, optio
 
 
 def test_install_and_remove_for_codex(cli: Cli, tmp_path: Path, unreachable_url: str) -> None:
-    """A service is configured by URL and a file by command. Comments survive installation and removal."""
+    """The stdio server is used even for a service. Comments survive installation and removal."""
     path = tmp_path / "config.toml"
     path.write_text(USER_CONFIG)
     words = ("mcp", "install", "codex", "--settings", str(path), "--yes")
     cli(*words, "--store", unreachable_url)
     assert path.read_text().startswith(USER_CONFIG)
     entry = tomllib.loads(path.read_text())["mcp_servers"]
-    assert (entry["tessera"]["url"], entry["other"]) == (f"{unreachable_url}/mcp/short", {"command": "y"})
-    assert entry["tessera"]["bearer_token_env_var"] == "TESSERA_KEY"
+    assert (entry["tessera"]["args"][-1], entry["other"]) == (unreachable_url, {"command": "y"})
+    assert entry["tessera"]["env_vars"] == ["TESSERA_KEY"]
     cli(*words, "--store", str(tmp_path / "a.db"), "--key-file", str(path))
     entry = tomllib.loads(path.read_text())["mcp_servers"]["tessera"]
     assert entry["args"] == [
@@ -225,6 +226,29 @@ def test_tools_over_stdio(tmp_path: Path, backend: str, mode: str) -> None:
         assert empty.structured_content["lease"] is None
     with tessera.open(str(tmp_path / "store.db")) as store:
         assert [result.output for result in store.results(task_id)] == [[1]]
+
+
+@pytest.mark.parametrize("backend", ["file", "service"])
+def test_stdio_sends_heartbeats_and_refuses_own_answers(tmp_path: Path, backend: str) -> None:
+    """The lease is extended while the agent makes no call, and even an admin cannot answer itself."""
+    with serving(tmp_path) as service, tessera.open(str(service.store)) as store:
+        store.define_queue("q", heartbeat_seconds=1, miss_limit=10)
+        service.enqueue("q", task_id="t")
+        url = str(service.store) if backend == "file" else f"http://127.0.0.1:{service.port}"
+        command, *rest = [*TESSERA, "mcp", "stdio", "--short", "--store", url]
+        env = {**os.environ, "TESSERA_KEY": service.admin}
+
+        async def session() -> Any:
+            server = stdio_client(StdioServerParameters(command=command, args=rest, env=env))
+            async with Client(server) as client:
+                claimed = await client.call_tool("claim", {"queue": "q", "worker": "w"})
+                expires_at = claimed.structured_content["lease"]["expires_at"]
+                until(lambda: (store.task("t").expires_at or "") > expires_at)
+                await client.call_tool("park", {"task_id": "t", "fencing_token": 1, "reason": "Licence?"})
+                return await client.call_tool("resume", {"task_id": "t", "input": "MIT"})
+
+        assert json.loads(asyncio.run(session()).content[0].text)["code"] == "forbidden"
+        assert store.task("t").state == "waiting"
 
 
 def test_handshake_does_not_load_the_store(tmp_path: Path) -> None:

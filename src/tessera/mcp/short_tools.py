@@ -25,7 +25,7 @@ from tessera import models
 from tessera.core.errors import TesseraError
 from tessera.mcp import tool_results
 from tessera.mcp.protocol import Result
-from tessera.mcp.tool_catalog import Execute, Tool, catalog, problem, tool_of
+from tessera.mcp.tool_catalog import Execute, Tool, catalog, internal, problem, tool_of
 from tessera.mcp.tool_schemas import input_schema, output_schema, shortened
 from tessera.surface import SURFACE
 
@@ -266,17 +266,15 @@ async def _with_updates(lease: Any, arguments: dict[str, Any], execute: Execute)
     """
     token = lease.fencing_token if arguments.get("renew") else UNSET
     try:
-        handover = await execute(_handover(), {"task_id": lease.task_id})
+        handover = await execute(internal("handover"), {"task_id": lease.task_id})
     except TesseraError:
         return HeartbeatResult(lease.expires_at, token)  # an older service has no handover operation
+    was_reclaimed = lease.fencing_token > arguments["fencing_token"] + bool(token)
+    since = "" if was_reclaimed else lease.claimed_at  # the agent's own claim was earlier
     notes = [
-        _note(item)
-        for item in handover.notes
-        if item.created_at > lease.claimed_at and item.worker != lease.worker
+        _note(item) for item in handover.notes if item.created_at > since and item.worker != lease.worker
     ]
-    answers = [
-        _compact_question(item) for item in handover.questions if (item.answered_at or "") > lease.claimed_at
-    ]
+    answers = [_compact_question(item) for item in handover.questions if (item.answered_at or "") > since]
     if len(_encode([notes, answers])) > UPDATE_BYTES_MAX:
         notes, answers = ["Too long to show. Call read with the parts notes and questions."], []
     return HeartbeatResult(lease.expires_at, token, notes, answers)
@@ -329,7 +327,7 @@ async def _with_backlog(response: Any, arguments: dict[str, Any], execute: Execu
         return response
     empty = Claimed(None, response.retry_after_seconds)
     try:
-        found = [await execute(_backlog(), {"name": name}) for name in _queues(arguments)]
+        found = [await execute(internal("backlog"), {"name": name}) for name in _queues(arguments)]
     except TesseraError:
         return empty  # an older service has no backlog operation
     return Claimed(
@@ -452,18 +450,6 @@ def short_catalog(wide: bool) -> dict[str, Tool]:
     tools = {tool.name: tool for tool in map(_tool, _ROWS)}
     more = [tool_of(SURFACE[name]) for name in catalog(wide) if name not in tools]
     return {**tools, **{tool.name: StructuredOnlyTool(**structs.asdict(tool)) for tool in more}}
-
-
-@cache
-def _backlog() -> Tool:
-    """Return a tool that counts a queue's unfinished tasks. Only the `claim` tool calls it."""
-    return _tool(Row("backlog", "", {"name": ""}, models.Backlog, lambda response: response))
-
-
-@cache
-def _handover() -> Tool:
-    """Return the internal tool that fetches a task's notes and answers. Agents do not see it."""
-    return _tool(Row("handover", "", {"task_id": ""}, models.Handover, lambda response: response))
 
 
 def _tool(row: Row) -> ShortTool:

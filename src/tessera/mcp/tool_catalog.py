@@ -137,6 +137,12 @@ def catalog(wide: bool) -> dict[str, Tool]:
     return {row.name: tool_of(row, NEWER.get(row.name, frozenset())) for row in rows}
 
 
+@cache
+def internal(operation: str) -> Tool:
+    """Return an unlisted tool, with which the server runs an operation on the agent's behalf."""
+    return Tool(SURFACE[operation], operation, "", "", {}, {}, False, False, False, frozenset())
+
+
 def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
     """Build the MCP tool for an API operation, without the request fields in `hidden`.
 

@@ -120,8 +120,11 @@ class Mcp:
         codes: list[str] = []  # error codes, for the request log
 
         async def run_tool(tool: Tool, arguments: dict[str, Any]) -> Any:
+            from tessera.mcp import late_calls  # imported lazily, like the tools
+
+            execute = partial(self._calls.run_tool, message=message, request=request)
             try:
-                return await self._calls.run_tool(tool, arguments, message, request)
+                return await late_calls.run(execute, tool, arguments)
             except TesseraError as error:
                 codes.append(error.code)
                 raise

@@ -41,24 +41,13 @@ def default_path(client: str, environ: Mapping[str, str]) -> Path:
 def entry(client: str, url: str, key_file: str | None, swarm: Path | None = None) -> Entry:
     """Return the entry that describes Tessera's MCP server in a client's configuration.
 
-    The entry normally starts `tessera mcp stdio`. The exception is Codex with a service URL and no key file.
-    Codex then connects to the service directly, and reads the API key from an environment variable.
+    The entry starts `tessera mcp stdio` even for a service, because that process sends heartbeats.
 
-    Claude Code never connects directly, because it does not reliably put environment variables into HTTP
-    headers.
-
-    If `swarm` is the root of a checkout, the entry always starts `tessera mcp stdio`, with the tools that
-    delegate tasks to that checkout's swarm.
+    If `swarm` is the root of a checkout, it serves the tools that delegate tasks to that checkout's swarm.
     """
     from tessera.core.store_urls import is_service
 
     needs_variable = is_service(url) and key_file is None
-    if client == "codex" and needs_variable and swarm is None:
-        return {
-            "url": f"{url.rstrip('/')}/mcp/short",
-            "bearer_token_env_var": KEY_VARIABLE,
-            "tool_timeout_sec": TOOL_SECONDS,
-        }
     store = url if "://" in url else str(Path(url).absolute())
     key_args = [] if key_file is None else ["--key-file", str(Path(key_file).absolute())]
     tools = ["--short"] if swarm is None else ["--delegate", str(swarm)]

@@ -9,16 +9,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
-from functools import partial
+from contextlib import AsyncExitStack
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
 import tessera
 from tessera.core.errors import TesseraError
 from tessera.core.store_urls import is_service
 from tessera.mcp import stdio, tool_server
+from tessera.mcp.protocol import Result
 
 if TYPE_CHECKING:
-    from tessera.mcp.tool_catalog import Tool
+    from tessera.mcp.tool_catalog import Execute, Tool
 
 log = logging.getLogger("tessera.mcp")
 
@@ -51,10 +53,21 @@ async def _serve(url: str, key: str | None, form: tool_server.Form, held: bool) 
             log.exception("a tool failed")
             raise TesseraError from None
 
-    call = partial(tool_server.call, form, execute=execute, held=held)
+    @cache
+    def for_agent() -> Execute:
+        from tessera.mcp.heartbeats import Heartbeats
+        from tessera.mcp.own_questions import OwnQuestions
+
+        heartbeats = Heartbeats(execute)
+        cleanup.push_async_callback(heartbeats.close)
+        return OwnQuestions(heartbeats.execute).execute
+
+    async def call(name: str, arguments: dict[str, Any]) -> Result:
+        return await tool_server.call(form, name, arguments, execute if held else for_agent(), held=held)
 
     try:
-        await stdio.serve(tool_server.server(form, held=held), call)
+        async with AsyncExitStack() as cleanup:
+            await stdio.serve(tool_server.server(form, held=held), call)
     finally:
         if store is not None:
             await store.close()

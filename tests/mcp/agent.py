@@ -1,0 +1,47 @@
+"""An agent that calls the tools in this process."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from functools import partial
+from typing import Any
+
+import tessera
+from tessera.mcp import late_calls, tool_server
+from tessera.mcp.heartbeats import Heartbeats
+from tessera.mcp.own_questions import OwnQuestions
+from tessera.mcp.tool_catalog import Tool
+
+FORMS = ("core", "all", "short", "short-all")
+ENDINGS = {  # each tool's arguments, and the task's state afterwards
+    "submit": ({"output": "work", "idempotency_key": "t:1"}, "done"),
+    "split": ({"children": [{"brief": {}}]}, "waiting"),
+    "park": ({"reason": "Which licence?"}, "waiting"),
+    "release": ({}, "ready"),
+}
+LEASE = {"task_id": "t", "fencing_token": 1}
+
+
+class Agent:
+    """The tools as the stdio server runs them, or as the service does if `stateless`."""
+
+    def __init__(self, store: tessera.Tessera, form: Any = "short", *, stateless: bool = False) -> None:
+        async def execute(tool: Tool, arguments: dict[str, Any]) -> Any:
+            return store.door.call(tool.row.name, tool.ask(arguments)[1])
+
+        heartbeats = Heartbeats(execute)
+        self.disconnect, self._form = heartbeats.close, form
+        self._execute = (
+            partial(late_calls.run, execute) if stateless else OwnQuestions(heartbeats.execute).execute
+        )
+
+    async def call(self, tool: str, **arguments: Any) -> Any:
+        """Return a tool's structured result, its text, or its error document."""
+        result = await tool_server.call(self._form, tool, arguments, self._execute)
+        if result.is_error:
+            return json.loads(result.text)
+        return json.loads(bytes(result.structured)) if result.structured else result.text
+
+    def __call__(self, tool: str, **arguments: Any) -> Any:
+        return asyncio.run(self.call(tool, **arguments))
