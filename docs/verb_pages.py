@@ -97,6 +97,8 @@ def _operation(row: Row) -> list[str]:
     docstring = parse(method)
     fields = msgspec.structs.fields(row.ask)
     lines = [f"## {row.name}", "", _doc(row.verb), ""]
+    if row.path is not None:
+        lines += [f"**HTTP:** `{row.method} {row.path}`", ""]
     if row.tool is not None:
         wide = " in the `all` tool set" if row.tool == "wide" else ""
         lines += [f"Available as an [MCP tool](guides/mcp.md){wide}.", ""]

@@ -226,6 +226,7 @@ def test_cancel_takes_its_reason_either_way(cli: Cli, store: Tessera) -> None:
     for task_id, reason in (("a", ["stale"]), ("b", ["--reason", "stale"])):
         store.enqueue(queue="q", kind="k", brief={}, task_id=task_id)
         assert "give one reason" in cli("cancel", task_id, code=2).stderr
+        assert "[OPTIONS] TASK REASON" in cli("cancel", "--help").stdout
         cli("cancel", task_id, *reason)
         assert store.task(task_id).cancel_reason == "stale"
 

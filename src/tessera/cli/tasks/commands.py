@@ -331,7 +331,7 @@ def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool
 
 @click.command()
 @options.task
-@click.argument("reason", required=False)
+@click.argument("reason", metavar="REASON", required=False)
 @click.option("--reason", "reason_option", metavar="TEXT", help="Another way to give REASON.")
 @options.prints
 @options.takes_store
