@@ -12,7 +12,7 @@ from typing import Any, Final
 from tessera.core.errors import Forbidden
 
 # The worker claims and submits, and only people answer.
-HIDDEN_TOOLS: Final = frozenset(("queues", "claim", "submit", "release", "resume", "answer"))
+HIDDEN_TOOLS: Final = frozenset(("queues", "claim", "claim_next", "submit", "release", "resume", "answer"))
 APPROVAL_PREFIX: Final = "May the agent"  # begins every question about a permission or a budget
 _QUESTION_FIELDS: Final = {"ask": ("question", "answer_schema"), "park": ("reason", "input_schema")}
 
