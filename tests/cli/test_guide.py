@@ -35,6 +35,11 @@ def test_guide_is_short() -> None:
     assert len(guide.text().split()) <= WORDS_MAX
 
 
+def test_the_heartbeat_loop_is_restarted_after_a_renewal() -> None:
+    """A renewal changes the token, which ends the loop."""
+    assert re.search(r"--renew.*restart the loop", guide.text())
+
+
 def test_every_command_of_a_worker_is_shown() -> None:
     """The guide shows every command that a worker needs."""
     shown = {command.split()[1] for command in COMMANDS if command.startswith("tessera ")}

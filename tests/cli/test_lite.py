@@ -90,12 +90,13 @@ def test_a_claim_is_won_and_listed(cli, defined) -> None:
         "lite", "claim-next", "drafts", *CLAIM, "once", "--role", "role_w", "--lease-seconds", "9"
     ).stdout
     assert all(
-        word in shown for word in ("task_1: claimed", "token 1", "verified", "tessera submit task_1 1")
+        word in shown
+        for word in ("task_1: claimed", "token 1", "verified: local log", "tessera submit task_1 1")
     )
     (claim,) = cli.json("lite", "claims", "--state", "claimed", "--workspace", "ws_a")["claims"]
     assert (claim["claim_id"], claim["lease_seconds"]) == (response["claim_id"], 9)
     listed = cli("lite", "claims", "--topic", claim["topic_id"], "--limit", "1").stdout
-    assert all(word in listed for word in (claim["claim_id"], "claimed", "verified"))
+    assert all(word in listed for word in (claim["claim_id"], "claimed", "verified", "local log"))
     assert "task_1 is not available" in cli("lite", "claim", "task_1", *CLAIM, "two").stdout
 
 

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import tessera
+from tessera.cli.lite.views import _log_position
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.library import Tessera
 from tessera.testing import World
@@ -42,6 +43,7 @@ def test_claims_are_won_on_the_network(on_hedera: Tessera, network: Network) -> 
         row["consensus_timestamp"] for row in rows
     ]
     assert recovered.verified == 3
+    assert all(_log_position(claim.proof).startswith("Hedera ") for claim in [*answers, *claims(on_hedera)])
     assert [claim.proof.status for claim in claims(on_hedera)] == ["verified"] * 3
     assert on_hedera.recover_claims().verified == 0
     for mirror in (None, network.mirror_url):

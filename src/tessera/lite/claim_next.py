@@ -26,7 +26,7 @@ _BUSY = Rejected("rate_limited", retryable=True, retry_after_seconds=MISSED_RETR
 
 
 def claim_next(request: ClaimNext, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
-    """Lease a queue's next task to an agent, trying another task if a rival agent is faster.
+    """Lease a workspace queue's next lite task to an agent, trying another task if a rival agent is faster.
 
     Only a few tasks are tried. A retry with the same idempotency key returns the same lease, unless the lease
     has ended.
@@ -35,7 +35,10 @@ def claim_next(request: ClaimNext, log: OrderedLog = LOCAL) -> Operation[ClaimAn
 
 
 def claim_task(request: ClaimTask, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
-    """Try to claim a specific task. Return `Missed` if the task is taken or not available."""
+    """Try to claim a specific lite task, that is, a task in a workspace's queue.
+
+    Return `Missed` if the task is taken or not available. Other tasks cannot be claimed by id: use `claim`.
+    """
     return (yield from _claim(request, log))
 
 

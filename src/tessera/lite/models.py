@@ -270,6 +270,8 @@ class Rejected(Answer, frozen=True, tag_field="status", tag="rejected"):
     reason: Reason
     retryable: bool
     retry_after_seconds: int | None = None
+    detail: str | UnsetType = UNSET
+    """What to do instead. Present only if the task or queue is not in a workspace."""
 
 
 ClaimAnswer = Claimed | NoTasks | Missed | Rejected

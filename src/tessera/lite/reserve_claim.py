@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from tessera.access import grants
 from tessera.access.grants import Caller
@@ -41,6 +41,10 @@ from tessera.storage.port import Overdue, Transaction
 READ = EFFECT_RANK["read"]
 _OTHER_LOG: Final = (
     "the role's topic is not in the configured log: set TESSERA_LITE_LOG, or define another role"
+)
+_NOT_LITE: Final = (
+    "This operation is only for lite tasks, whose queue is in a workspace. Claim other tasks with `claim` "
+    "(POST /v1/tasks/claim)."
 )
 
 
@@ -109,14 +113,14 @@ def reserve_claim(
 def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> ClaimTarget | Rejected:
     """Resolve the requested queue or task. Anything that the caller may not see is treated as missing."""
     if RUNTIME not in caller.scopes:
-        return Rejected("unauthorized_scope", retryable=False)
+        return Rejected("unauthorized_scope", retryable=False, detail=_advice(tx, caller, request))
     task: TaskRow | None = None
     queue: QueueRow | None
     if isinstance(request, ClaimTask):
         task = tasks.get_task(tx, caller, request.task_id)
         queue = tasks.queue_of(tx, task)
         if queue.workspace_id is None:
-            raise NotFound("the task does not exist")
+            raise NotFound(_NOT_LITE)
     else:
         queue = tx.one("queue_named", name=request.queue_id)
         if queue is None or not grants.sees_workspace(caller, queue.workspace_id):
@@ -128,6 +132,17 @@ def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> C
     if not covered or not grants.sees_queue(caller, queue.name):
         return Rejected("unauthorized_scope", retryable=False)
     return ClaimTarget(queue, queue.workspace_id, task)
+
+
+def _advice(tx: Transaction, caller: Caller, request: ClaimRequest) -> str | UnsetType:
+    """Return what to do if the request names an ordinary task or queue that the caller can see."""
+    if isinstance(request, ClaimTask):
+        task = tx.one("task_named", task_id=request.task_id)
+        queue = task and tasks.queue_of(tx, task)
+    else:
+        queue = tx.one("queue_named", name=request.queue_id)
+    is_visible = queue and grants.sees_workspace(caller, None) and grants.sees_queue(caller, queue.name)
+    return _NOT_LITE if is_visible and queue.workspace_id is None else UNSET
 
 
 def _decide(

@@ -25,6 +25,15 @@ def test_task_outside_a_workspace_cannot_be_claimed(harness: StoreHarness) -> No
         refused(harness, "not_found", harness.store.claim_task, task_id, "agt_ann", "once")
 
 
+def test_a_claim_on_an_ordinary_task_names_the_right_operation(harness: StoreHarness) -> None:
+    """The advice is given only to callers that can see the task or queue."""
+    task_id = harness.enqueue("q")
+    for key, sees in ((harness.key(scopes=["admin"]), True), (harness.key(queues=["other"]), False)):
+        for response in (key.claim_task(task_id, "agt_ann", "1"), key.claim_next("q", "agt_ann", "1")):
+            assert response.reason == "unauthorized_scope"
+            assert ("POST /v1/tasks/claim" in str(response.detail)) == sees
+
+
 def test_agent_key_needs_a_workspace_and_no_other_scope(harness: StoreHarness) -> None:
     """The `agent:runtime` scope needs an existing workspace and excludes other scopes."""
     set_up_workspace(harness.store)

@@ -68,7 +68,7 @@ def claim_next(store: Tessera, emit: Any, queue: str, **attempt: Any) -> None:
 @options.prints
 @options.takes_store
 def claim(store: Tessera, emit: Any, task_id: str, **attempt: Any) -> None:
-    """Try to claim a specific task.
+    """Try to claim a specific lite task.
 
     If several agents ask for the same task, only the first one gets it. Exits with status 1 if the claim is
     rejected.

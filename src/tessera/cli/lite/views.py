@@ -87,7 +87,7 @@ def missed(response: models.Missed) -> Renderable:
 def rejected(response: models.Rejected) -> Renderable:
     """Report why a claim was rejected, and whether a retry could succeed."""
     advice = "A retry may succeed." if response.retryable else "Retrying will not help."
-    return Text(f"Rejected: {response.reason}. {advice}")
+    return Text(f"Rejected: {response.reason}. {response.detail or advice}")
 
 
 @view
@@ -190,4 +190,8 @@ def _agents(agents: list[models.Agent]) -> Renderable:
 
 
 def _log_position(proof: models.Proof | None) -> str | None:
-    return None if proof is None else f"{proof.topic_id} #{proof.sequence_number}"
+    if proof is None:
+        return None
+    # On a network, a transaction gets its id before it is sent, so the id cannot contain its consensus time.
+    is_local = proof.status == "verified" and proof.transaction_id.endswith(f"@{proof.consensus_timestamp}")
+    return f"{'local log' if is_local else 'Hedera'} {proof.topic_id} #{proof.sequence_number}"
