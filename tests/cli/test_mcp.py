@@ -92,6 +92,12 @@ def test_install_and_remove_for_codex(cli: Cli, tmp_path: Path, unreachable_url:
     assert path.read_text() == USER_CONFIG
 
 
+def test_install_can_offer_all_tools(cli: Cli, tmp_path: Path) -> None:
+    """The choice is saved as an argument, because Codex does not pass its environment to a server."""
+    cli("mcp", "install", "codex", "--settings", str(tmp_path / "file"), "--tools", "all", "--yes")
+    assert '"--tools", "all"' in (tmp_path / "file").read_text()
+
+
 def test_install_warns_if_the_store_is_unusable(cli: Cli, tmp_path: Path, unreachable_url: str) -> None:
     """The store and key are checked after installation, and a warning explains how to fix a problem."""
     words = ("mcp", "install", "codex", "--settings", str(tmp_path / "config.toml"), "--yes", "--store")

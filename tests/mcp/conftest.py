@@ -1,5 +1,3 @@
-"""Fixtures for the tests of the tools."""
+"""These tests use a store that already has the queue `q`."""
 
-from tests.support.store_fixtures import harness, new_store, store, world
-
-__all__ = ["harness", "new_store", "store", "world"]
+from tests.support.store_fixtures import *  # noqa: F403

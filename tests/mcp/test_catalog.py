@@ -9,7 +9,7 @@ import jsonschema_rs
 import pytest
 
 from tessera.core.errors import REGISTRY, InvalidRequest, StaleLease, TesseraError
-from tessera.mcp import tool_texts
+from tessera.mcp import tool_server, tool_texts
 from tessera.mcp.tool_catalog import catalog, problem
 from tessera.queue.models import Empty
 from tessera.surface import SURFACE
@@ -27,7 +27,7 @@ VALID_ARGUMENTS: dict[str, dict[str, Any]] = {
         "name": "s", "every_seconds": 900, "task": {"queue": "q", "kind": "k", "brief": {}, "title": "t"}
     },
     "schedules": {"limit": 3}, "task": {"task_id": "t_1", "wait": 1}, "results": {"task_id": "t_1"},
-    "release": LEASE,
+    "release": LEASE, "claim_next": {"queue_id": "q", "agent_id": "agt_a", "idempotency_key": "k"},
     "cancel": {"task_id": "t_1", "reason": "?"}, "get_record": {"store": "s", "key": "k"},
     "put_record": {"store": "s", "key": "k", "value": 1}, "list_records": {"store": "s"},
     "record_history": {"store": "s", "key": "k"}, "feeds": {}, "poll_feed": {"feed": "f", "after": 3},
@@ -82,6 +82,15 @@ def test_schemas_allow_no_additional_properties(name: str) -> None:
     }
     assert {text for field, text in tool_texts.FIELDS.get(name, {}).items() if "." in field} <= descriptions
     assert "$ref" not in json.dumps([tool.takes, tool.gives])
+
+
+@pytest.mark.parametrize("form", ["all", "short-all"])
+def test_every_argument_declares_its_type(form: tool_server.Form) -> None:
+    """Some clients send an argument without a type as a string."""
+    for tool in json.loads(tool_server.tool_list(form)):
+        for node in nodes(tool["inputSchema"]):
+            for name, field in node.get("properties", {}).items():
+                assert field.keys() & {"type", "enum"}, (tool["name"], name)
 
 
 def test_waits_are_limited_to_25_seconds() -> None:

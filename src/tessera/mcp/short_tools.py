@@ -88,6 +88,12 @@ class Claimed(Struct, frozen=True, omit_defaults=True):
     parked: int | UnsetType = UNSET
 
 
+class LiteStatus(Struct, frozen=True):
+    """The field that every result of the `claim_next` MCP tool has."""
+
+    status: str
+
+
 class HeartbeatResult(Struct, frozen=True, omit_defaults=True):
     """The result of the `heartbeat` MCP tool.
 
@@ -142,7 +148,7 @@ class Row(Struct, frozen=True):
     description: str
     takes: Mapping[str, str]  # the offered arguments, each with an optional description
     gives: type[Struct] | None  # None for a text result
-    present: Callable[[Any], Struct | str]
+    present: Callable[[Any], Struct | dict[str, Any] | str]
     name: str = ""  # defaults to the operation's name
     required: tuple[str, ...] = ()  # arguments that the tool requires but the operation does not
     fill_in: Callable[[dict[str, Any]], dict[str, Any]] = dict  # adds arguments that the model can omit
@@ -209,14 +215,6 @@ def _compact_lease(lease: models.Lease) -> CompactLease:
         "dependencies": [_outcome(item) for item in lease.dependencies],
         "children": [_outcome(item) for item in lease.children],
     }
-    room, to_read = LEASE_BYTES_MAX, {}
-    for name, part in list(parts.items()):
-        document = _encode(part)
-        if len(document) > room or tool_results.is_deep(document):
-            to_read[name] = len(document)
-            del parts[name]
-        else:
-            room -= len(document)
     return CompactLease(
         lease.task_id,
         lease.fencing_token,
@@ -225,9 +223,35 @@ def _compact_lease(lease: models.Lease) -> CompactLease:
         lease.kind,
         lease.effect_class,
         lease.attempts,
-        to_read,
-        **parts,
+        **_fitted(parts),
     )
+
+
+def _lite_claimed(response: models.ClaimAnswer) -> Struct | dict[str, Any]:
+    """Shorten a lite claim as `_compact_lease` does. The proof is always included."""
+    if not isinstance(response, models.Claimed):
+        return response
+    parts = {
+        "brief": {"title": response.title, "brief": response.brief, "input": response.input},
+        "inputs": response.inputs,
+        "dependencies": [_outcome(item) for item in response.dependencies],
+        "children": [_outcome(item) for item in response.children],
+    }
+    names = ("status", "task_id", "fencing_token", "lease_expires_at", "claim_id", "proof")
+    return {name: getattr(response, name) for name in names} | _fitted(parts)
+
+
+def _fitted(parts: dict[str, Any]) -> dict[str, Any]:
+    """Return the parts that fit in `LEASE_BYTES_MAX`, and the sizes of the others as `to_read`."""
+    room, to_read = LEASE_BYTES_MAX, {}
+    for name, part in list(parts.items()):
+        document = _encode(part)
+        if len(document) > room or tool_results.is_deep(document):
+            to_read[name] = len(document)
+            del parts[name]
+        else:
+            room -= len(document)
+    return {"to_read": to_read, **parts}
 
 
 def _handover_parts(lease: models.Lease) -> dict[str, Any]:
@@ -374,6 +398,13 @@ _ROWS: Final = (
         },
         Claimed, _claimed, required=("queue",), enrich=_with_backlog,
         fill_in=lambda arguments: {**arguments, "handover": True},
+    ),
+    Row(
+        "claim_next",
+        "Like claim, for a workspace's (lite) queue; returns a proof. Finish before lease_expires_at. Stop "
+        "if status is no_tasks, or rejected and not retryable.",
+        {"queue_id": "", "agent_id": "agt_...", "idempotency_key": "new for each claim", "lease_seconds": ""},
+        LiteStatus, _lite_claimed,
     ),
     Row(
         "read_lease", "Read a lease part listed in to_read, in chunks.",

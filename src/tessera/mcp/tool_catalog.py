@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import cache
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import msgspec
 from msgspec import UNSET, Struct, UnsetType, structs
@@ -16,9 +16,10 @@ from tessera.core.canonical_json import request_json
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.models import Model, decode
+from tessera.lite.models import ClaimAnswer
 from tessera.mcp import tool_results, tool_texts
 from tessera.mcp.protocol import Result
-from tessera.mcp.tool_schemas import Schema, input_schema, output_schema
+from tessera.mcp.tool_schemas import Schema, input_schema, output_schema, tagged_output_schema
 from tessera.queue import waitable
 from tessera.queue.models import NEWER, Claim, Empty, Lease, Queues, TaskView
 from tessera.surface import SURFACE, Row
@@ -122,6 +123,8 @@ def problem(error: TesseraError) -> bytes:
     if type(error) is TesseraError:
         error = TesseraError()
     document = error.problem()
+    if "`claim-next`" in error.detail:
+        document["next"] = tool_texts.NEXT_LITE
     document.setdefault("next", tool_texts.NEXT.get(error.code, tool_texts.NEXT_ELSE))
     return _encode(document)
 
@@ -162,7 +165,9 @@ def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
         tool_texts.TITLES[name],
         tool_texts.DESCRIPTIONS[name],
         takes,
-        output_schema(response, NEWER.get(name, frozenset())),
+        tagged_output_schema(get_args(ClaimAnswer))
+        if name == "claim_next"
+        else output_schema(response, NEWER.get(name, frozenset())),
         row.reads,
         row.reads or name in _REPEATABLE,
         name in _DESTRUCTIVE,

@@ -16,6 +16,9 @@ from tessera.core.models import Model
 Schema = dict[str, Any]
 
 _LOOK_AHEAD: Final = r"(?!\n)"  # needed for Python's `$`, but unsupported by some schema validators
+# Some clients send an argument without a type as a string. Some model APIs require `items` for any array.
+_ANY_JSON: Final = {"type": ["object", "array", "string", "number", "boolean", "null"], "items": {}}
+_OBJECTS: Final = frozenset({"brief", "task", "input_schema", "answer_schema"})
 
 
 def input_schema(
@@ -35,6 +38,14 @@ def input_schema(
 def output_schema(model: type[Struct], hidden: frozenset[str] = frozenset()) -> Schema:
     """Return a tool's output schema, without the `hidden` fields."""
     return _Writer({}, frozenset(), hidden, is_input=False).object(model)
+
+
+def tagged_output_schema(models: Collection[type[Struct]]) -> Schema:
+    """Return one object schema for responses that differ in `status`, because MCP allows no union there."""
+    properties = {"status": {"enum": [model.__struct_config__.tag for model in models]}}
+    for model in models:
+        properties |= output_schema(model)["properties"]
+    return {"type": "object", "properties": properties, "required": ["status"], "additionalProperties": False}
 
 
 def shortened(schema: Schema, offered: Collection[str] | None = None, where: str = "") -> Schema:
@@ -118,7 +129,9 @@ class _Writer(Struct, frozen=True):
                 name = "integer" if isinstance(kind, inspect.IntType) else "number"
                 return {"type": name, **bounds(kind)}
             case inspect.RawType() | inspect.AnyType():
-                return {}
+                if not self.is_input:
+                    return {}
+                return {"type": "object"} if where.split(".")[-2] in _OBJECTS else dict(_ANY_JSON)
         raise TypeError(f"cannot convert the field type {kind} to a JSON Schema")
 
     def _union(self, kind: inspect.UnionType, where: str) -> Schema:

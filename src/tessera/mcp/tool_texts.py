@@ -31,6 +31,7 @@ HELD_INSTRUCTIONS: Final = (
 TITLES: Final = {
     "queues": "List queues", "claim": "Claim a task", "heartbeat": "Keep a lease alive",
     "submit": "Submit a result", "split": "Split a task", "park": "Park a task", "resume": "Resume a task",
+    "claim_next": "Claim a lite task",
     "enqueue": "Enqueue a task", "define_schedule": "Define a schedule", "schedules": "List schedules",
     "task": "Get a task", "results": "Read a task's results",
     "release": "Release a task", "cancel": "Cancel a task", "get_record": "Read a record",
@@ -47,8 +48,11 @@ DESCRIPTIONS: Final = {
     "For the next page, pass next as after.",
     "claim": "Lease the next task. Returns {lease}: its brief says what to do; children, dependencies and "
     "inputs hold earlier results. Do the work, then submit, split or park with the lease's task_id and "
-    "fencing_token. Call heartbeat during long work. {lease: null} means no work now; call again, ideally "
-    "with wait_seconds 25.",
+    "fencing_token. Call heartbeat during long work. {lease: null} means no work now; call again with "
+    "wait_seconds 25, and stop if it is still null.",
+    "claim_next": "Lease the next task in a workspace's (lite) queue, with a proof of the claim. Do what its "
+    "brief asks, then submit, split or park before lease_expires_at, which heartbeats do not extend. Stop if "
+    "status is no_tasks, or rejected and not retryable.",
     "heartbeat": "Extend your lease; call at least every heartbeat_seconds. Returns the new expires_at. On "
     "stale_lease, stop working on the task: it is no longer yours.",
     "submit": "End your lease with a result. On success, set output. On failure, set ok to false and error, "
@@ -57,7 +61,7 @@ DESCRIPTIONS: Final = {
     "be claimed again, with their outputs in the lease's children.",
     "park": "End your lease until someone answers a question, e.g. for an approval or a missing fact. The "
     "task's next lease has the answer in inputs. Then claim the next task.",
-    "resume": "Answer a parked task so that it can be claimed again. The key that parked it cannot do this.",
+    "resume": "Answer a parked task so that it can be claimed again. You cannot answer your own question.",
     "enqueue": "Add a task to a queue for any worker. Returns its task_id; use task to check on it.",
     "define_schedule": "Enqueue a recurring task by cron (five fields) or every_seconds. Needs an admin key. "
     "For an existing schedule, only the given fields change; paused stops it.",
@@ -106,6 +110,11 @@ FIELDS: Final[dict[str, dict[str, str]]] = {
         "effect_classes": "Only tasks of these classes.",
         "wait_seconds": "How long to wait for work.",
         "idempotency_key": "A new unique string. Repeating it returns the same lease.",
+    },
+    "claim_next": {
+        "queue_id": "The queue's name.",
+        "agent_id": "Your id in the workspace: agt_...",
+        "idempotency_key": "A new unique string. Repeating it returns the same response.",
     },
     "heartbeat": _COMMON,
     "submit": {
@@ -183,4 +192,7 @@ NEXT: Final = {
     "internal": "The call may have taken effect. Repeat it once with the same idempotency_key, then report "
     "the error to the service's operator.",
 }
+NEXT_LITE: Final = (
+    "Call the tool claim_next. If you do not have it, ask the user to set TESSERA_MCP_TOOLS=all."
+)
 NEXT_ELSE: Final = "Do not retry."

@@ -20,6 +20,15 @@ key_file = click.option(
     type=click.Path(exists=True, dir_okay=False),
     help="Read the API key from this file.  [default: use TESSERA_KEY]",
 )
+tool_set = click.option(
+    "--tools",
+    type=SETS,
+    default="core",
+    envvar="TESSERA_MCP_TOOLS",
+    show_envvar=True,
+    show_default=True,
+    help="core: the worker tools. all: also tools to enqueue, inspect and share data.",
+)
 
 
 @click.group()
@@ -50,13 +59,21 @@ def mcp() -> None:
 @click.option(
     "--delegate", is_flag=True, help="Install tools that give tasks to this repository's swarm instead."
 )
+@tool_set
 @click.option("--remove", is_flag=True, help="Remove the server entry or the skill.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @common.prints
 @key_file
 @options.takes_url
 def install(
-    url: str, key_file: str | None, emit: Any, client: str, name: str, path: Path | None, **flags: bool
+    url: str,
+    key_file: str | None,
+    emit: Any,
+    client: str,
+    name: str,
+    path: Path | None,
+    tools: str,
+    **flags: bool,
 ) -> None:
     """Add Tessera's tools to Claude Code or Codex, or remove them.
 
@@ -83,7 +100,7 @@ def install(
         return
     path = path or config_files.default_path(client, os.environ)
     swarm = _swarm_root() if flags["delegate"] and not flags["remove"] else None
-    entry = None if flags["remove"] else config_files.entry(client, url, key_file, swarm)
+    entry = None if flags["remove"] else config_files.entry(client, url, key_file, swarm, wide=tools == "all")
     change(path, config_files.text_with(client, path, name, entry), yes=flags["yes"], emit=emit)
     problem = None if entry is None else find_problem(url, key_file and options.read_key(key_file))
     if problem is not None and swarm is not None and "://" not in url:
@@ -103,15 +120,7 @@ def _swarm_root() -> Path:
 
 
 @mcp.command()
-@click.option(
-    "--tools",
-    type=SETS,
-    default="core",
-    envvar="TESSERA_MCP_TOOLS",
-    show_envvar=True,
-    show_default=True,
-    help="core: the worker tools. all: also tools to enqueue, inspect and share data.",
-)
+@tool_set
 @click.option("--short", is_flag=True, help="Use compact tools, which cost fewer tokens.")
 @click.option("--held", is_flag=True, help="For an agent with a task: omit claim, submit and answer.")
 @click.option(

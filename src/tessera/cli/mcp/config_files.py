@@ -38,11 +38,14 @@ def default_path(client: str, environ: Mapping[str, str]) -> Path:
     return CODEX.config_directory(environ) / "config.toml"
 
 
-def entry(client: str, url: str, key_file: str | None, swarm: Path | None = None) -> Entry:
+def entry(
+    client: str, url: str, key_file: str | None, swarm: Path | None = None, *, wide: bool = False
+) -> Entry:
     """Return the entry that describes Tessera's MCP server in a client's configuration.
 
     The entry starts `tessera mcp stdio` even for a service, because that process sends heartbeats.
 
+    With `wide`, it serves all tools instead of only the worker tools.
     If `swarm` is the root of a checkout, it serves the tools that delegate tasks to that checkout's swarm.
     """
     from tessera.core.store_urls import is_service
@@ -50,7 +53,9 @@ def entry(client: str, url: str, key_file: str | None, swarm: Path | None = None
     needs_variable = is_service(url) and key_file is None
     store = url if "://" in url else str(Path(url).absolute())
     key_args = [] if key_file is None else ["--key-file", str(Path(key_file).absolute())]
-    tools = ["--short"] if swarm is None else ["--delegate", str(swarm)]
+    tools = (
+        ["--short", *(["--tools", "all"] if wide else [])] if swarm is None else ["--delegate", str(swarm)]
+    )
     server: Entry = {"command": program(), "args": ["mcp", "stdio", *tools, "--store", store, *key_args]}
     if client == "codex":
         server |= {"env_vars": [KEY_VARIABLE]} if needs_variable else {}

@@ -127,13 +127,13 @@ class _Local:
         self._store.close()
 
     async def _call_once(self, operation: str, document: bytes) -> Any:
-        from tessera.queue.models import Lease
+        from tessera.models import Claimed, Lease
 
         running = asyncio.ensure_future(asyncio.to_thread(self._store.door.call, operation, document))
         try:
             return await asyncio.shield(running)
         except asyncio.CancelledError:
             response = await running
-            if operation == "claim" and isinstance(response, Lease):
+            if operation in ("claim", "claim_next") and isinstance(response, Lease | Claimed):
                 await asyncio.to_thread(self._store.release, response.task_id, response.fencing_token)
             raise
