@@ -8,16 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import sys
 from contextlib import AsyncExitStack
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
+from msgspec import Raw
+
 import tessera
 from tessera.core.errors import TesseraError
 from tessera.core.store_urls import is_service
+from tessera.core.worktree_owner import is_agents_process
 from tessera.mcp import stdio, tool_server
-from tessera.mcp.protocol import Result
+from tessera.mcp.protocol import Result, Server
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Execute, Tool
@@ -65,9 +69,13 @@ async def _serve(url: str, key: str | None, form: tool_server.Form, held: bool) 
     async def call(name: str, arguments: dict[str, Any]) -> Result:
         return await tool_server.call(form, name, arguments, execute if held else for_agent(), held=held)
 
+    server = tool_server.server(form, held=held)
+    if is_service(url) and not (key or os.environ.get("TESSERA_KEY")) and is_agents_process():
+        # A swarm's agent inherited the user's entry. Unusable tools would only be mistaken for its task's.
+        server = Server("tessera", "Tessera", "", lambda: Raw(b"[]"))
     try:
         async with AsyncExitStack() as cleanup:
-            await stdio.serve(tool_server.server(form, held=held), call)
+            await stdio.serve(server, call)
     finally:
         if store is not None:
             await store.close()
