@@ -38,6 +38,18 @@ def test_control_characters_are_escaped(cli, store) -> None:
         assert "\x07" not in output
 
 
+def test_matches_are_dated_and_null_retires_a_reflex(cli, store) -> None:
+    saved = cli.json("reflex", "learn", "rotate", "rotate keys", "1")["created_at"]
+    store.define_queue("q", max_attempts=1)
+    store.enqueue(queue="q", kind="rotate", brief={}, task_id="old")
+    store.submit(store.claim("q", "w").task_id, 1, None, "i", ok=False, error="no such key")
+    reflexes, dead = cli("reflex", "match", "rotate keys").stdout.split("Similar dead tasks:")
+    assert saved[:10] in reflexes
+    assert store.get_record("negative.knowledge", "old").created_at[:10] in dead
+    cli("records", "put", "tessera.reflexes", "rotate", "null", "--expected-version", "1")
+    assert "No matching reflexes" in cli("reflex", "match", "rotate keys").stdout
+
+
 def test_learn_and_match(cli, store) -> None:
     """A learned step matches exact and similar queries, and similar dead tasks are listed below it."""
     assert "No matching reflexes" in cli("reflex", "match", "rotate keys").stdout

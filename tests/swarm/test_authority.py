@@ -120,11 +120,14 @@ def test_tools_act_only_on_the_lease_that_they_are_bound_to(project: Project, tm
         assert set(agent.tools()) == {
             "ask",
             "heartbeat",
+            "match_reflex",
             "note",
             "overview",
             "park",
             "read",
+            "read_noun",
             "report",
+            "search_nouns",
             "split",
         }
         worker = Worker("fixes", store, name="w")

@@ -14,6 +14,7 @@ from tessera.recall.index_words import folded, indexable
 
 SIMILARITY_MIN: Final = 0.5  # lower scores do not count as matches
 _NOT_EXACT_MAX: Final = 0.99
+_STEM_CHARS: Final = 5
 _SEPARATORS = re.compile(r"[\W_]+")
 
 
@@ -50,6 +51,18 @@ def best_score(query: str, text: str) -> float:
     each line is scored separately and the highest score is returned.
     """
     return max(_score(query, line) for line in text.split("\n"))
+
+
+def overlap(first: str, second: str) -> float:
+    """Return the fraction of the shorter text's words that the other text has too.
+
+    Words are compared by their first letters, which ignores most endings. Short words count for less.
+    """
+    one, other = (
+        {word[:_STEM_CHARS] for word in _tokenize(folded(text)).split()} for text in (first, second)
+    )
+    shared, *sizes = (sum(len(word) ** 2 for word in words) for words in (one & other, one, other))
+    return shared / (min(sizes) or 1)
 
 
 def _score(query: str, line: str) -> float:

@@ -2,10 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+from msgspec import Struct
+
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.safe_text import visible
+
+
+class DatedMatches(Struct, frozen=True):
+    """Matching reflexes and dead tasks. `date_of(store, key)` returns the day when a record was written."""
+
+    response: models.Recalled
+    date_of: Callable[[str, str], str]
 
 
 @view
@@ -45,22 +57,29 @@ def text(response: models.NounText) -> Renderable:
 
 
 @view
-def recalled(response: models.Recalled) -> Renderable:
+def recalled(dated: DatedMatches) -> Renderable:
     """Render the saved procedures (reflexes) that match a query, as a table.
 
     If similar tasks have failed, a second table lists them as a warning.
     """
+    response, date_of = dated.response, dated.date_of
     steps = (
-        (match.key, "exact" if match.exact else f"{match.score:.2f}", text_layout.short(match.step))
+        (
+            match.key,
+            "exact" if match.exact else f"{match.score:.2f}",
+            date_of(REFLEXES, match.key),
+            text_layout.short(match.step),
+        )
         for match in response.matches
     )
-    table = text_layout.table("reflex, similarity, step", steps, none="No matching reflexes.")
+    table = text_layout.table("reflex, similarity, saved, step", steps, none="No matching reflexes.")
     if not response.warnings:
         return table
     dead_ends = (
-        (match.task_id, f"{match.score:.2f}", match.kind, match.error) for match in response.warnings
+        (match.task_id, f"{match.score:.2f}", date_of(TOMBSTONES, match.task_id), match.kind, match.error)
+        for match in response.warnings
     )
-    warnings = text_layout.table("task, similarity, kind, error", dead_ends, none="")
+    warnings = text_layout.table("task, similarity, failed, kind, error", dead_ends, none="")
     return Group(table, Text("Similar dead tasks:", "bold"), warnings)
 
 

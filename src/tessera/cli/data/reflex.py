@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera.cli.common import options
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.names import REFLEXES
 
 if TYPE_CHECKING:
@@ -73,4 +73,13 @@ def match(store: Tessera, emit: Any, query: str, limit: int) -> None:
     Example:
       tessera reflex match "rotate keys"
     """
-    emit(store.match_reflex(query, limit=limit))
+    from tessera.cli.data.recall_views import DatedMatches
+
+    def date_of(place: str, key: str) -> str:
+        try:
+            return store.noun(f"{place}/{key}", home="store").created_at[:10]
+        except NotFound:  # retention has just removed it
+            return ""
+
+    response = store.match_reflex(query, limit=limit)
+    emit(DatedMatches(response, date_of), response)

@@ -169,7 +169,8 @@ class AcpHandler(TaskHandler):
                     await asyncio.to_thread(blockers.resolve, context)
                     if (saved.session or saved.continues) and not is_resumed:  # the program has lost it
                         situation = [task_prompt.unfinished_work(saved.worktree)]
-                        prompt = f"{self._first_prompt(context, saved, situation)}\n\n{prompt}"
+                        first = await asyncio.to_thread(self._first_prompt, context, saved, situation)
+                        prompt = f"{first}\n\n{prompt}"
                     saved.session, saved.model = conversation.session_id, conversation.model
                     await asyncio.to_thread(saved.save, context)
                     turn = await _run_turn(conversation, context, converse(prompt), job, mailbox)

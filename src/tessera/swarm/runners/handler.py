@@ -25,7 +25,7 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import REFUSE, Request
 from tessera.swarm.processes import known_secrets
-from tessera.swarm.runners import checkpoint, feedback, outages, results, task_prompt
+from tessera.swarm.runners import checkpoint, feedback, lessons, outages, results, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.approvals import Approvals, budget_relatives
 from tessera.swarm.runners.attempts import Attempts
@@ -281,6 +281,7 @@ class TaskHandler(ABC):
             lease = msgspec.structs.replace(
                 lease, children=list(resolution.subtask_results(context.store, lease))
             )
+        request = task_prompt.text_of(split_brief(brief)[0])
         return task_prompt.first(
             lease,
             context.handover,
@@ -289,6 +290,7 @@ class TaskHandler(ABC):
             self._block.prompt,
             situation,
             self._settings.spec.landing,
+            lessons.section(context.store, lease.queue, _title(context), request),
         )
 
     # After the agent has run

@@ -37,6 +37,7 @@ The MCP server `{server}` has tools for this task ({task_id}):
 - `ask` asks a person a question while you continue. The task cannot finish before they answer.
 - `park` suspends your work until a person answers.
 - `split` divides this task into smaller tasks.
+- `match_reflex`, `search_nouns` and `read_noun` look up saved procedures, failed tasks and shared documents.
 """
 _COMMAND_END: Final = """\
 When the task is done, summarize your change in a few sentences. The summary becomes the commit message.
@@ -71,11 +72,12 @@ def first(
     preamble: str,
     situation: Sequence[str],
     landing: Landing,
+    lessons: str,
 ) -> str:
     """Return the first prompt that an agent receives for a task.
 
     `preamble` is the `prompt` setting from `swarm.toml`, which goes at the top. `situation` has paragraphs
-    about the worktree's state, and the instructions and messages.
+    about the worktree's state, and the instructions and messages. `lessons` is the section on similar work.
     """
     brief, returned = split_brief(lease.brief)
     parts = [preamble, f"# Your task: {title_of(handover.title, brief) or lease.task_id}", text_of(brief)]
@@ -111,7 +113,7 @@ def first(
         task_id=lease.task_id,
         server=TOOL_SERVER,
     )
-    return "\n\n".join(part for part in [*parts, f"# How you work\n\n{rules}"] if part)
+    return "\n\n".join(part for part in [*parts, lessons, f"# How you work\n\n{rules}"] if part)
 
 
 def resumed(news: Sequence[str]) -> str:

@@ -1,4 +1,4 @@
-"""Run store operations on behalf of an agent, restricted to the agent's own task.
+"""Run store operations on behalf of an agent, restricted to its own task and to reading documents.
 
 The operations use the worker's connection, which often has full access to the store. This module therefore
 allows only a fixed list of operations and fields.
@@ -27,6 +27,7 @@ from tessera.worker import Context
 _TASK: Final = ("task_id",)
 _LEASE: Final = ("task_id", "fencing_token")
 _PAGE: Final = ("limit", "after")
+_DOCUMENT: Final = ("place", "key", "home")
 # For each operation: the fields that the worker fills in, and those that the agent may set.
 _OPERATIONS: Final[Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "ask": (_LEASE, ("question", "answer_schema")),
@@ -41,17 +42,23 @@ _OPERATIONS: Final[Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "read_lease": (_LEASE, ("part", "first", "length")),
     "split": (_LEASE, ("children",)),
     "task": (_TASK, ()),
+    # These only read, and the store refuses them if the worker's key lacks the `store` scope.
+    "match_reflex": ((), ("query", "limit")),
+    "noun": ((), _DOCUMENT),
+    "read_noun": ((), (*_DOCUMENT, "version", "first", "length")),
+    "search_nouns": ((), ("query", "store", "bucket", "limit")),
 }
 _IGNORED: Final = frozenset(("fencing_token", "renew", "worker"))  # the worker manages the lease
 _CHILD_FIELDS: Final = frozenset(("brief", "title", "after"))
 _OWN_TASK_ONLY: Final = (
     "An agent can read its own task, report progress, add notes, ask, park and split."
+    " It can also search and read stored documents, with `tessera documents` and `tessera reflex match`."
     " Its final message is submitted as the result."
 )
 
 
 def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
-    """Run a store operation for an agent, limited to the task that `context` has leased.
+    """Run a store operation for an agent, while `context` holds the lease on its task.
 
     JSON values in the response, such as the task's input, are left encoded. Raise `Forbidden` if agents may
     not make this request, and `StaleLease` if the lease has ended.
