@@ -83,6 +83,12 @@ PASTED = [
         ["No", "done: Reply", "3 claims compared, ids checked"],
     ),
     (
+        "docs/guides/store.md",
+        "",
+        ["version 3: {'owner': 'ann', 'reviews': 1}", "release:1", "db.py", "First draft", "long build log"],
+        [],
+    ),
+    (
         "docs/guides/recall.md",
         "",
         ["nouns/keys.md", "Similar dead tasks:"],
@@ -181,10 +187,10 @@ def test_pages_can_be_pasted(
         assert [phrase for phrase in phrases if phrase not in stdout] == [], stdout
 
 
-def test_the_readme_calls_an_agent_from_python(tmp_path: Path) -> None:
-    readme = ROOT / "README.md"
-    session(readme, tmp_path, port := free_port())
-    (command,) = re.findall(r"`(tessera up --app .*?)`", readme.read_text(encoding="utf-8"))
+def test_the_guide_calls_an_agent_from_python(tmp_path: Path) -> None:
+    page = ROOT / "docs/guides/agent-workflows.md"
+    session(page, tmp_path, port := free_port())
+    (command,) = re.findall(r"`(tessera up --app bugs.*?)`", page.read_text(encoding="utf-8"))
     script = f"export TESSERA_PORT={port}; {AGENT}\ntessera init; {command}; git show HEAD:README.md"
 
     assert paste(script, tmp_path).endswith("Hello\n")
