@@ -59,7 +59,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: -seconds.get(item.path, 0))
 
 
-@pytest.fixture(scope="module", autouse=os.environ.get("TESSERA_RECORD_COSTS") == "1")
+@pytest.fixture(scope="module", autouse=os.environ.get("RECORD_COSTS") == "1")
 def _measure_file(request: pytest.FixtureRequest) -> Iterator[None]:
     cpu, start = cpu_seconds(), time.monotonic()
     yield
