@@ -1,4 +1,4 @@
-"""Tessera: a durable task queue for swarms of AI agents.
+"""Tessera: an atomic work queue and store that coordinates swarms of agents.
 
 - `App` turns typed functions into tasks with durable steps.
 - `open` returns a `Tessera` store, with the same methods for a file, a database or a running service.

@@ -168,6 +168,10 @@ _ROWS: tuple[Row, ...] = (
         many="schedules.claim.claims",
     ),
     Row(
+        "schedules.claim.claimable", "ListClaimable", "ClaimableTasks", "/v1/claimable",
+        "key for the queue, kind and effect class", "wake bridge", idempotent=True,
+    ),
+    Row(
         "schedules.claim.claim_batch", "ClaimBatch", "Leases", "/v1/tasks/claim-batch",
         "key for the queue, kind and effect class", "claim --limit", header=_IDEMPOTENCY, waits=True,
         many="schedules.claim.claims",

@@ -1,4 +1,4 @@
-"""The commands that `tessera --help` leads with: `status`, `retry`, `pause`, `search` and `costs`."""
+"""The everyday commands: `status`, `retry`, `pause`, `search` and `costs`."""
 
 from __future__ import annotations
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -236,6 +237,7 @@ def test_the_front_page_fits_one_screen() -> None:
     assert max(map(len, text.splitlines())) <= 80
     assert len(text.split("Common commands:\n")[1].split("\n\n")[0].splitlines()) == 10
     assert "tessera help --all" in text
+    assert {"serve", "keys", "mcp", "records", "message", "wake", "lite", "up"} <= {*re.findall(r"\w+", text)}
 
 
 @pytest.mark.parametrize("words", ["", "retry", "tasks find", "lite workspace define"])

@@ -159,6 +159,7 @@ TESTED_ELSEWHERE = {
     "append_transcript",
     "reclaim",
     "announce_worker",
+    "claimable",
     "record_steps",
     "steps",
     "put_step_blob",

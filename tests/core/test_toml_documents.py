@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tessera.alerts.rules_file import read_rules
+from tessera.bridge.rules import load_rules
 from tessera.core.errors import InvalidRequest
 from tessera.swarm import config as swarm_file
 from tessera.wake import errors
-from tessera.wake.event_bridge import load_rules
 
 ALERTS = '# Alerts\n[channels.me]\napprise = "json://localhost"\n[[rules]]\nwhen = "dead"\ntell = ["me"]\n'
 Reader = Callable[[Path], object]

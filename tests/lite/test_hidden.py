@@ -81,6 +81,7 @@ CALLS: dict[str, Call] = {
     "start_step": lambda key, queue, task: key.start_step(task, 1),
     "workflow_cost": lambda key, queue, task: key.workflow_cost(task),
     "reclaim": lambda key, queue, task: key.reclaim(task, 1),
+    "claimable": lambda key, queue, task: key.claimable(queue),
     "announce_worker": lambda key, queue, task: key.announce_worker("w", [queue], 1),
     "record_steps": lambda key, queue, task: key.record_steps(task, 1, [{"key": "a", "name": "a"}]),
     "steps": lambda key, queue, task: key.steps(task),

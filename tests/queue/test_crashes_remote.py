@@ -1,4 +1,4 @@
-"""The tests of crashes and `reclaim` that depend on the engine, on PostgreSQL and D1."""
+"""The tests of crashes, `reclaim` and `claimable` that depend on the engine, on PostgreSQL and D1."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 import tessera
 from tessera.testing import World
-from tests.queue import test_crashes, test_reclaim
+from tests.queue import test_claimable, test_crashes, test_reclaim
 from tests.support.harness import LAPSE, StoreHarness
 from tests.system.cloudflare.databases import Databases
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.external
 
 @pytest.fixture(scope="module")
 def d1_urls() -> Iterator[list[str]]:
-    with Databases(5) as databases:
+    with Databases(6) as databases:
         yield list(databases.urls)
 
 
@@ -39,6 +39,10 @@ def harness(request: pytest.FixtureRequest) -> Iterator[StoreHarness]:
 
 def test_reclaim_within_limits(harness: StoreHarness, world: World) -> None:
     test_reclaim.test_limits_and_locks_apply(harness, world, "shared")
+
+
+def test_claimable_predicts_claims(harness: StoreHarness) -> None:
+    test_claimable.test_it_predicts_the_next_claim(harness, 0)
 
 
 def test_extension(harness: StoreHarness, world: World) -> None:

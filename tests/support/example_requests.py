@@ -65,6 +65,7 @@ REQUESTS: dict[str, dict[str, Any]] = {name: {} for name in SURFACE} | {
     "rerun": {"task_id": "t"},
     "workflow_cost": {"task_id": "t"},
     "reclaim": LEASE,
+    "claimable": {"queue": "q"},
     "announce_worker": {"worker": "w", "queues": ["q"], "slots": 1},
     "record_steps": {**LEASE, "steps": [{"key": "a", "name": "a"}]},
     "steps": {"task_id": "t"},

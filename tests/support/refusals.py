@@ -93,6 +93,7 @@ REFUSALS: dict[str, set[str]] = {
     "rerun": _CHANGE | {"idempotency_conflict"},
     "workflow_cost": {"invalid_request", "not_found", "forbidden"},
     "reclaim": _LEASE,
+    "claimable": {"scope_denied", "invalid_request", "not_found", "forbidden"},
     "announce_worker": {"invalid_request", "not_found", "forbidden"},
     "record_steps": _LEASE,
     "put_step_blob": _LEASE,

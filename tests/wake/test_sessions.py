@@ -354,3 +354,45 @@ def test_doctor_lists_sessions_outside_known_repositories(
     assert (
         "cannot receive wakes: its directory is not in a repository known to gita (gita add PATH)" in stdout
     )
+
+
+def test_an_alias_follows_a_repository_or_a_conversation(
+    daemon: Daemon, start_session: Callable[..., ClaudeSession]
+) -> None:
+    def send(name: str, code: int = 0) -> str:
+        return daemon.run(
+            "send", "api", "-m", "hello", "--endpoint", name, "--wait", "acked", code=code
+        ).stderr
+
+    daemon.run("alias", "dev.api", "--repo", "api")
+    first = start_session("one")
+    send("dev.api")
+    second = start_session("two")
+    assert "tessera wake alias dev.api --endpoint ID" in send("dev.api", code=1)
+
+    daemon.run("alias", "dev.api", "--endpoint", "claude two")
+    second.end()
+    daemon.stop()
+    daemon.start()
+    start_session("two")
+    send("dev.api")
+
+    assert [len(received(first.home, name)) for name in ("one", "two")] == [1, 1]
+    assert "dev.api, claude two" in daemon.run("endpoints").stdout
+    assert "an endpoint has this name" in daemon.run("alias", "claude one", "--repo", "api", code=1).stderr
+
+
+def test_a_waiting_wake_can_be_withdrawn_and_retried(
+    daemon: Daemon, start_session: Callable[..., ClaudeSession]
+) -> None:
+    session = start_session("one")
+    session.change(status="busy")
+    withdrawn, kept = (daemon.send(key)["message_id"] for key in "ab")
+    assert [daemon.run("withdraw", withdrawn).stdout for _ in range(2)] == [f"{withdrawn} withdrawn\n"] * 2
+    session.change(status="idle")
+    daemon.until_state(kept, "acknowledged")
+
+    assert len(received(session.home, "one")) == 1
+    assert "already acknowledged" in daemon.run("withdraw", kept, code=1).stderr
+    daemon.run("retry", withdrawn)
+    daemon.until_state(withdrawn, "acknowledged")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.wake import states, transitions
+from tessera.wake import deliveries, states, transitions
 from tessera.wake.errors import EndpointLive, IdempotencyConflict, InvalidState, NotFound, Unavailable
 from tests.wake.conftest import WakeHarness
 
@@ -257,3 +257,17 @@ def test_transition_table_covers_every_state() -> None:
     assert leaving == set(states.DELIVERY_STATES) - {"acknowledged"}
     delays = [transitions.retry_delay_ms(number) for number in range(1, 7)]
     assert delays == [5_000, 15_000, 60_000, 300_000, 300_000, 300_000]
+
+
+def test_a_partly_typed_wake_is_withdrawn_only_once_its_terminal_has_ended(wake_harness: WakeHarness) -> None:
+    run = wake_harness.service.store.run
+    endpoint_id = wake_harness.file_endpoint(kind="pty", target={})["endpoint_id"]
+    wake_harness.service.dispatcher.wrappers[endpoint_id] = object()
+    message_id = wake_harness.send()["message_id"]
+
+    delivery = run(deliveries.claim, message_id)
+    assert not wake_harness.call("withdraw", message_id=message_id)["withdrawn"]
+    run(deliveries.report, message_id, delivery.lease_id, states.STAGED, "enter_not_taken")
+    assert not wake_harness.call("withdraw", message_id=message_id)["withdrawn"]
+    wake_harness.call("detach", endpoint_id=endpoint_id)
+    assert wake_harness.call("withdraw", message_id=message_id)["withdrawn"]

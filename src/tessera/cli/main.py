@@ -55,6 +55,11 @@ COMMANDS: Final[Headings] = {
         "schedules": ("queues.schedules", "Schedule recurring tasks by cron or interval."),
         "instructions": ("handover.commands", "Set instructions for the workers of a queue."),
     },
+    "Agent coordination": {
+        "message": ("message.commands", "Send, read and verify mail between agents."),
+        "wake": ("wake", "Wake idle agents when they have work or mail."),
+        "lite": ("lite", "Claim tasks with a verifiable proof."),
+    },
     "Coding agents": {
         "demo": ("workers.demo", "Watch simulated agents work on a sample repository."),
         "init": ("workers.init", "Create `swarm.toml` to configure this repository's agents."),
@@ -122,11 +127,6 @@ COMMANDS: Final[Headings] = {
         "reap": ("monitoring.commands", "Recover tasks whose leases expired, and apply timeouts."),
         "new-epoch": ("maintenance.commands", "Invalidate all leases. Run this after pg_restore or similar."),
     },
-    "Agent coordination": {
-        "message": ("message.commands", "Send, read and verify messages between agents."),
-        "wake": ("wake", "Wake idle agents with a prompt, and track its delivery."),
-        "lite": ("lite", 'Manage "lite" queues, where an auditor can check each claim.'),
-    },
 }
 # Other names that run a command. Help does not list them.
 ALIASES: Final = {"approvals": "key-approvals", "nouns": "documents"}
@@ -136,12 +136,12 @@ FRONT_PAGE: Final = (
     "queues define|list|...",
     "enqueue QUEUE KIND JSON",
     "work QUEUE --worker ID -- CMD",
-    "search [WORD]...",
     "logs TASK",
-    "failures",
-    "retry [TASK|QUEUE]",
-    "pause QUEUE",
-    "costs [--day yesterday]",
+    "mcp install claude|codex",
+    "records put|get|...",
+    "message send|ls|...",
+    "wake bridge|send|...",
+    "lite claim-next|verify|...",
 )
 # Words from other tools, and the commands to suggest for each.
 SYNONYMS: Final = {
@@ -257,13 +257,13 @@ class Commands(Table):
     cls=Commands,
     headings=COMMANDS,
     context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
-    epilog="\b\nAll commands: tessera help --all    Details and examples: tessera help COMMAND\n"
-    "Try coding agents: tessera demo     Run your own: tessera init && tessera up",
+    epilog="\b\nTry it: tessera demo   Coding agents: init, up   HTTP and web UI: serve, keys\n"
+    "Also: search, failures, retry, pause, costs   All commands: tessera help --all",
 )
 @click.option("--store", metavar="URL", help="Where data is kept: a path or URL. Default: ./tessera.db.")
 @click.version_option(VERSION, prog_name="tessera")
 def main(store: str | None) -> None:
-    """A task queue for agent swarms."""
+    """An atomic work queue and store that coordinates swarms of agents."""
     if store is not None:
         os.environ["TESSERA_STORE"] = store  # the default of each command's own --store
 

@@ -634,6 +634,34 @@ class AsyncVerbs:
         """
         return await self._call("reclaim", task_id=task_id, fencing_token=fencing_token)
 
+    async def claimable(
+        self,
+        queue: str | None = None,
+        kinds: list[str] | None = None,
+        effect_classes: list[str] | None = None,
+        *,
+        limit: int = 1,
+    ) -> list[models.ClaimableTask]:
+        """List the tasks that a claim could lease now, without leasing them.
+
+        Args:
+            queue: The queue to search. Default: every queue that the API key can access.
+            kinds: Only tasks of these kinds.
+            effect_classes: Only tasks with these side effects.
+            limit: The maximum number of tasks for each queue, up to 100.
+
+        Returns:
+            The tasks that no delay, pause, limit or dependency holds back.
+
+        Raises:
+            NotFound: The queue does not exist.
+        """
+        return (
+            await self._call(
+                "claimable", queue=queue, kinds=kinds, effect_classes=effect_classes, limit=limit
+            )
+        ).tasks
+
     async def announce_worker(self, worker: str, queues: list[str], slots: int) -> models.Announced:
         """Report that a worker is running. `Worker` does this automatically.
 

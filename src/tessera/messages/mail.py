@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 from msgspec import UNSET, UnsetType
 
-from tessera.core.errors import NotFound
+from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.messages import (
     abandon,
@@ -36,6 +36,8 @@ from tessera.messages.mailboxes import Boxes
 from tessera.messages.sending import Draft
 
 Endpoint: TypeAlias = Subject | str  # An agent, or the name of the external mailbox.
+
+POLL_SECONDS = 0.2  # a shared file system sends no notifications
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,10 @@ class Mail:
             external: The name of an extra mailbox for a test harness. Messages to or from it are
                 delivered, but not recorded in the sender's history.
         """
+        if "://" in str(path):
+            raise InvalidRequest(
+                "the catalog must be a directory, not a URL: mail needs a shared file system"
+            )
         self.catalog = Catalog(path, runtime or real_runtime())
         self._external = external or None
 
@@ -167,6 +173,24 @@ class Mail:
         draft = Draft(body, subject, filename, (), idempotency_key)
         return self._send(book, replier, self._author(book, parsed, filename), draft)
 
+    def author(self, wanted: str, filename: str) -> str:
+        """Return the recipient of a reply to a message.
+
+        Args:
+            wanted: The address or `AgentId` of the agent that received the message.
+            filename: The message, in that agent's inbox or archive.
+
+        Returns:
+            The author's `AgentId`, or the name of a test harness's mailbox.
+
+        Raises:
+            NotFound: The message or its author does not exist.
+            Unattributed: The message's author cannot be determined.
+        """
+        book = self.catalog.book()
+        author = self._author(book, self._parse_message(self._endpoint(book, wanted), filename), filename)
+        return AgentId(author.agent.known_id) if isinstance(author, Subject) else author
+
     def sent(
         self, wanted: str, *, include_body: bool = False, since: int | None = None, to: str | None = None
     ) -> json_rows.SentMessages:
@@ -199,6 +223,7 @@ class Mail:
         include_body: bool = False,
         from_: str | None = None,
         since: int | None = None,
+        wait_seconds: float = 0,
     ) -> list[json_rows.MessageRow]:
         """List the messages in an agent's inbox or archive.
 
@@ -208,16 +233,36 @@ class Mail:
             include_body: Include each message's body.
             from_: Only messages from this sender, given as its id, current address or address at send time.
             since: Only messages sent strictly after this Unix time in milliseconds.
+            wait_seconds: If no message matches, wait this long for one.
 
         Returns:
             The matching messages, oldest first.
         """
+        runtime, seen = self.catalog.runtime, set[str]()
+        end_us = runtime.elapsed_us() + wait_seconds * 1e6
+        while True:
+            rows = self._unseen(wanted, seen, archive, include_body, from_, since)
+            if rows or (left_us := end_us - runtime.elapsed_us()) <= 0:
+                return rows
+            runtime.sleep(min(POLL_SECONDS, left_us / 1e6))
+
+    def _unseen(
+        self,
+        wanted: str,
+        seen: set[str],
+        archive: bool,
+        include_body: bool,
+        from_: str | None,
+        since: int | None,
+    ) -> list[json_rows.MessageRow]:
+        """Return the matching messages whose filenames are not in `seen`, and add all filenames to it."""
         book = self.catalog.book()
         endpoint = self._endpoint(book, wanted)
         rows = []
         with self._boxes(endpoint) as boxes:
             for filename in boxes.listed(archive=archive):
-                content = boxes.message(filename, archive=archive)
+                content = None if filename in seen else boxes.message(filename, archive=archive)
+                seen.add(filename)
                 if content is not None and (since is None or naming.filename_ms(filename) > since):
                     rows.append(_row(filename, mailboxes.parsed(content, filename), include_body))
         if from_ is None:

@@ -34,7 +34,16 @@ from tessera.queue import (
 from tessera.queue.briefs import Brief
 from tessera.queue.candidates import CandidateTasks, LimitCapacity
 from tessera.queue.leases import Contents
-from tessera.queue.models import Claim, ClaimBatch, Empty, Lease, Leases
+from tessera.queue.models import (
+    Claim,
+    ClaimableTask,
+    ClaimableTasks,
+    ClaimBatch,
+    Empty,
+    Lease,
+    Leases,
+    ListClaimable,
+)
 from tessera.queue.rows import QueueRow, ShownRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 
@@ -143,6 +152,32 @@ def plan(
     return PlannedClaims(requests, outcomes, assignments, capacity)
 
 
+def preview(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: ListClaimable, schedules: ScheduleHooks
+) -> ClaimableTasks:
+    """Search each queue exactly as a claim does, but lease nothing."""
+    if request.queue is None:
+        queues = [each for each in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, each.name)]
+    else:
+        queues = [tasks.accessible_queue(tx, caller, request.queue)]
+    claim = ClaimBatch(
+        worker="", kinds=request.kinds, effect_classes=request.effect_classes, limit=request.limit
+    )
+    filters, candidates = _filters(caller, claim), CandidateTasks(tx, [(caller, claim)], LimitCapacity(tx))
+    _require_current(tx, runtime, queues, schedules)
+    found = [
+        ClaimableTask(queue.name, task.task_id, task.attempts)
+        for queue in queues
+        if not queue.paused
+        for task in candidates.first(queue, filters, caller, claim)
+    ]
+    runtime.reach("claimable.read")
+
+    candidates.capacity.write()  # keeps the queue's place in line for shared resources
+    runtime.reach("claimable.written")
+    return ClaimableTasks(found)
+
+
 def repeated(tx: Transaction, caller: Caller, request: ClaimBatch) -> Leases | None:
     """Return the live leases that were claimed with the request's idempotency key, or None."""
     if (key := request.idempotency_key) is None:
@@ -198,12 +233,18 @@ def _checked_sources(
     processes those items and reruns the claim.
     """
     queues, filters = _permitted_sources(tx, caller, request)
+    _require_current(tx, runtime, queues, schedules)
+    return queues, filters
+
+
+def _require_current(
+    tx: Transaction, runtime: Runtime, queues: list[QueueRow], schedules: ScheduleHooks
+) -> None:
     if shared_usage.apply_to(tx, queues):
         shared_usage.lock(tx)
     for queue in queues:
         overdue.require_none(tx, queue)
         schedules.require_current(tx, runtime, queue.queue)
-    return queues, filters
 
 
 def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sources:
@@ -211,8 +252,12 @@ def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sourc
     for queue in queues:
         grants.require_queue_access(caller, queue.name)
         grants.reject_workspace_queue(queue.workspace_id)
+    return queues, _filters(caller, request)
+
+
+def _filters(caller: Caller, request: Claim) -> Filters:
     kinds, effects = grants.may_claim(caller, request)
-    return queues, (_json_or_none(kinds), _json_or_none(effects))
+    return _json_or_none(kinds), _json_or_none(effects)
 
 
 def _choose(

@@ -483,6 +483,33 @@ class ClaimBatch(Claim, frozen=True):
     limit: ClaimLimit = 1
 
 
+class ListClaimable(Model, frozen=True):
+    """A request for the tasks that a claim could lease now."""
+
+    queue: Name | None = None
+    """Default: every queue that the API key can access."""
+    kinds: Kinds | None = None
+    effect_classes: EffectClasses | None = None
+    limit: ClaimLimit = 1
+    """The maximum number of tasks for each queue, up to 100."""
+
+
+class ClaimableTask(Answer, frozen=True):
+    """A task that can be claimed now."""
+
+    queue: str
+    task_id: str
+    attempts: int
+    """How often the task has been claimed so far."""
+
+
+class ClaimableTasks(Answer, frozen=True):
+    """The tasks that can be claimed now."""
+
+    tasks: list[ClaimableTask]
+    """The tasks of each queue, highest priority first."""
+
+
 class Empty(Answer, frozen=True):
     """The response when no task is available. Retry after `retry_after_seconds`."""
 

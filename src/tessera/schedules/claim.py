@@ -14,8 +14,18 @@ from tessera.access.grants import Caller
 from tessera.core.batch_outcomes import only
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime
-from tessera.queue.claim import ScheduleHooks, lease_tasks
-from tessera.queue.models import Claim, ClaimBatch, Empty, Lease, Leases, SubmitAndClaim, SubmittedAndClaimed
+from tessera.queue.claim import ScheduleHooks, lease_tasks, preview
+from tessera.queue.models import (
+    Claim,
+    ClaimableTasks,
+    ClaimBatch,
+    Empty,
+    Lease,
+    Leases,
+    ListClaimable,
+    SubmitAndClaim,
+    SubmittedAndClaimed,
+)
 from tessera.queue.submit_and_claim import submit_and_lease
 from tessera.schedules.rows import SlotClock
 from tessera.schedules.slot_clock import is_due, wall_clock
@@ -38,6 +48,15 @@ def claim_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: Clai
     Repeating a request with the same idempotency key returns the original leases that are still live.
     """
     return only(lease_tasks(tx, runtime, [(caller, request)], _HOOKS))
+
+
+def claimable(tx: Transaction, runtime: Runtime, caller: Caller, request: ListClaimable) -> ClaimableTasks:
+    """List the tasks that a claim with the same API key could lease now, without leasing them.
+
+    Like a claim, this first processes expired leases, due retries and schedules, and it counts as a waiting
+    worker for locks and shared limits. For a workspace's queue, agents' roles are not considered.
+    """
+    return preview(tx, runtime, caller, request, _HOOKS)
 
 
 def claims(

@@ -68,6 +68,7 @@ SENTENCES: Final[dict[str, str]] = {
     "lease_lost": "The attempt's lease expired before it finished. Delivery will be retried.",
     "lease_expired": "The attempt timed out, or the service stopped during it.",
     ACK_TIMEOUT: "The wake was written but not acknowledged in time.",
+    states.WITHDRAWN: "The sender withdrew the wake, because it is no longer needed.",
     states.NOT_READY: "The endpoint was not ready. Nothing was typed.",
     states.STAGED: "The text may be in the input box, but it was not submitted.",
     states.LOST: "The endpoint is gone.",

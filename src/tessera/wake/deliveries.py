@@ -11,11 +11,11 @@ from typing import Any
 import msgspec
 
 from tessera.core.canonical_json import json_text
-from tessera.wake import endpoint_registry, states, transitions
+from tessera.wake import endpoint_registry, queries, states, transitions
 from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.limits import EXPIRED_PER_SWEEP_MAX, NOTE_BYTES_MAX, REASON_CHARS_MAX
 from tessera.wake.message_text import frame
-from tessera.wake.protocol import Ack, HookActivity
+from tessera.wake.protocol import Ack, GetMessage, HookActivity
 from tessera.wake.rows import AttemptRow, EndpointRow, MessageRow
 from tessera.wake.store import Transaction
 
@@ -187,6 +187,22 @@ def _fail(tx: Transaction, row: MessageRow, outcome: str, reason: str) -> Messag
     reason = reason[:REASON_CHARS_MAX]
     _end(tx, row, outcome, reason)
     return change(tx, row, transitions.failed(row, tx.now, reason), "attempt_failed", reason=reason)
+
+
+def withdraw(tx: Transaction, request: GetMessage) -> dict[str, Any]:
+    """Stop delivering a wake-up prompt, unless it is finished or partly typed.
+
+    A partly typed prompt has to be completed. Otherwise it would stay in the input box, and block all others.
+    """
+    row = queries.selected(tx, request)
+    endpoint = endpoint_registry.endpoint(tx, row.endpoint_id)
+    is_terminal = endpoint.kind in ("tmux", "pty") and endpoint.state not in states.ENDED
+    last = tx.all("attempts", message_id=row.message_id)[-1:]
+    is_partial = is_terminal and any(each.outcome in (states.STAGED, "lease_expired") for each in last)
+    if row.state in (states.PENDING, states.AWAITING_ACK) and row.lease_id is None and not is_partial:
+        row = change(tx, row, transitions.withdrawn(row, tx.now), states.WITHDRAWN)
+    is_withdrawn = (row.state, row.last_failure_reason) == (states.FAILED, states.WITHDRAWN)
+    return {"message_id": row.message_id, "state": row.state, "withdrawn": is_withdrawn}
 
 
 def sweep(tx: Transaction) -> int:

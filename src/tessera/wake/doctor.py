@@ -12,10 +12,11 @@ from typing import Any, Final
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
-from tessera.wake import delay_reasons, gita_registry, states
+from tessera.wake import bridge_problems, delay_reasons, gita_registry, states
 from tessera.wake.client import Client
 from tessera.wake.errors import UnknownOp, WakeError
 from tessera.wake.limits import SECOND_MS
+from tessera.wake.paths import state_directory
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.live_sessions import homes_of
 
@@ -42,7 +43,9 @@ class Finding:
 
 def examine(client: Client, runtime: Runtime) -> list[Finding]:
     """Diagnose the wake service's setup, and return the findings in the order to fix them."""
-    return [*_service(client), *_sessions(client, runtime), *_codex(), *_registry(runtime), _tmux()]
+    problems = bridge_problems.current(state_directory(), runtime.now_us() / 1e6)
+    bridges = (Finding("bridge", False, problem) for problem in problems)
+    return [*_service(client), *_sessions(client, runtime), *_codex(), *_registry(runtime), *bridges, _tmux()]
 
 
 def _service(client: Client) -> Iterator[Finding]:

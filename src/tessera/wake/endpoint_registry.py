@@ -13,7 +13,7 @@ from tessera.core.canonical_json import json_text
 from tessera.wake import states
 from tessera.wake.errors import EndpointGone, EndpointLive, Forbidden, InvalidRequest, NotFound
 from tessera.wake.limits import HEARTBEAT_SECONDS, SECOND_MS, TARGET_BYTES_MAX, TTL_MS
-from tessera.wake.protocol import Detach, Endpoints, Heartbeat, Register
+from tessera.wake.protocol import Alias, Detach, Endpoints, Heartbeat, Register
 from tessera.wake.rows import EndpointRow
 from tessera.wake.store import Transaction
 
@@ -71,7 +71,20 @@ def register(tx: Transaction, request: Register) -> dict[str, Any]:
 def add(tx: Transaction, row: EndpointRow) -> None:
     """Store a new endpoint and record an `endpoint_registered` event."""
     tx.save("add_endpoint", row)
+    tx.write("inherit_aliases", endpoint_id=row.endpoint_id, name=row.name)
     tx.event("endpoint_registered", None, row.endpoint_id)
+
+
+def set_alias(tx: Transaction, request: Alias) -> dict[str, Any]:
+    """Create or replace an alias."""
+    if (request.endpoint_id is None) == (request.repo is None):
+        raise InvalidRequest("an alias stands for either an endpoint or a repository", field="endpoint_id")
+    if (owner := tx.one("endpoint_named", name=request.name)) is not None:
+        raise EndpointLive("an endpoint has this name: detach it first", endpoint_id=owner.endpoint_id)
+    if request.repo is None:
+        endpoint(tx, request.endpoint_id)
+    tx.save("set_alias", request)
+    return msgspec.structs.asdict(request)
 
 
 def change(tx: Transaction, before: EndpointRow, state: str, reason: str | None) -> EndpointRow:
@@ -174,6 +187,9 @@ def _to_json(tx: Transaction, row: EndpointRow) -> dict[str, Any]:
     return {
         "endpoint_id": row.endpoint_id,
         "name": row.name,
+        "aliases": [
+            each.value for each in tx.all("aliases_of", endpoint_id=row.endpoint_id, repos=row.repos)
+        ],
         "kind": row.kind,
         "harness": row.harness,
         "repos": row.repo_names,

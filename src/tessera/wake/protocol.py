@@ -29,7 +29,7 @@ REQUIRED: Final = ("bounded_delivery_ack_v1", "idempotent_send_v1")
 DRY_RUN: Final = "send_dry_run_v1"
 CAPABILITIES: Final = (
     *REQUIRED, "endpoint_rebind_v1", "history_paging_v1", "subscribe_v1", "activity_v1", "sessions_v1",
-    DRY_RUN,
+    DRY_RUN, "withdraw_v1", "alias_v1",
 )  # fmt: skip
 
 Name = Annotated[str, Meta(min_length=1, max_length=limits.NAME_CHARS_MAX)]
@@ -121,6 +121,14 @@ class Detach(Request, frozen=True):
     reason: Annotated[str, Meta(max_length=limits.REASON_CHARS_MAX)] | None = None
 
 
+class Alias(Request, frozen=True):
+    """A request to give a further name to one endpoint, or to whichever agent serves a repository."""
+
+    name: Name
+    endpoint_id: Key | None = None
+    repo: Name | None = None
+
+
 class Endpoints(Request, frozen=True):
     """A request to list endpoints (registered agent sessions)."""
 
@@ -153,7 +161,7 @@ class Send(Request, frozen=True):
 
 
 class GetMessage(Request, frozen=True):
-    """A request for one wake-up prompt's status, selected by id or by idempotency key."""
+    """A request to read or withdraw one wake-up prompt, selected by id or by idempotency key."""
 
     message_id: Key | None = None
     client_id: Key | None = None
@@ -212,6 +220,7 @@ OPERATIONS: Final[dict[str, type[Request]]] = {
     "ping": Ping, "register": Register, "attach": Attach, "heartbeat": Heartbeat, "activity": HookActivity,
     "detach": Detach, "endpoints": Endpoints, "sessions": Sessions, "send": Send, "message": GetMessage,
     "history": History, "ack": Ack, "retry": Retry, "stats": Stats, "subscribe": Subscribe,
+    "withdraw": GetMessage, "alias": Alias,
 }  # fmt: skip
 
 

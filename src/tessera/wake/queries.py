@@ -44,11 +44,8 @@ def deferred_reason(tx: Transaction, row: MessageRow) -> str | None:
     return row.deferred_reason
 
 
-def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
-    """Return a wake-up prompt's status and delivery attempts.
-
-    The prompt is selected by id, or by client and idempotency key.
-    """
+def selected(tx: Transaction, request: GetMessage) -> MessageRow:
+    """Return the wake-up prompt that a request selects by id, or by client and idempotency key."""
     if request.message_id is not None:
         row = tx.one("message", message_id=request.message_id)
     elif request.client_id is not None and request.idempotency_key is not None:
@@ -59,6 +56,12 @@ def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
         )
     if row is None:
         raise NotFound("the message does not exist: see `tessera wake history`")
+    return row
+
+
+def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
+    """Return a wake-up prompt's status and delivery attempts."""
+    row = selected(tx, request)
     attempts = [
         {name: getattr(attempt, name) for name in _ATTEMPT_FIELDS}
         for attempt in tx.all("attempts", message_id=row.message_id)

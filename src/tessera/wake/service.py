@@ -67,6 +67,8 @@ class Service:
             "history": partial(self.run, queries.history),
             "ack": partial(self.run, deliveries.acknowledge),
             "retry": self._retry,
+            "withdraw": partial(self.run, deliveries.withdraw),
+            "alias": self._alias,
             "stats": self._stats,
         }
 
@@ -165,6 +167,11 @@ class Service:
         self.dispatcher.forget(response["endpoint_id"])
         self.work_pending.set()
         return response
+
+    async def _alias(self, request: protocol.Alias) -> Fields:
+        if request.repo is not None:
+            await self.run_blocking(self.registry.require, request.repo)
+        return await self.run(endpoint_registry.set_alias, request)
 
     async def _activity(self, request: protocol.HookActivity) -> Fields:
         endpoint_id = request.endpoint_id or await self._endpoint_of_session(request)

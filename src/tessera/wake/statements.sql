@@ -303,3 +303,18 @@ values (:at, :type, :message_id, :endpoint_id, :data);
 -- name: drop_events
 -- Delete old events.
 delete from events where seq <= :upto;
+
+-- name: set_alias
+-- Create or replace an alias.
+insert or replace into aliases (name, endpoint_id, repo) values (:name, :endpoint_id, :repo);
+
+-- name: aliases_of
+-- row: Text
+-- The aliases of an endpoint, and of its repositories (a JSON array).
+select name as value from aliases
+where endpoint_id = :endpoint_id or repo in (select value from json_each(:repos)) order by name;
+
+-- name: inherit_aliases
+-- Give a new endpoint the aliases of earlier endpoints with the same name, as when a conversation is resumed.
+update aliases set endpoint_id = :endpoint_id
+where (select e.name from endpoints e where e.endpoint_id = aliases.endpoint_id) = :name;

@@ -12,6 +12,7 @@ INJECTED: Final = "injected"
 ACKNOWLEDGED: Final = "acknowledged"
 FAILED: Final = "failed"
 DELIVERY_STATES: Final = (PENDING, AWAITING_ACK, INJECTED, ACKNOWLEDGED, FAILED)
+WITHDRAWN: Final = "withdrawn"  # An event and a reason for `failed`, because the protocol fixes the states.
 
 
 NEW: Final = None
@@ -22,10 +23,10 @@ DELIVERY: Final[dict[tuple[str | None, str], frozenset[str]]] = {
     (PENDING, PENDING): frozenset({"deferred", "claimed", "attempt_failed", "rebound"}),
     (PENDING, AWAITING_ACK): frozenset({"awaiting_ack"}),
     (PENDING, INJECTED): frozenset({"injected"}),
-    (PENDING, FAILED): frozenset({"attempt_failed"}),
+    (PENDING, FAILED): frozenset({"attempt_failed", WITHDRAWN}),
     (PENDING, ACKNOWLEDGED): frozenset({"acknowledged"}),
     (AWAITING_ACK, PENDING): frozenset({"attempt_failed", "rebound"}),
-    (AWAITING_ACK, FAILED): frozenset({"attempt_failed"}),
+    (AWAITING_ACK, FAILED): frozenset({"attempt_failed", WITHDRAWN}),
     (AWAITING_ACK, ACKNOWLEDGED): frozenset({"acknowledged"}),
     (INJECTED, ACKNOWLEDGED): frozenset({"acknowledged"}),
     (FAILED, ACKNOWLEDGED): frozenset({"acknowledged"}),

@@ -151,6 +151,7 @@ class Store:
                 )
             if connection.execute("pragma user_version").get > SCHEMA_VERSION:
                 raise Storage("this message store was written by a newer version: upgrade Tessera")
+            connection.execute((HERE / "aliases.sql").read_text(encoding="utf-8"))
         except BaseException:
             connection.execute("rollback")
             raise

@@ -95,6 +95,11 @@ def failed(row: MessageRow, now: int, reason: str) -> MessageRow:
     return replace(released, state=states.PENDING, next_attempt_at=now + retry_delay_ms(row.attempt_count))
 
 
+def withdrawn(row: MessageRow, now: int) -> MessageRow:
+    """End a wake-up prompt's delivery, however many attempts remain."""
+    return replace(failed(row, now, states.WITHDRAWN), state=states.FAILED, next_attempt_at=None)
+
+
 def unanswered(row: MessageRow, now: int) -> MessageRow:
     """Fail a delivery because the agent did not acknowledge the prompt in time.
 

@@ -11,7 +11,9 @@ import itertools
 import re
 import shlex
 import subprocess
+import time
 from collections.abc import Callable
+from functools import partial
 
 import psutil
 
@@ -22,8 +24,11 @@ PROMPT = "shell>"
 # Patterns that show a program is ready for input. Codex draws its composer before it is ready.
 READY = {"claude": r"\u2500\n\u276f", "codex": r"(?m)^ *scripted default", "opencode": r"ctrl\+p commands"}
 OPTIONS = {"opencode": ("--port", "0")}  # opencode is unreachable without a port
-REVIEW = "Hooks need review"  # Codex asks once after hooks were installed
-TRUST = "\u203a 2. Trust all"
+# What Codex and Claude Code ask once after an installation, with the key that selects the answer.
+DIALOGS = {
+    "Hooks need review": ("Down", "\u203a 2. Trust all"),
+    "New MCP server found": ("Up", "\u276f Use this"),
+}
 # Environment variables that reveal tmux to a program.
 TMUX_VARIABLES = ("TMUX", "TMUX_PANE", "TERM_PROGRAM", "TERM_PROGRAM_VERSION")
 
@@ -114,18 +119,24 @@ class Terminal:
         """
         self.press("C-l")  # output left by an earlier agent could be mistaken for a prompt
         self.enter(shlex.join([*args, program, *OPTIONS.get(program, ())]))
-        if re.search(REVIEW, self.until(f"{READY[program]}|{REVIEW}")):
-            self.wait(self._choose_trust, "the second answer to be chosen")
-            self.press("Enter")
+        self.until_ready(program)
+
+    def until_ready(self, program: str) -> None:
+        """Wait for an agent's prompt, and accept newly installed hooks or tools on the way."""
+        screen = self.until("|".join([READY[program], *DIALOGS]))
+        for title in filter(screen.__contains__, DIALOGS):
+            self.wait(partial(self._accept, title), "the dialog to close")
             self.until(READY[program])
 
-    def _choose_trust(self) -> bool:
-        """Try to select "Trust all". The dialog appears before it accepts keys, so this may need retries."""
-        self.press("Down")
-        try:
-            return bool(until(lambda: TRUST in self.screen(), "the answer", 2))
-        except AssertionError:
-            return False
+    def _accept(self, title: str) -> bool:
+        """Try to answer a dialog. It ignores keys at first, or resets its selection, so retry this."""
+        key, answer = DIALOGS[title]
+        if title in (screen := self.screen()):
+            self.press("Enter" if answer in screen else key)
+            time.sleep(1)
+            with contextlib.suppress(AssertionError):
+                until(lambda: self.screen() != screen, "a reaction", 10)
+        return title not in screen
 
     def started(self) -> list[psutil.Process]:
         """Return the running processes that the shell has started."""

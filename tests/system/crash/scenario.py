@@ -51,6 +51,7 @@ class Scenario(DataSteps):
         self.step("crash budget", lambda: store.define_queue("outage", **settings))
         self.step("announce", lambda: store.announce_worker("w", ["outage"], 1))
         self.step("enqueue o1", lambda: store.enqueue(queue="outage", kind="k", brief={}, task_id="o1"))
+        self.step("claimable", lambda: store.claimable("outage"))
         token = self.claim("o1", "outage")
         self.advance_clock("outage", 3)
         lease = self.step("reclaim", lambda: store.reclaim("o1", token))

@@ -1,25 +1,34 @@
-"""The TypeScript client: types generated from the OpenAPI document, and a worker run against a service."""
+"""The TypeScript client and worker against a real service, and types generated from the OpenAPI document."""
 
 from __future__ import annotations
 
+import os
+import re
 import shutil
+import signal
 import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
 
 import pytest
 
+import tessera
 from tessera.service.openapi.document import document, text
 from tests.service.running import HOST, RunningService, serving
+from tests.support.waiting import until
+from tests.system.repository.test_doc_examples import free_port, paste, session
 
 ROOT = Path(__file__).parents[3]
 SOURCE = ROOT / "examples" / "typescript"
 MODULES = ROOT / ".venv" / "typescript" / "node_modules"
+NODE = ["node", "--max-opt=1"]  # too short-lived for the optimizing compilers to pay off
 # Every marked line must be a type error. Otherwise the compiler rejects the file.
 TYPE_ERRORS = """
-import { connect } from "./client.js";
-const client = connect("http://127.0.0.1", "key");
+import createClient from "openapi-fetch";
+import type { paths } from "./api.js";
+const client = createClient<paths>();
 // @ts-expect-error no such path
 await client.POST("/v1/tasks/clame", { body: { worker: "w" } });
 // @ts-expect-error no such field
@@ -38,82 +47,252 @@ data?.colour;
 export const brief: { [name: string]: unknown } | undefined = data?.brief;
 export const state: string | undefined = data?.state;
 """
+PRELUDE = """
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { Tessera } from "./tessera.mts";
+const tessera = new Tessera(), stop = new AbortController(), queue = process.env.QUEUE, realFetch = fetch;
+const enqueue = (fields) => tessera.enqueue({ queue, kind: "k", brief: {}, ...fields });
+const work = (handler, options) => tessera.work(queue, handler, { signal: stop.signal, ...options });
+const api = async (path, body) => (await realFetch(`${process.env.TESSERA_STORE}/v1/${path}`, {
+  method: body ? "POST" : "GET",
+  body: JSON.stringify(body),
+  headers: { authorization: `Bearer ${process.env.TESSERA_KEY}`, "content-type": "application/json" },
+})).json();
+const status = (id) => api(`tasks/${id}`).then((task) => [task.state, task.attempts, task.failures]);
+const afterResponse = (hook) => globalThis.fetch = async (url, request) => {
+  const response = await realFetch(url, request);
+  return await hook(url.split("/v1/")[1], request) ?? response;
+};
+"""
+# One task, which runs until standard input is closed.
+LONG_JOB = """
+const id = await enqueue({ task_id: "long" });
+const working = work(async () => {
+  console.log("started");
+  await once(process.stdin.resume(), "end");
+  console.log("finished");
+  return 42;
+});
+assert.equal(await tessera.result(id), 42);
+stop.abort();
+await working;
+"""
+# A lease that is renewed at every heartbeat, and outlasts a long pause.
+RENEWING = {"heartbeat_seconds": 3, "miss_limit": 10, "lease_seconds": 40}
 
 
-def run_node(*command: str, cwd: Path, **env: str) -> subprocess.CompletedProcess[str]:
-    """Run a Node.js program to completion."""
-    argv = ["node", "--max-opt=1", *command]  # too short-lived for the optimizing compilers to pay off
-    path = {"PATH": str(Path(shutil.which("node") or "node").parent)}
-    return subprocess.run(
-        argv, cwd=cwd, env={**path, **env}, capture_output=True, text=True, timeout=120, check=False
-    )
+@contextmanager
+def started(service: RunningService, queue: str, script: str) -> Iterator[subprocess.Popen[str]]:
+    """Start a script that uses the example. It must succeed, and exit by itself after the block."""
+    env = {"TESSERA_STORE": f"http://{HOST}:{service.port}", "TESSERA_KEY": service.admin, "QUEUE": queue}
+    with subprocess.Popen(
+        [*NODE, "--input-type=module", "--eval", PRELUDE + script],
+        cwd=SOURCE,
+        env={"PATH": os.environ["PATH"], **env},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as process:
+        try:
+            yield process
+            process.wait(120)
+        finally:
+            process.kill()
+        errors = process.stderr.read()
+        assert process.returncode == 0, errors
+        assert service.admin not in errors
 
 
-@pytest.fixture(scope="module")
-def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The directory of the compiled example, with its generated types and the expected type errors."""
-    assert MODULES.is_dir(), "run `make typescript`"
-    directory = tmp_path_factory.mktemp("typescript")
-    for name in ("client.ts", "worker.ts", "tsconfig.json", "package.json"):
-        shutil.copy(SOURCE / name, directory)
-    (directory / "node_modules").symlink_to(MODULES)
-    (directory / "openapi.json").write_text(text())
-    (directory / "wrong.ts").write_text(TYPE_ERRORS)
-    generated = run_node(
-        "node_modules/openapi-typescript/bin/cli.js", "openapi.json", "-o", "tessera.d.ts", cwd=directory
-    )
-    assert generated.returncode == 0, generated.stderr
-    compiled = run_node("node_modules/typescript/bin/tsc", cwd=directory)
-    assert compiled.returncode == 0, compiled.stdout
-    return directory
+def run(service: RunningService, queue: str, script: str) -> None:
+    with started(service, queue, script):
+        pass
+
+
+def wait_until_past(timestamp: str) -> None:
+    until(lambda: datetime.now(UTC) > datetime.fromisoformat(timestamp))
 
 
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService]:
-    """A service for the example."""
     with serving(tmp_path_factory.mktemp("service")) as running:
         yield running
 
 
-def test_every_operation_has_its_types(built: Path) -> None:
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    """A directory with only the example and the programs in its README."""
+    shutil.copy(SOURCE / "tessera.mts", tmp_path)
+    for name, code in re.findall(r"```ts\n// (\S+)\n(.*?)```", (SOURCE / "README.md").read_text(), re.DOTALL):
+        (tmp_path / name).write_text(code)
+    return tmp_path
+
+
+def test_the_readme_can_be_pasted(project: Path) -> None:
+    assert "{ words: 3 }" in paste(session(SOURCE / "README.md", project, free_port()), project)
+
+
+def test_the_example_and_the_generated_types_compile(project: Path) -> None:
     """The generated types cover every operation, and invalid requests or response fields do not compile."""
-    types = (built / "tessera.d.ts").read_text()
-    operations: list[dict[str, Any]] = [
-        operation for methods in document()["paths"].values() for operation in methods.values()
-    ]
-    assert [item["operationId"] for item in operations if f"    {item['operationId']}: {{" not in types] == []
-    assert (built / "build" / "wrong.js").is_file()
+    assert MODULES.is_dir(), "run `make typescript`"
+    (project / "node_modules").symlink_to(MODULES)
+    (project / "openapi.json").write_text(text())
+    (project / "wrong.mts").write_text(TYPE_ERRORS)
+    for command in (
+        "openapi-typescript/bin/cli.js openapi.json -o api.d.ts",
+        "typescript/bin/tsc --noEmit --strict --noUncheckedIndexedAccess --exactOptionalPropertyTypes"
+        " --skipLibCheck --target es2022 --module nodenext --rewriteRelativeImportExtensions"
+        " worker.mts count.mts wrong.mts",
+    ):
+        subprocess.run([*NODE, *f"node_modules/{command}".split()], cwd=project, check=True)
+
+    types = (project / "api.d.ts").read_text()
+    names = [each["operationId"] for methods in document()["paths"].values() for each in methods.values()]
+    assert [name for name in names if f"    {name}: {{" not in types] == []
 
 
-def test_a_worker_claims_and_submits(service: RunningService, built: Path) -> None:
-    """The worker processes its kinds of task, including a failing one, prints the receipts and exits."""
-    queue = service.queue("words", max_attempts=1)
-    good = service.enqueue(queue, brief={"text": "one two  three"})
-    bad = service.enqueue(queue, brief={"text": 4})
-    key = service.key(queues=[queue])
-    store = {"TESSERA_STORE": f"http://{HOST}:{service.port}", "TESSERA_KEY": key}
+def test_a_job_outlasts_the_hard_cap_and_a_restart(tmp_path: Path) -> None:
+    """The job ends while the service is down. It runs once, and the waiting client gets its result."""
+    with serving(tmp_path) as first:
+        queue = first.queue("q", heartbeat_seconds=3, miss_limit=4, lease_seconds=12)
+        with started(first, queue, LONG_JOB) as node:
+            assert node.stdout.readline() == "started\n"
+            hard_cap = first.get("/v1/tasks/long").json["expires_at"]
+            first.queue(queue, heartbeat_seconds=60, lease_seconds=600)  # later leases allow a slow restart
+            wait_until_past(hard_cap)
+            first.stop(signal.SIGKILL)
+            node.stdin.close()
+            assert node.stdout.readline() == "finished\n"
 
-    other = service.enqueue(queue, kind="other", priority=9)
+            with serving(tmp_path, port=first.port) as second:
+                node.wait(120)
+                task = second.get("/v1/tasks/long").json
 
-    done = run_node("build/worker.js", queue, "ts", "k", cwd=built, **store)
-
-    assert done.returncode == 0, done.stderr
-    receipts = [line.split() for line in done.stdout.splitlines()]
-    assert [fields[:2] for fields in receipts] == [[good, "done"], [bad, "dead"]]
-    (result,) = service.get(f"/v1/tasks/{good}/results").json["results"]
-    assert (result["output"], result["worker"], result["sha256"]) == ({"words": 3}, "ts", receipts[0][2])
-    assert service.get(f"/v1/tasks/{other}").json["state"] == "ready"
-    assert "no text" in service.get(f"/v1/tasks/{bad}").json["last_error"]
+    assert (task["state"], task["attempts"], task["failures"]) == ("done", 1, 0)
+    assert task["fencing_token"] > 1
 
 
-def test_an_api_error_is_thrown(service: RunningService, built: Path) -> None:
-    """An API error stops the worker with its code and detail, and the output never contains the key."""
-    key = service.key(queues=["elsewhere"])
-    service.queue("mine")
-    store = {"TESSERA_STORE": f"http://{HOST}:{service.port}", "TESSERA_KEY": key}
+def test_a_lease_that_expires_in_an_outage_is_reclaimed(tmp_path: Path) -> None:
+    with serving(tmp_path) as first:
+        queue = first.queue("q", heartbeat_seconds=1, miss_limit=2, max_attempts=20)
+        with started(first, queue, LONG_JOB) as node:
+            assert node.stdout.readline() == "started\n"
+            first.stop()
+            with tessera.open(str(first.store)) as store:
+                if expires_at := store.task("long").expires_at:
+                    wait_until_past(expires_at)
 
-    refused = run_node("build/worker.js", "mine", cwd=built, **store)
+            with serving(tmp_path, port=first.port):
+                node.stdin.close()
+                node.wait(120)
+            assert node.stdout.read() == "finished\n"
 
-    assert refused.returncode == 1
-    assert "TesseraError: forbidden: " in refused.stderr
-    assert key not in refused.stdout + refused.stderr
+
+def test_lost_responses_duplicate_nothing(service: RunningService) -> None:
+    """Each route's first response is lost, and the handler returns while a renewal is unconfirmed."""
+    script = """
+    const seen = new Set(), renewed = Promise.withResolvers();
+    afterResponse((path) => {
+      if (seen.has(path)) return;
+      seen.add(path);
+      if (path === "tasks/heartbeat") renewed.resolve(42);
+      return new Response("Bad gateway", { status: 502 });
+    });
+    const id = await enqueue(), working = work(() => renewed.promise);
+    assert.equal(await tessera.result(id), 42);
+    stop.abort();
+    await working;
+    assert.deepEqual(await status(id), ["done", 1, 0]);
+    assert.deepEqual((await api(`tasks/${id}/results`)).results.map((each) => each.fencing_token), [2]);
+    assert.equal((await api(`tasks?queue=${queue}`)).tasks.length, 1);
+    """
+    run(service, service.queue("lossy", **RENEWING), script)
+
+
+def test_failures_are_retried_and_reported(service: RunningService) -> None:
+    script = """
+    const cases = [
+      [() => { throw new Error("\\u{1F600}".repeat(9000)); }, /is dead: Error: \\u{1F600}/u],
+      [() => Promise.reject({ status: 418 }), /status: 418/],
+      [() => 1n, /BigInt/],
+      [() => "x".repeat(2 << 20), /invalid_request: .*output/],
+      [() => "x".repeat(5 << 20), /larger than 4 MiB/],
+      [() => new Promise(() => {}), /timed out/],
+    ];
+    const otherKind = await enqueue({ kind: "other" });
+    const working = work((task) => cases[task.brief.index][0](), { kinds: ["k"], timeoutSeconds: 0.1 });
+    let id;
+    for (const [index, [, message]] of cases.entries()) {
+      id = await enqueue({ brief: { index } });
+      await assert.rejects(tessera.result(id), { code: "task_failed", message });
+      assert.deepEqual(await status(id), ["dead", 2, 2]);
+    }
+    cases.at(-1)[0] = () => {};
+    await api("tasks/requeue", { task_id: id });
+    assert.equal(await tessera.result(id), null);
+    await assert.rejects(tessera.result(otherKind, AbortSignal.timeout(50)), { name: "TimeoutError" });
+    stop.abort();
+    await working;
+    """
+    run(service, service.queue("failing", max_attempts=2, backoff_base_seconds=0), script)
+
+
+def test_a_cancellation_aborts_the_handler(service: RunningService) -> None:
+    script = """
+    const id = await enqueue();
+    await work(async (task, signal) => {
+      await Promise.all([once(signal, "abort"), api("tasks/cancel", { task_id: id, reason: "obsolete" })]);
+      stop.abort();
+    });
+    await assert.rejects(tessera.result(id), /is cancelled: obsolete/);
+    """
+    run(service, service.queue("cancelled", **RENEWING), script)
+
+
+def test_a_stop_finishes_running_tasks_and_claims_no_more(service: RunningService) -> None:
+    script = """
+    const ids = [await enqueue(), await enqueue(), await enqueue({ priority: -1 })];
+    let running = 0;
+    const handler = () => ++running === 2 ? stop.abort() : once(stop.signal, "abort");
+    await work(handler, { concurrency: 2, graceSeconds: Infinity });
+    assert.deepEqual(await Promise.all(ids.map(status)), [["done", 1, 0], ["done", 1, 0], ["ready", 0, 0]]);
+    """
+    run(service, service.queue("stopping"), script)
+
+
+@pytest.mark.parametrize("operation", ["claim", "heartbeat"])
+def test_a_stop_during_a_request_releases_the_task(service: RunningService, operation: str) -> None:
+    script = """
+    afterResponse(async (path, { signal }) => {
+      if (path !== `tasks/${queue}` || stop.signal.aborted) return;
+      await Promise.all([once(signal, "abort"), stop.abort()]);
+      throw signal.reason;
+    });
+    const id = await enqueue();
+    await work(() => new Promise(() => {}), { graceSeconds: 0 });
+    assert.deepEqual(await status(id), ["ready", 1, 0]);
+    """
+    run(service, service.queue(operation, **RENEWING), script)
+
+
+def test_a_worker_stops_during_an_outage(service: RunningService) -> None:
+    script = """
+    await enqueue();
+    await work(() => {
+      globalThis.fetch = () => Promise.reject(new TypeError("fetch failed"));
+      stop.abort();
+    }, { concurrency: 2, graceSeconds: 0 });
+    """
+    run(service, service.queue("outage"), script)
+
+
+def test_configuration_errors_are_thrown(service: RunningService) -> None:
+    script = """
+    await assert.rejects(work(() => {}, { concurrency: 3 }), { code: "not_found" });
+    await assert.rejects(work(() => {}, { concurrency: 0 }), RangeError);
+    await assert.rejects(new Tessera(undefined, "wrong").result("t"), { code: "unauthorized" });
+    assert.throws(() => new Tessera("tessera.db"), /Set TESSERA_STORE/);
+    assert.throws(() => new Tessera(undefined, "two\\nlines"), /Set TESSERA_KEY/);
+    """
+    run(service, "missing", script)

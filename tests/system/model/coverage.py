@@ -20,6 +20,7 @@ EXEMPT = {
         "the random workloads of tests/limits check them, including the turns that queues take",
     ),
     "reclaim": "tests/queue/test_reclaim.py checks it against limits, locks, edits and cancellations",
+    "claimable": "tests/queue/test_claimable.py compares it with claims, in random histories",
     "announce_worker": "it changes no task, and tests/queue/test_crashes.py checks its effect on claims",
     "rerun": "it enqueues an independent task, and conformance/test_t34_applications.py checks the copy",
     "append_transcript": "a transcript changes no task, and no other operation reads it",

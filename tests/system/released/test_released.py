@@ -15,13 +15,15 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
 import tessera
 from tessera import messages
+from tessera.bridge.loop import Bridge
+from tessera.bridge.rules import load_rules
 from tessera.cli.main import main
 from tessera.messages.json_rows import Partial, Since
 from tessera.testing import World
-from tessera.wake.event_bridge import Bridge, load_rules
 from tessera.wake.replay import replay
 from tests.system.released.fixtures import VERSIONS, load_dump, thorough
 from tests.wake.conftest import WakeHarness
@@ -219,20 +221,17 @@ def test_a_wake_store(released: Path, wake_harness: WakeHarness) -> None:
 
 
 def test_a_bridge_resumes_from_its_cursor(released: Path, wake_harness: WakeHarness) -> None:
-    """The bridge resumes from the released version's cursor, so only newer events cause a wake."""
+    """A released rule wakes an agent, and only the events after the released cursor are announced."""
     with tessera.open(str(released / "tessera.db")) as store:
         store.enqueue(queue="builds", kind="compile", brief={}, task_id="meanwhile")
         wake_harness.file_endpoint("new")
         before = wake_harness.call("history")["high_water"]
-        bridge = Bridge(
-            InProcessClient(wake_harness),
-            load_rules(released / "rules.toml"),
-            store.events,
-            str,
-            released / "state",
-        )
-        bridge.begin(at_start=False)
+        (rule,) = load_rules(released / "rules.toml")
+        rules, client = [rule, replace(rule, name="events", on="enqueued")], InProcessClient(wake_harness)
+        bridge = Bridge(store, "store", client, rules, released / "state", wake_harness.world.runtime())
         while bridge.step():
             pass
     later = wake_harness.call("history", after=before, include_body=True)["messages"]
-    assert [message["body"] for message in later] == ["Task meanwhile on queue builds: enqueued."]
+    ready, event = (message["body"] for message in later)
+    assert ready.endswith(" on queue builds: ready.")
+    assert event == "Task meanwhile on queue builds: enqueued."

@@ -21,6 +21,7 @@ BANNED = {
     r"\breal_runtime\b": (
         "tessera/cli/",
         "swarm/supervisor/worker_process.py",
+        "demo/queue_agent.py",
         "worker/monitoring.py",
         "core/runtime.py",
         "tessera/app.py",

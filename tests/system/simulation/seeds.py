@@ -10,6 +10,9 @@ from tests.support.simulation.cluster import simulated
 from tests.system.simulation import guarantees
 from tests.system.simulation.history import History
 from tests.system.simulation.scenario import Scenario
+from tests.system.simulation.wake_scenario import play_wakes
+
+WAKES_EVERY = 4  # every fourth seed has woken agents instead of workers
 
 
 @dataclass(frozen=True)
@@ -38,9 +41,13 @@ def simulate(seed: int, url: str = "") -> Outcome:
     with tempfile.TemporaryDirectory(prefix="simulation-") as directory:
         try:
             with simulated(url or f"{directory}/store.db", seed) as cluster:
-                scenario = Scenario(cluster, history := History(cluster))
-                scenario.play()
-                guarantees.check(scenario)
+                history = History(cluster)
+                if seed % WAKES_EVERY == WAKES_EVERY - 1:
+                    play_wakes(cluster, history)
+                else:
+                    scenario = Scenario(cluster, history)
+                    scenario.play()
+                    guarantees.check(scenario)
         except Exception:
             failure = traceback.format_exc()
     return Outcome(seed, history.lines, history.digest.hexdigest(), cluster.now, failure)

@@ -11,6 +11,7 @@ from tessera.core.errors import StaleLease
 from tessera.core.states import LEASED
 from tessera.durable.history import entries
 from tessera.durable.journal import Journal
+from tessera.models import ClaimableTask
 from tessera.worker import Worker
 from tests.support.long_runs import LONG
 from tests.system.simulation.seeds import simulate
@@ -25,13 +26,13 @@ def test_the_guarantees_hold(seed):
         pytest.fail(f"{outcome.command}\n{outcome}", pytrace=False)
 
 
-@pytest.mark.parametrize("seed", range(100 if LONG else 3))
+@pytest.mark.parametrize("seed", range(100 if LONG else 4))
 def test_the_guarantees_hold_on_postgres(seed, store_dsn):
     if (outcome := simulate(seed, store_dsn)).failure:
         pytest.fail("\n".join([*outcome.lines, outcome.failure]), pytrace=False)
 
 
-@pytest.mark.parametrize("seed", range(50 if LONG else 2))
+@pytest.mark.parametrize("seed", range(50) if LONG else (2, 3))
 def test_the_printed_command_repeats_a_history_exactly(seed):
     outcome = simulate(seed)
     printed = subprocess.check_output(
@@ -72,6 +73,22 @@ def skip_the_grace_period(patch):
     patch.setattr(Worker, "stop", lambda worker, at_once: stop(worker, at_once=True))
 
 
+def never_remind(patch):
+    patch.setattr(
+        "tessera.bridge.ready_work._Wake.allows_another",
+        lambda wake, tasks, _: not wake.was_ignored(tasks) and wake.state != "pending",
+    )
+
+
+def wake_for_any_ready_task(patch):
+    def claimable(store, queue, kinds, limit):
+        return [
+            ClaimableTask(queue, task.task_id, task.attempts) for task in store.tasks(state="ready").tasks
+        ]
+
+    patch.setattr("tessera.Tessera.claimable", claimable)
+
+
 @pytest.mark.parametrize(
     ("plant", "symptom"),
     [
@@ -79,6 +96,8 @@ def skip_the_grace_period(patch):
         (forget_the_last_step, "a recorded step ran again"),
         (forget_idempotency_keys, "a replay did not return the first receipt"),
         (skip_the_grace_period, "work was repeated needlessly"),
+        (never_remind, "a task is never claimed"),
+        (wake_for_any_ready_task, "a wake without claimable work"),
     ],
 )
 def test_a_planted_bug_is_found(monkeypatch, plant, symptom):

@@ -120,6 +120,13 @@ def claim_from_many_queues(fixture: QueueFixture, size: int) -> None:
     assert sorted(fixture.submit(leases)) == queues
 
 
+@case("claimable", minimum=1, maximum=limits.CLAIMS_PER_BATCH_MAX, error="limit")
+def list_many_claimable_tasks(fixture: QueueFixture, size: int) -> None:
+    """As many tasks are listed as one claim can lease."""
+    fixture.store.enqueue_batch([{"queue": fixture.queue, "kind": "k", "brief": {}}] * (size + 1))
+    assert len(fixture.store.claimable(fixture.queue, ["k"], limit=size)) == size
+
+
 @case("announce_worker", minimum=1, maximum=limits.QUEUES_PER_CLAIM_MAX, error="queue", slow_from={"d1": 100})
 def announce_on_many_queues(fixture: QueueFixture, size: int) -> None:
     """A worker can announce itself on as many queues as it can claim from."""

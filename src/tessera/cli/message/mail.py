@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from tessera.cli.common.options import SECONDS
 from tessera.cli.message import options
 from tessera.core.errors import NotFound
 
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 @click.option("--subject", metavar="TEXT", help="Subject line.")
 @click.option("--in-reply-to", metavar="FILENAME", help="Message that this one replies to.")
 @click.option("--tags", metavar="A,B", help="Comma-separated tags.")
-@click.option("--wake", is_flag=True, help="Also send a wake-up prompt to the recipient's running session.")
+@options.wake
 @options.idempotency_key
 @options.acting
 @options.takes_catalog
@@ -54,27 +55,34 @@ def send(
     filename = mail.send(actor, recipient, options.body_text(message), tags=tag_list, **draft)
     emit({"filename": filename}, filename)
     if wake:
-        from tessera.cli.message.wake import notify
+        from tessera.cli.message.wake import announce
 
-        notify(mail.shown(recipient), mail.shown(actor), filename, draft["subject"])
+        announce(mail, recipient, filename)
 
 
 @click.command()
 @click.argument("filename")
 @options.body
 @click.option("--subject", metavar="TEXT", help="Subject line. Default: `re:` and the original subject.")
+@options.wake
 @options.idempotency_key
 @options.acting
 @options.takes_catalog
-def reply(mail: Mail, emit: Any, as_: str | None, filename: str, message: str | None, **draft: Any) -> None:
+def reply(
+    mail: Mail, emit: Any, as_: str | None, filename: str, message: str | None, wake: bool, **draft: Any
+) -> None:
     """Reply to a message in your inbox or archive.
 
     \b
     Example:
-      tessera message reply 1786550000123-abc123.md --as dev4.reviewer -m 'looks fine'
+      tessera message reply 1786550000123-abc123.md --as dev4.reviewer -m 'looks fine' --wake
     """
     sent = mail.reply(options.actor(as_), filename, options.body_text(message), **draft)
     emit({"filename": sent}, sent)
+    if wake:
+        from tessera.cli.message.wake import announce
+
+        announce(mail, mail.author(options.actor(as_), filename), sent)
 
 
 @click.command()
@@ -142,6 +150,13 @@ def _check_recipient(mail: Mail, sender: str, to: str) -> None:
 @click.option("--count", is_flag=True, help="Print only the count.")
 @click.option("--include-body", is_flag=True, help="Include message bodies in --json output.")
 @click.option("--from", "from_", metavar="NAME", help="Only messages from this sender (address or id).")
+@click.option(
+    "--wait",
+    type=SECONDS,
+    default=0.0,
+    metavar="SECONDS",
+    help="If no message matches, wait this long for one.",
+)
 @options.since
 @options.acting
 @options.takes_catalog
@@ -153,6 +168,7 @@ def ls(
     as_: str | None,
     archive: bool,
     count: bool,
+    wait: float,
     **filters: Any,
 ) -> None:
     """List an agent's inbox or archive, oldest first.
@@ -161,11 +177,12 @@ def ls(
     Example:
       tessera message ls dev4.reviewer
       tessera message ls --as dev4.reviewer --archive --json
+      tessera message ls dev3.builder --from dev4.reviewer --wait 600
     """
     from tessera.cli.message import views
 
     agent = options.subject(address, id_, as_)
-    rows = mail.ls(agent, archive=archive, **filters)
+    rows = mail.ls(agent, archive=archive, wait_seconds=wait, **filters)
     if count:
         click.echo(len(rows))
         return
@@ -207,14 +224,17 @@ def read(
 def archive(mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_: str | None) -> None:
     """Move a message from the inbox to the archive.
 
-    Does nothing if the message is already archived.
+    Does nothing if the message is already archived. An undelivered wake for the message is withdrawn.
 
     \b
     Example:
       tessera message archive 1786550000123-abc123.md --as dev4.reviewer
     """
+    from tessera.cli.message.wake import withdraw
+
     agent, filename = options.subject_and_file(names, id_, as_)
     mail.archive(agent, filename)
+    withdraw(filename)
     emit({"archived": filename}, "archived")
 
 

@@ -40,6 +40,9 @@ address = click.argument("address", metavar="[ADDRESS]", required=False)
 names = click.argument("names", metavar="[ADDRESS] FILENAME", nargs=-1, required=True)
 archive = click.option("--archive", is_flag=True, help="Use the archive instead of the inbox.")
 body = click.option("-m", "--message", metavar="TEXT", help="Message body. Default: read from stdin.")
+wake = click.option(
+    "--wake", is_flag=True, help="Also send a wake-up prompt to the recipient's running session."
+)
 idempotency_key = click.option(
     "--idempotency-key", metavar="KEY", help="Send at most one message with this key to the recipient."
 )

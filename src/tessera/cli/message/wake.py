@@ -1,60 +1,51 @@
-"""Support for `tessera message send --wake`, which notifies the recipient of new mail.
-
-If the notification fails, the message still stays in the recipient's inbox.
-"""
+"""Wakes that announce mail. A message stays in its recipient's inbox whether or not the wake arrives."""
 
 from __future__ import annotations
 
-from typing import Any
+import shlex
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
 
 import click
 
 from tessera.core.safe_text import visible
+from tessera.messages import Mail
+from tessera.wake import addressing
+from tessera.wake.client import Client
+from tessera.wake.errors import Unavailable, WakeError
+
+CLIENT_ID: Final = "message"
 
 
-def notify(recipient: str, sender: str, filename: str, subject: str | None) -> None:
-    """Tell the recipient about new mail by sending a wake-up prompt to its running session.
-
-    The session must be registered with the wake service under the name `recipient`. If the prompt cannot be
-    sent, print a warning to stderr instead of raising an error.
-    """
-    from tessera.wake.client import Client
-    from tessera.wake.errors import WakeError
-
+def announce(mail: Mail, recipient: str, filename: str) -> None:
+    """Wake the endpoint whose name or alias is the recipient's address. Print a warning if that fails."""
+    address, message = mail.shown(recipient), mail.read(recipient, filename).row
+    catalog = f"--catalog {shlex.quote(str(Path(mail.catalog.path).absolute()))}"
+    about = f": {message.subject}" if message.subject else ""
     try:
         client = Client()
+        if (endpoint := addressing.find(client, address)) is None:
+            raise Unavailable(
+                f"no running agent is named {address}: run `tessera wake alias {address}` in its repository"
+            )
         client.call(
-            "send", **_wake_request(_endpoint(client, recipient), recipient, sender, filename, subject)
+            "send",
+            client_id=CLIENT_ID,
+            idempotency_key=filename,
+            sender_repo="cli",
+            provenance="message",
+            target_repo=endpoint["repos"][0],
+            endpoint_id=endpoint["endpoint_id"],
+            body=f"Mail from {message.from_}{about}. "
+            f"Read it with: tessera message read {address} {filename} {catalog}\n"
+            f"To answer it: tessera message reply {filename} --as {address} {catalog} --wake -m TEXT",
         )
-    except (WakeError, LookupError, OSError) as error:
+    except (WakeError, OSError) as error:
         click.echo(visible(f"message sent, but the wake failed: {error}"), err=True)
 
 
-def _endpoint(client: Any, recipient: str) -> dict[str, Any]:
-    named: list[dict[str, Any]] = [
-        endpoint
-        for endpoint in client.call("endpoints", live=True)["endpoints"]
-        if endpoint["name"] == recipient
-    ]
-    if len(named) != 1:
-        number = len(named) or "none"
-        raise LookupError(
-            f"--wake needs exactly one live agent session named {recipient}, but found {number} "
-            f"(to register one, run `tessera wake attach --name {recipient} …`)"
-        )
-    return named[0]
-
-
-def _wake_request(
-    endpoint: dict[str, Any], recipient: str, sender: str, filename: str, subject: str | None
-) -> dict[str, Any]:
-    about = f": {subject}" if subject else ""
-    return {
-        "client_id": "message",
-        "idempotency_key": filename,
-        "sender_repo": "cli",
-        "provenance": "message",
-        "target_repo": endpoint["repos"][0],
-        "endpoint_id": endpoint["endpoint_id"],
-        "body": f"Mail from {sender}{about}. Read it with: tessera message read {recipient} {filename}",
-    }
+def withdraw(filename: str) -> None:
+    """Withdraw a message's wake, if there is a wake service and it has not delivered the wake yet."""
+    with suppress(WakeError, OSError):
+        Client().call("withdraw", client_id=CLIENT_ID, idempotency_key=filename)

@@ -1,7 +1,8 @@
-"""The `tessera wake bridge` command, which prompts idle agents when events occur in a store."""
+"""The `tessera wake bridge` command, which prompts idle agents when a store has work for them."""
 
 from __future__ import annotations
 
+import functools
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -9,58 +10,84 @@ import click
 
 from tessera.cli.common import options
 from tessera.cli.wake import common
-from tessera.core.errors import NotFound
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.wake.client import Client
 
 
+def _waits_for_store(body: common.Body) -> common.Body:
+    """Start logging, and unless `--once` is given, wait for a database that is down instead of failing."""
+
+    @functools.wraps(body)
+    def command(*args: Any, **params: Any) -> None:
+        import logging
+
+        from tessera.core.runtime import real_runtime
+        from tessera.worker.outages import when_available
+
+        if not params["once"]:
+            logging.basicConfig(format="%(levelname)s %(message)s")
+            logging.getLogger("tessera.wake").setLevel(logging.INFO)
+            params["retrying"] = functools.partial(when_available, real_runtime())
+        body(*args, **params)
+
+    return command
+
+
 @click.command()
 @click.option(
-    "--rules",
-    "rules_path",
-    type=click.Path(path_type=Path),
-    required=True,
-    metavar="FILE",
-    help="TOML file with the rules.",
+    "--queue",
+    "queues",
+    multiple=True,
+    metavar="QUEUE",
+    help="Wake any idle agent in the current repository for this queue. Repeatable.",
+)
+@click.option(
+    "--rules", "rules_path", type=click.Path(path_type=Path), metavar="FILE", help="TOML file with rules."
 )
 @click.option("--from-start", is_flag=True, help="On the first run, also process the store's past events.")
-@click.option("--once", is_flag=True, help="Process new events, then exit.")
+@click.option("--once", is_flag=True, help="Apply the rules once, then exit.")
 @common.takes_socket
+@_waits_for_store
 @options.takes_store
-def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, once: bool) -> None:
-    """Prompt idle agents when a store's events match your rules.
+def bridge(
+    store: Tessera,
+    client: Client,
+    queues: tuple[str, ...],
+    rules_path: Path | None,
+    from_start: bool,
+    once: bool,
+) -> None:
+    """Wake idle agents while a queue has tasks that they can claim.
 
-    Each event sends one wake-up prompt per matching rule. Restarting the bridge does not send a prompt twice.
-    The store must already exist.
+    An agent is reminded with backoff while the work stays unclaimed. The bridge waits through outages, and a
+    restart repeats no wake. Rules can also choose the agent and the text, or announce the store's events.
 
     \b
     Example:
+      tessera wake bridge --queue review
       tessera wake bridge --store work.db --rules wakes.toml
     """
+    from tessera.bridge.loop import Bridge
+    from tessera.bridge.rules import load_rules, queue_rule
     from tessera.core.runtime import real_runtime
-    from tessera.wake.event_bridge import Bridge, load_rules
     from tessera.wake.paths import make_private, state_directory
 
-    def kind_of(task_id: str) -> str | None:
-        try:
-            return store.task(task_id).kind
-        except NotFound:
-            return None
-
-    def read(after: int, limit: int) -> list[Any]:
-        return store.events(after, limit)
-
-    directory = state_directory()
+    runtime = real_runtime()
+    rules = load_rules(rules_path) if rules_path else []
+    rules += [queue_rule(queue, common.current_repo(runtime, "--rules")) for queue in queues]
+    if not rules:
+        raise click.UsageError("pass --queue QUEUE or --rules FILE")
+    url, directory = click.get_current_context().params["url"], state_directory()
     make_private(directory)
-    event_bridge = Bridge(client, load_rules(rules_path), read, kind_of, directory)
-    event_bridge.begin(at_start=from_start)
+    source = url if "://" in url else str(Path(url).resolve())
+    running = Bridge(store, source, client, rules, directory, runtime, from_start=from_start)
     if once:
-        while event_bridge.step():
+        while running.step():
             pass
         return
     try:
-        event_bridge.run(real_runtime())
+        running.run()
     except KeyboardInterrupt:
         return

@@ -5,9 +5,12 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
+
+if TYPE_CHECKING:
+    from tessera.core.runtime import Runtime
 
 Body = Callable[..., None]
 
@@ -81,3 +84,19 @@ def moment(at_ms: int | None) -> str | None:
     from tessera.core.timestamps import rfc3339
 
     return None if at_ms is None else f"{rfc3339(at_ms * 1_000)[:19]}Z".replace("T", " ")
+
+
+def current_repo(runtime: Runtime, alternative: str = "--repo") -> str:
+    """Return the name under which the current git repository is registered with `gita`.
+
+    `gita` is a third-party command-line tool that keeps a list of the user's repositories.
+    """
+    from tessera.wake.gita_registry import user_registry
+
+    name = user_registry(runtime).name_of(Path.cwd())
+    if name is None:
+        raise click.UsageError(
+            "cannot find the current repository's name, which Tessera looks up in the `gita` tool's list of "
+            f"repositories: add it with `gita add PATH`, or pass {alternative}"
+        )
+    return name

@@ -1,4 +1,4 @@
-"""The `wake attach`, `detach` and `run` commands, which register where wake-up prompts are sent."""
+"""The `wake attach`, `alias`, `detach` and `run` commands, which register where wakes are sent."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def _registration(options: dict[str, Any], name: str, runtime: Runtime) -> dict[
     """Build the fields of a `register` request from the command's options."""
     return {
         "name": options["name"] or name,
-        "repos": list(options["repos"]) or [_current_repo(runtime)],
+        "repos": list(options["repos"]) or [common.current_repo(runtime)],
         "harness": options["harness"],
         "delivery_ack_mode": options["ack_mode"],
         "delivery_max_attempts": options["attempts"],
@@ -92,22 +92,6 @@ def _warn_of_unknown(repos: list[str], runtime: Runtime) -> None:
     for name in repos:
         if not registry.paths(name):
             click.echo(f"warning: {registry.hint(name)}; no wakes will arrive here until then", err=True)
-
-
-def _current_repo(runtime: Runtime) -> str:
-    """Return the name under which the current git repository is registered with `gita`.
-
-    `gita` is a third-party command-line tool that keeps a list of the user's repositories.
-    """
-    from tessera.wake.gita_registry import user_registry
-
-    name = user_registry(runtime).name_of(Path.cwd())
-    if name is None:
-        raise click.UsageError(
-            "cannot find the current repository's name, which Tessera looks up in the `gita` tool's list of "
-            "repositories: add it with `gita add PATH`, or pass --repo"
-        )
-    return name
 
 
 @click.command()
@@ -186,13 +170,42 @@ def _pane(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
     socket = options["tmux_socket"] or os.environ.get("TMUX", "").split(",")[0]
     pane = options["pane"] or os.environ.get("TMUX_PANE")
     if not socket or not pane:
-        raise click.UsageError("not running inside tmux: pass --pane and --tmux-socket")
+        raise click.UsageError(
+            "not running inside tmux: pass --pane and --tmux-socket, or use `tessera wake alias` to name "
+            "an agent that `tessera wake endpoints` already lists"
+        )
     flags = {name: options[name] for name in ("bracketed", "promptless", "allow_shell")}
     try:
         target = tmux.target_of(socket, pane, **flags)
     except (tmux.Gone, OSError, subprocess.TimeoutExpired) as error:
         raise click.ClickException(f"cannot reach tmux pane {pane}: {error}") from error
     return "tmux", msgspec.structs.asdict(target), f"tmux {target.server_pid} {target.pane}"
+
+
+@click.command()
+@click.argument("name")
+@click.option("--endpoint", metavar="ID", help="Id or name of the endpoint that NAME stands for.")
+@click.option("--repo", metavar="REPO", help="Repository that NAME stands for. Default: the current one.")
+@common.prints
+@common.takes_socket
+def alias(client: Client, emit: Any, name: str, endpoint: str | None, repo: str | None) -> None:
+    """Give an agent a name, such as its mail address.
+
+    NAME stands for whichever agent is running in a repository. If there are several, choose one with
+    --endpoint. That alias also holds after the agent's conversation is cleared or resumed.
+
+    \b
+    Example:
+      tessera wake alias dev4.reviewer
+      tessera wake alias dev4.reviewer --endpoint e_0123456789abcdef
+    """
+    from tessera.core.runtime import real_runtime
+    from tessera.wake.addressing import id_of
+
+    if endpoint is None and repo is None:
+        repo = common.current_repo(real_runtime())
+    response = client.call("alias", name=name, endpoint_id=id_of(client, endpoint), repo=repo)
+    emit(response, f"{name} now stands for {endpoint or f'the agent in the repository {repo}'}")
 
 
 @click.command()
@@ -203,14 +216,16 @@ def _pane(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
 def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None) -> None:
     """Stop sending wake-up prompts to a registered session.
 
-    ENDPOINT is the id shown by `tessera wake endpoints`. Undelivered prompts are kept. To move a prompt to
-    another session, use `tessera wake retry`, or send the prompt again with the same --key.
+    ENDPOINT is an id or name from `tessera wake endpoints`. Undelivered prompts are kept. To move a prompt
+    to another session, use `tessera wake retry`, or send the prompt again with the same --key.
 
     \b
     Example:
       tessera wake detach e_0123456789abcdef
     """
-    response = client.call("detach", endpoint_id=endpoint_id, reason=reason)
+    from tessera.wake.addressing import id_of
+
+    response = client.call("detach", endpoint_id=id_of(client, endpoint_id), reason=reason)
     emit(response, f"{response['state']}, {response['pending']} waiting")
 
 

@@ -34,7 +34,7 @@ def endpoints(client: Client, emit: Any, repo: str | None, everything: bool) -> 
     rows = (
         (
             item["endpoint_id"],
-            item["name"],
+            ", ".join([*item.get("aliases", ()), item["name"]]),
             item["kind"],
             item["state"],
             item["live_reason"],

@@ -1,4 +1,4 @@
-"""The `tessera wake` commands that send, acknowledge, retry and replay wake-up prompts."""
+"""The `tessera wake` commands that send, acknowledge, retry, withdraw and replay wake-up prompts."""
 
 from __future__ import annotations
 
@@ -27,7 +27,9 @@ POLL_SECONDS: Final = 0.2
 @click.argument("repo")
 @click.option("-m", "--message", "text", metavar="TEXT", help="Text of the wake.")
 @click.option("-f", "--file", type=click.File("rb"), help="Read the text from a file, or from stdin with -.")
-@click.option("--endpoint", "endpoint_id", metavar="ID", help="Endpoint to use if several are live.")
+@click.option(
+    "--endpoint", "endpoint_id", metavar="ID", help="Id or name of the endpoint, if several are live."
+)
 @click.option(
     "--key", metavar="KEY", help="Idempotency key. Repeating the same key and text sends only one wake."
 )
@@ -64,6 +66,7 @@ def send(
       tessera wake send api -m "The review of pr-7 is in." --key pr-7 --wait acked
     """
     from tessera.core.runtime import real_runtime
+    from tessera.wake.addressing import id_of
     from tessera.wake.errors import BodyTooLarge, NoService, UnknownRepo
     from tessera.wake.limits import BODY_BYTES_MAX
 
@@ -84,7 +87,7 @@ def send(
             sender_repo=sender,
             target_repo=repo,
             body=body,
-            endpoint_id=endpoint_id,
+            endpoint_id=id_of(client, endpoint_id),
             provenance="cli",
         )
     except (NoService, UnknownRepo) as error:
@@ -213,9 +216,33 @@ def retry(client: Client, emit: Any, message_id: str, endpoint_id: str | None, r
     Example:
       tessera wake retry m_0123456789abcdef
     """
-    response = client.call("retry", message_id=message_id, endpoint_id=endpoint_id, reason=reason)
+    from tessera.wake.addressing import id_of
+
+    response = client.call(
+        "retry", message_id=message_id, endpoint_id=id_of(client, endpoint_id), reason=reason
+    )
     emit(response, f"{message_id} {response['state']}")
     _require_deliverable(message_id, response)
+
+
+@click.command()
+@click.argument("message_id", metavar="ID")
+@common.prints
+@common.takes_socket
+def withdraw(client: Client, emit: Any, message_id: str) -> None:
+    """Cancel the delivery of a wake-up prompt.
+
+    Exits 1 if its delivery has already ended, or it is being typed.
+
+    \b
+    Example:
+      tessera wake withdraw m_0123456789abcdef
+    """
+    response = client.call("withdraw", message_id=message_id)
+    if not response["withdrawn"]:
+        state = "being typed" if response["state"] == "pending" else response["state"]
+        raise click.ClickException(f"cannot withdraw {message_id}: it is already {state}")
+    emit(response, f"{message_id} withdrawn")
 
 
 @click.command()

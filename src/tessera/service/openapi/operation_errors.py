@@ -24,6 +24,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "claim_batch": "Forbidden NotFound ScopeDenied",
     "claim_next": "NotFound Unavailable",
     "claim_task": "NotFound Unavailable",
+    "claimable": "Forbidden NotFound ScopeDenied",
     "claims": "NotFound",
     "costs": "Forbidden NotFound",
     "count_tasks": "Forbidden NotFound",

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 import tessera
+from tessera.bridge.events import EventWakes
+from tessera.bridge.loop import Bridge
+from tessera.bridge.rules import load_rules
+from tessera.core.runtime import real_runtime
 from tessera.queue.models import Event
 from tessera.wake.client import Client
 from tessera.wake.errors import InvalidRequest
-from tessera.wake.event_bridge import Bridge, load_rules
 from tests.wake.conftest import Daemon
 
 RULES = """
 [[rule]]
-name = "ready-reviews"
+name = "reviews"
+on = ["enqueued", "resumed"]
 queue = "review"
 wake = "api"
 text = "{task_id} of {queue} is {event} ({seq})"
@@ -117,19 +122,14 @@ def test_wakes_wait_for_an_endpoint(bridged: Daemon) -> None:
 
 
 def test_fixable_errors_keep_a_wake_waiting(bridged: Daemon, caplog: pytest.LogCaptureFixture) -> None:
-    """A wake waits while the endpoint is ambiguous or gita lacks the repository. This is logged once."""
+    """A wake waits while the endpoint is ambiguous or gita lacks the repository. Each is logged once."""
     registry = bridged.registry.read_text()
     second = bridged.register("file", {"path": str(bridged.directory / "second.txt")}, name="second")
     with tessera.open(str(bridged.directory / "work.db")) as store:
         store.define_queue("review")
-        bridge = Bridge(
-            bridged.client,
-            load_rules(bridged.directory / "rules.toml"),
-            store.events,
-            str,
-            bridged.directory / "state",
-        )
-        bridge.begin(at_start=False)
+        rules, state = load_rules(bridged.directory / "rules.toml"), bridged.directory / "state"
+        bridge = Bridge(store, "work", bridged.client, rules, state, real_runtime())
+        bridge.step()
         store.enqueue(queue="review", kind="quick", brief={}, task_id="t1")
         bridge.step()
         bridge.step()
@@ -140,28 +140,23 @@ def test_fixable_errors_keep_a_wake_waiting(bridged: Daemon, caplog: pytest.LogC
         bridged.registry.write_text(registry)
         bridge.step()
     assert len(bodies(bridged, "api")) == 1
-    assert [record.message.split(": ")[1] for record in caplog.records] == ["ambiguous_endpoint"]
+    assert [record.message.split(": ")[1] for record in caplog.records] == [
+        "ambiguous_endpoint",
+        "unknown_repo",
+    ]
 
 
 def test_crash_before_saving_the_cursor_sends_no_duplicates(bridged: Daemon) -> None:
     """A bridge that crashes after sending its wakes does not send them again."""
     with tessera.open(str(bridged.directory / "work.db")) as store:
         store.define_queue("review")
+        run_bridge(bridged)
         store.enqueue(queue="review", kind="quick", brief={})
-        arguments = (
-            bridged.client,
-            load_rules(bridged.directory / "rules.toml"),
-            store.events,
-            lambda task_id: store.task(task_id).kind,
-            bridged.directory / "state",
-        )
-        first = Bridge(*arguments)
-        first.begin(at_start=True)
-        kept = next((bridged.directory / "state").glob("bridge-*.json"))
-        before = kept.read_bytes()
-        first.step()
-        kept.write_bytes(before)
-        Bridge(*arguments).step()
+    kept = next((bridged.directory / "state").glob("bridge-*.json"))
+    before = kept.read_bytes()
+    run_bridge(bridged)
+    kept.write_bytes(before)
+    run_bridge(bridged)
     assert len(bodies(bridged, "api")) == 1
 
 
@@ -184,7 +179,9 @@ def test_damaged_state_file_is_reported(bridged: Daemon) -> None:
 def test_state_file_name_is_stable(directory: Path) -> None:
     """The state file's name is derived from the store's first event and must never change."""
     line = Event(1, "2026-12-24T14:56:23.917675Z", "queue_defined", "builds", None, None, None, None, None)
-    Bridge(Client(directory / "none"), [], lambda after, limit: [line], str, directory).begin(at_start=True)
+    EventWakes(
+        Mock(events=lambda after, limit: [line]), Client(directory / "none"), [], directory, True
+    ).step([])
     assert [path.name for path in directory.iterdir()] == ["bridge-0cd16e50c83a0d77.json"]
 
 

@@ -1,0 +1,97 @@
+"""Apply all rules repeatedly, through outages of the store and of the wake service."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from tessera.bridge.events import EventWakes
+from tessera.bridge.ready_work import ReadyWork
+from tessera.bridge.rules import READY, Rule
+from tessera.core.errors import NotFound, RateLimited, Unavailable
+from tessera.core.runtime import Runtime
+from tessera.library import Tessera
+from tessera.wake import bridge_problems
+from tessera.wake.client import Client
+from tessera.wake.errors import WakeError
+
+log = logging.getLogger("tessera.wake")
+POLL_SECONDS: Final = 1.0
+
+
+class Bridge:
+    """Wakes agents for one store.
+
+    Args:
+        source: Identifies the store, for example by its URL.
+        directory: The wake service's state directory.
+        from_start: On the first run, also apply the rules for events to the store's past events.
+    """
+
+    def __init__(
+        self,
+        store: Tessera,
+        source: str,
+        client: Client,
+        rules: Sequence[Rule],
+        directory: Path,
+        runtime: Runtime,
+        *,
+        from_start: bool = False,
+    ) -> None:
+        self._client, self._runtime = client, runtime
+        self._work = [
+            (rule, ReadyWork(store, source, client, rule, runtime))
+            for rule in rules
+            if READY in rule.triggers
+        ]
+        has_events = any(rule.triggers - {READY} for rule in rules)
+        self._events = EventWakes(store, client, rules, directory, from_start) if has_events else None
+        self._report = bridge_problems.path(directory, repr([source, *(rule.name for rule in rules)]))
+        self._problems: list[str] = []
+
+    def run(self) -> None:
+        """Apply the rules until interrupted. Only an error that needs a restart is raised."""
+        while True:
+            try:
+                if self.step():
+                    continue
+            except (Unavailable, RateLimited) as error:
+                if getattr(error, "permanent", False):
+                    raise
+                self._note([f"waiting for the store: {error.detail}"])
+            self._runtime.sleep(POLL_SECONDS)
+
+    def step(self) -> bool:
+        """Apply each rule once. Return True if there may be more events to read."""
+        problems: list[str] = []
+        with _collecting(problems, "waiting for the wake service"):
+            live = self._client.call("endpoints", live=True)["endpoints"] if self._work else []
+            for rule, work in self._work:
+                with _collecting(problems, f"rule {rule.name}"):
+                    work.step(live)
+        has_more = self._events is not None and self._events.step(problems)
+        self._note(list(dict.fromkeys(problems)))
+        return has_more
+
+    def _note(self, problems: list[str]) -> None:
+        """Log the new problems, and save all of them for `tessera wake doctor`."""
+        for problem in problems:
+            if problem not in self._problems:
+                log.warning("%s", problem)
+        if self._problems and not problems:
+            log.info("all rules are working")
+        self._problems = problems
+        bridge_problems.save(self._report, problems)
+
+
+@contextmanager
+def _collecting(problems: list[str], subject: str) -> Iterator[None]:
+    """Add an error to `problems`, if the user can fix it while the bridge is running."""
+    try:
+        yield
+    except (WakeError, NotFound) as error:
+        problems.append(f"{subject}: {error.code}: {error.detail}")

@@ -1,0 +1,81 @@
+"""The rules that say which agents to wake, when, and with what text."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from tessera.core.names import EVENT_TYPES
+from tessera.core.text_decoding import decoded
+from tessera.core.toml_documents import parse_toml
+from tessera.wake.errors import InvalidRequest
+from tessera.wake.limits import BODY_BYTES_MAX
+from tessera.wake.protocol import Name
+
+READY: Final = "ready"  # in `on`: a task can be claimed
+ANY: Final = "any"  # as `endpoint`: the bridge chooses among the repository's agents
+SENDER: Final = {"client_id": "tessera-bridge", "sender_repo": "operator", "provenance": "bridge"}
+_PLACEHOLDERS: Final = "use {event}, {queue}, {task_id} or {seq}"
+_WORK_TEXT: Final = (
+    "The Tessera queue {queue} has work for you, such as task {task_id}. Claim a task, do it and submit the "
+    "result, and repeat until none is ready. Use your Tessera tools, or else run `tessera guide`."
+)
+
+
+class Rule(Struct, frozen=True, forbid_unknown_fields=True):
+    """A `[[rule]]` table. `wake` is a repository. Without `endpoint`, it must have exactly one agent."""
+
+    name: Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9_.-]{0,63}$")]
+    wake: Name
+    on: str | list[str] = READY
+    queue: str | None = None
+    kind: str | None = None
+    endpoint: Name | None = None
+    text: Annotated[str, Meta(min_length=1, max_length=4_000)] = "Task {task_id} on queue {queue}: {event}."
+
+    @property
+    def triggers(self) -> set[str]:
+        """The names in `on`."""
+        return {self.on} if isinstance(self.on, str) else set(self.on)
+
+    def render(self, event: str, queue: str, task_id: str, seq: int) -> str:
+        """Fill in the placeholders of the text, and truncate it to the size limit of a wake."""
+        text = self.text.format_map({"event": event, "queue": queue, "task_id": task_id, "seq": seq})
+        return text.encode()[:BODY_BYTES_MAX].decode(errors="ignore")
+
+
+class _RulesFile(Struct, frozen=True, forbid_unknown_fields=True):
+    rule: Annotated[list[Rule], Meta(min_length=1, max_length=100)]
+
+
+def queue_rule(queue: str, repo: str) -> Rule:
+    """Return the rule that asks any idle agent in a repository to work on a queue."""
+    return Rule(queue, repo, queue=queue, endpoint=ANY, text=_WORK_TEXT)
+
+
+def load_rules(path: Path) -> list[Rule]:
+    """Load rules from a TOML file.
+
+    Raises `InvalidRequest` for an invalid rule, a duplicate name or an unknown placeholder.
+    """
+    try:
+        rules = msgspec.convert(parse_toml(decoded(path.read_bytes())), _RulesFile).rule
+        for rule in rules:
+            if unknown := rule.triggers - {READY, *EVENT_TYPES}:
+                raise ValueError(
+                    f"unknown event {min(unknown)!r} in a rule's `on` field; valid events: ready, "
+                    f"{', '.join(EVENT_TYPES)}"
+                )
+            rule.render("enqueued", "queue", "task", 1)
+    except OSError as error:
+        raise InvalidRequest(f"cannot read {path}: {error.strerror}") from error
+    except (LookupError, AttributeError, TypeError) as error:
+        raise InvalidRequest(f"{path}: unknown placeholder {error} in `text`; {_PLACEHOLDERS}") from error
+    except (msgspec.ValidationError, ValueError) as error:
+        raise InvalidRequest(f"{path}: {error}") from error
+    if len({rule.name for rule in rules}) != len(rules):
+        raise InvalidRequest(f"{path}: rule names must be unique")
+    return rules
