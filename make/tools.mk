@@ -44,7 +44,7 @@ forges: gitea .venv/github/$(GITHUB_API_VERSION)
 # With the packages' URLs in a lock file, npm skips their metadata. It still uses a configured mirror.
 lock-tools: node  ## regenerate the lock files of conda-forge and npm packages
 	$(BIN)/python -m make.programs.conda
-	for manifest in $$(git ls-files '*/package.json' ':!examples'); do (cd $$(dirname $$manifest) && rm -f package-lock.json \
+	for manifest in $$(git ls-files '*/package.json'); do (cd $$(dirname $$manifest) && rm -f package-lock.json \
 		&& $(NPM) install --package-lock-only --registry=https://registry.npmjs.org --no-omit-lockfile-registry-resolved) || exit; done
 
 uplot: node  ## copy the chart library, unmodified, from npm into the web UI's static files
@@ -96,7 +96,7 @@ suite chaos: $(if $(findstring postgres,$(BACKEND)),postgres)
 .venv/mcp/installed: interop/mcp/package*.json
 .venv/peers/installed: benchmarks/peers/package*.json
 .venv/sandbox-runtime/installed: make/npm/sandbox-runtime/package*.json
-.venv/typescript/installed: examples/typescript/package*.json
+.venv/typescript/installed: make/npm/typescript/package*.json
 # The adapters' optional dependencies are further copies of the agent programs.
 .venv/adapters/installed: NPM += --omit=optional
 

@@ -83,6 +83,12 @@ def test_the_demo_lands_everything_in_hostile_surroundings(
     assert (result.returncode, result.stderr) == (0, ""), result.stdout
     (directory,) = tmp_path.glob("tessera-demo-*")
     for expected in (
+        "is woken, because a task can be claimed",
+        "wins the lease on count-2, with fencing token 2",
+        "to the shared record, as version 5",
+        "is woken by the mail: 'Please write the report.'",
+        "submits count-2 late, with token 1, and is refused: stale_lease",
+        "Verified: 5 receipts match their results, and 1 claim matches the log.",
         "count as the same word? [yes/no] yes (answered by the scripted user)",
         "Conflicts in README.md",
         "-def wc(text):",

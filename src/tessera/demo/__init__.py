@@ -1,1 +1,1 @@
-"""`tessera demo`: an ordinary swarm on a scratch repository, with scripted agents in place of models."""
+"""`tessera demo`: a queue and a swarm on a scratch repository, with scripted agents in place of models."""

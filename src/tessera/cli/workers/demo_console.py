@@ -26,6 +26,7 @@ from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.demo import agent, scratch
+from tessera.demo.queue_scene import QueueScene
 from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.reviews import questions
@@ -45,6 +46,7 @@ POLL_SECONDS: Final = 0.2
 _HINT: Final = re.compile(
     rf"^({STARTED}|the key for|http://|needs an answer|needs review|The reviewer still)|sign-in`$"
 )
+_OPENING: Final = "Part 1: the queue, store, mail and wakes, with scripted agents"
 _INTRODUCTION: Final = """\
 Three scripted agents work through a plan of {tasks} tasks. No model is involved,
 and nothing costs money. The worktrees, tests and merge queue are real.
@@ -65,6 +67,11 @@ def run(directory: Path | None, runtime: Runtime, *, auto: bool, fast: bool) -> 
     is_paced = sys.stdout.isatty() and not fast
     is_interactive = sys.stdout.isatty() and sys.stdin.isatty() and not auto
     with Signals() as signals, scratch.created(directory, PAUSE_SECONDS * is_paced) as place:
+        click.secho(_OPENING, bold=True)
+        with QueueScene(place, signals.stop, click.echo, PAUSE_SECONDS / 2 * is_paced) as scene:
+            scene.play()
+        signals.stop.wait(READING_SECONDS * is_paced)
+        click.secho("\nPart 2: coding agents, built on the same queue", bold=True)
         click.echo(_INTRODUCTION.format(tasks=len(agent.SCRIPT["tasks"])))
         click.secho(f"$ tessera up {scratch.PLAN}", bold=True)
         argv = (*TESSERA, "up", scratch.PLAN)
