@@ -129,7 +129,7 @@ _ROWS: tuple[Row, ...] = (
         tool="core",
     ),
     Row(
-        "queue.queries.backlog", "QueueRef", "Backlog", "/v1/queues/{name}/backlog", _QUEUE,
+        "queue.queries.backlog", "AskBacklog", "Backlog", "/v1/queues/{name}/backlog", _QUEUE,
         "queues backlog", "GET",
     ),
     Row("limits.queue_limits.limits", "AskLimits", "Limits", "/v1/limits", _QUEUE, "limits show", "GET"),
@@ -541,7 +541,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "lite.claim_next.claim_next", "ClaimNext", "Claimed", "/v1/queues/{queue_id}/claim-next", _AGENT,
-        "lite claim-next", takes_steps=True, idempotent=True,
+        "lite claim-next", takes_steps=True, tool="wide", idempotent=True,
     ),
     Row(
         "lite.claim_next.claim_task", "ClaimTask", "Claimed", "/v1/tasks/{task_id}/claim", _AGENT,

@@ -121,11 +121,12 @@ class AsyncVerbs:
         """
         return await self._call("queues", limit=limit, after=after)
 
-    async def backlog(self, name: str) -> models.Backlog:
+    async def backlog(self, name: str, *, outlook: bool = False) -> models.Backlog:
         """Count a queue's unfinished tasks.
 
         Args:
             name: The queue's name.
+            outlook: Also count `needs_person` and `upcoming`, which show whether a worker should wait.
 
         Returns:
             The numbers of `ready`, `leased`, `waiting` (for other tasks) and `parked` tasks.
@@ -133,7 +134,7 @@ class AsyncVerbs:
         Raises:
             NotFound: The queue does not exist.
         """
-        return await self._call("backlog", name=name)
+        return await self._call("backlog", name=name, **{"outlook": True} if outlook else {})
 
     async def enqueue(self, spec: Mapping[str, Any] | None = None, /, **fields: Unpack[TaskFields]) -> str:
         """Add a task to a queue.
@@ -614,7 +615,9 @@ class AsyncVerbs:
             **_only_set(renew=renew),
         )
 
-    async def reclaim(self, task_id: str, fencing_token: int) -> models.Lease:
+    async def reclaim(
+        self, task_id: str, fencing_token: int, *, after_deadline: bool = False
+    ) -> models.Lease:
         """Continue a task after its lease expired for missed heartbeats, for example during an outage.
 
         If the lease is still live, this acts as a heartbeat. It is safe to repeat. It also moves a lease from
@@ -623,6 +626,7 @@ class AsyncVerbs:
         Args:
             task_id: The task's id.
             fencing_token: The token of the caller's last lease.
+            after_deadline: Also continue if the lease reached its hard deadline, to save finished work.
 
         Returns:
             The live lease. Use its fencing token from now on.
@@ -632,7 +636,8 @@ class AsyncVerbs:
             StaleLease: The task was claimed, edited or ended in the meantime, a limit or lock blocks it, or
                 the lease reached its hard deadline. Stop working on the task.
         """
-        return await self._call("reclaim", task_id=task_id, fencing_token=fencing_token)
+        newer = {"after_deadline": True} if after_deadline else {}
+        return await self._call("reclaim", task_id=task_id, fencing_token=fencing_token, **newer)
 
     async def claimable(
         self,

@@ -239,11 +239,12 @@ class Tessera(
         """
         return self._call("queues", limit=limit, after=after)
 
-    def backlog(self, name: str) -> models.Backlog:
+    def backlog(self, name: str, *, outlook: bool = False) -> models.Backlog:
         """Count a queue's unfinished tasks.
 
         Args:
             name: The queue's name.
+            outlook: Also count `needs_person` and `upcoming`, which show whether a worker should wait.
 
         Returns:
             The numbers of `ready`, `leased`, `waiting` (for other tasks) and `parked` tasks.
@@ -251,7 +252,7 @@ class Tessera(
         Raises:
             NotFound: The queue does not exist.
         """
-        return self._call("backlog", name=name)
+        return self._call("backlog", name=name, **({"outlook": True} if outlook else {}))
 
     # Tasks
 
@@ -733,7 +734,7 @@ class Tessera(
             **_only_set(renew=renew),
         )
 
-    def reclaim(self, task_id: str, fencing_token: int) -> models.Lease:
+    def reclaim(self, task_id: str, fencing_token: int, *, after_deadline: bool = False) -> models.Lease:
         """Continue a task after its lease expired for missed heartbeats, for example during an outage.
 
         If the lease is still live, this acts as a heartbeat. It is safe to repeat. It also moves a lease from
@@ -742,6 +743,7 @@ class Tessera(
         Args:
             task_id: The task's id.
             fencing_token: The token of the caller's last lease.
+            after_deadline: Also continue if the lease reached its hard deadline, to save finished work.
 
         Returns:
             The live lease. Use its fencing token from now on.
@@ -751,7 +753,8 @@ class Tessera(
             StaleLease: The task was claimed, edited or ended in the meantime, a limit or lock blocks it, or
                 the lease reached its hard deadline. Stop working on the task.
         """
-        return self._call("reclaim", task_id=task_id, fencing_token=fencing_token)
+        newer = {"after_deadline": True} if after_deadline else {}  # an older service rejects the field
+        return self._call("reclaim", task_id=task_id, fencing_token=fencing_token, **newer)
 
     def claimable(
         self,

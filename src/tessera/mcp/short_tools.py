@@ -15,6 +15,7 @@ Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from functools import cache
 from typing import Any, Final
 
@@ -22,7 +23,7 @@ import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType, structs
 
 from tessera import models
-from tessera.core.errors import TesseraError
+from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.mcp import tool_results
 from tessera.mcp.protocol import Result
 from tessera.mcp.tool_catalog import Execute, Tool, catalog, internal, problem, tool_of
@@ -78,7 +79,7 @@ class Claimed(Struct, frozen=True, omit_defaults=True):
     """The result of the `claim` MCP tool.
 
     If no task was claimed, `lease` is null. The other fields then say how long to wait before retrying, and
-    how many tasks are still leased, waiting or parked (waiting for input).
+    how many tasks are still leased, waiting or parked (stalled until a person acts).
     """
 
     lease: CompactLease | None
@@ -351,16 +352,21 @@ async def _with_backlog(response: Any, arguments: dict[str, Any], execute: Execu
         return response
     empty = Claimed(None, response.retry_after_seconds)
     try:
-        found = [await execute(internal("backlog"), {"name": name}) for name in _queues(arguments)]
+        found = [await _remaining(name, arguments.get("kinds"), execute) for name in _queues(arguments)]
     except TesseraError:
         return empty  # an older service has no backlog operation
-    return Claimed(
-        None,
-        response.retry_after_seconds,
-        sum(backlog.leased for backlog in found),
-        sum(backlog.ready + backlog.waiting for backlog in found),
-        sum(backlog.parked for backlog in found),
-    )
+    return Claimed(None, response.retry_after_seconds, *map(sum, zip(*found, strict=True)))
+
+
+async def _remaining(queue: str, kinds: list[str] | None, execute: Execute) -> tuple[int, int, int]:
+    """Count a queue's tasks that are leased, that the agent can expect to claim, and that need a person."""
+    backlog = await execute(internal("backlog"), {"name": queue})
+    if backlog.ready or backlog.waiting:
+        with suppress(InvalidRequest):  # an older service has no outlook
+            backlog = await execute(internal("backlog"), {"name": queue, "outlook": True})
+            upcoming = sum(count for kind, count in backlog.upcoming.items() if not kinds or kind in kinds)
+            return backlog.leased, upcoming, backlog.needs_person
+    return backlog.leased, backlog.ready + backlog.waiting, backlog.parked
 
 
 def _queues(arguments: dict[str, Any]) -> list[str]:

@@ -107,6 +107,13 @@ class QueueRef(Model, frozen=True):
     name: Name
 
 
+class AskBacklog(QueueRef, frozen=True):
+    """A request to count a queue's unfinished tasks."""
+
+    outlook: bool = False
+    """Also count `needs_person` and `upcoming`, which show whether a worker should wait."""
+
+
 class Backlog(Answer, frozen=True):
     """Counts of a queue's unfinished tasks.
 
@@ -124,6 +131,10 @@ class Backlog(Answer, frozen=True):
     # absent unless the caller's API key lacks an effect class that ready tasks need
     needs_effects: dict[str, int] | UnsetType = UNSET
     """Counts of ready tasks by each effect class that the caller's key lacks."""
+    needs_person: int | UnsetType = UNSET
+    """The number of tasks that are parked, wait for a parked task in any queue, or are in a paused queue."""
+    upcoming: dict[str, int] | UnsetType = UNSET
+    """Counts by kind of the other ready or waiting tasks that the caller may claim, exact up to 1,000."""
 
 
 class DefineLimit(Model, frozen=True):
@@ -694,6 +705,8 @@ class Reclaim(TaskRef, frozen=True):
     """A request to continue a task whose lease may have expired."""
 
     fencing_token: Token
+    after_deadline: bool = False
+    """Also continue if the lease reached its hard deadline, to save finished work."""
 
 
 class AnnounceWorker(Model, frozen=True):

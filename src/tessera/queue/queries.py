@@ -21,6 +21,7 @@ from tessera.queue import briefs, leases, stored_results
 from tessera.queue import tasks as task_rows
 from tessera.queue.define_queue import shown
 from tessera.queue.models import (
+    AskBacklog,
     AskCounts,
     AskTask,
     Backlog,
@@ -32,7 +33,6 @@ from tessera.queue.models import (
     ListTasks,
     QueueCounts,
     QueueHealth,
-    QueueRef,
     Queues,
     Result,
     Results,
@@ -40,7 +40,16 @@ from tessera.queue.models import (
     Tasks,
     TaskView,
 )
-from tessera.queue.rows import BacklogRow, CountsRow, EventRow, HealthRow, QueueRow, StoredResultRow, TaskRow
+from tessera.queue.rows import (
+    BacklogRow,
+    CountsRow,
+    EventRow,
+    HealthRow,
+    OutlookRow,
+    QueueRow,
+    StoredResultRow,
+    TaskRow,
+)
 from tessera.storage.port import Transaction
 from tessera.waits.reasons import wait_reasons
 
@@ -128,15 +137,26 @@ def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts
     return Counts(as_of=as_of, queues=stored, recount=counted, agree=stored == counted)
 
 
-def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: QueueRef) -> Backlog:
-    """Count a queue's unfinished tasks. The cost does not depend on the size of the queue."""
+def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBacklog) -> Backlog:
+    """Count a queue's unfinished tasks. Without `outlook`, the cost does not depend on their number."""
     queue = task_rows.accessible_queue(tx, caller, request.name)
     row: BacklogRow = tx.one("backlog", queue=queue.queue, parked_max=PARKED_COUNTED_MAX)
     held_back = waiting.held_back(tx, queue)
     needs = waiting.needing_effects(tx, caller, queue) if row.ready else {}
-    return Backlog(
+    counts = Backlog(
         queue.name, row.ready, row.leased, row.waiting - row.parked, row.parked, held_back, needs or UNSET
     )
+    if not request.outlook:
+        return counts
+    if queue.paused:
+        return replace(counts, needs_person=row.ready + row.waiting, upcoming={})
+    lanes: list[OutlookRow] = tx.all("outlook", queue=queue.queue, limit=PARKED_COUNTED_MAX)
+    upcoming: dict[str, int] = {}
+    for lane in lanes:
+        has_kind = caller.kinds is None or lane.kind in caller.kinds
+        if lane.upcoming and has_kind and (caller.effects is None or lane.effect in caller.effects):
+            upcoming[lane.kind] = upcoming.get(lane.kind, 0) + lane.upcoming
+    return replace(counts, needs_person=sum(lane.blocked for lane in lanes), upcoming=upcoming)
 
 
 def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Health:

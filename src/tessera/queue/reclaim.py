@@ -48,7 +48,7 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     capacity = LimitCapacity(tx)
     if (may_start := not queue.limited or capacity.try_take(queue, task)) is None:
         raise Unavailable("another request is using the task's resources: try again", definite=True)
-    if not may_start or lapse.expires_at == lapse.hard_expires_at:
+    if not may_start or (lapse.expires_at == lapse.hard_expires_at and not request.after_deadline):
         raise StaleLease
     after = transitions.leased(replace(task, due=None), queue, tx.now, lapse.worker, caller.key_id, claim_key)
     after = lapses.noted(after, lapse, crashes=lapse.crashes - 1)

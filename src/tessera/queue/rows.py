@@ -35,6 +35,15 @@ class CountsRow(Row, frozen=True):
     cancelled: int
 
 
+class OutlookRow(Row, frozen=True):
+    """Counts of one lane's tasks. `blocked` tasks are parked, or wait for a parked task."""
+
+    kind: str
+    effect: int
+    blocked: int
+    upcoming: int
+
+
 class BacklogRow(Row, frozen=True):
     """Counts of a queue's unfinished tasks.
 

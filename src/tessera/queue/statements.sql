@@ -247,6 +247,24 @@ select c.ready, c.leased, c.waiting,
     as parked
 from counts c where c.queue = :queue;
 
+-- name: outlook
+-- row: OutlookRow
+-- For each lane of a queue, count the tasks that are parked or wait for a parked task, at any distance and in any queue.
+-- Also count its other ready or waiting tasks, up to `limit`.
+with recursive blocked (serial, parent, lane) as (
+  select t.serial, t.parent, t.lane
+  from queues q cross join tasks t on t.queue = q.queue and t.state = 2 and t.wait_reason = 2
+  union
+  select t.serial, t.parent, t.lane from blocked x cross join tasks t
+    on t.serial in (select dependent from task_deps where dependency = x.serial union all select x.parent)
+  where t.state = 2
+)
+select l.kind, l.effect, coalesce(c.blocked, 0) as blocked,
+  (select count(*) from (select 1 from tasks t where t.lane = l.lane and t.state in (0, 2)
+     and t.serial not in (select serial from blocked) limit :limit) u) as upcoming
+from lanes l left join (select lane, count(*) as blocked from blocked group by lane) c on c.lane = l.lane
+where l.queue = :queue;
+
 -- name: recount
 -- row: CountsRow
 -- Count every queue's tasks by state from the `tasks` table. No index covers all tasks of a queue, so a join

@@ -447,6 +447,24 @@ from (
   left join results r on r.result = case when w.fits then w.result end
 order by t.serial;
 
+-- name: outlook
+-- row: OutlookRow
+-- For each lane of a queue, count the tasks that are parked or wait for a parked task, at any distance and in any queue.
+-- Also count its other ready or waiting tasks, up to `limit`.
+with recursive blocked (serial, parent, lane) as (
+  select t.serial, t.parent, t.lane from queues q join lateral (
+    select serial, parent, lane from tasks where queue = q.queue and state = 2 and wait_reason = 2 offset 0) t on true
+  union
+  select t.serial, t.parent, t.lane from blocked x
+    join lateral (select dependent from task_deps where dependency = x.serial union all select x.parent) d on true
+    join lateral (select serial, parent, lane, state from tasks where serial = d.dependent limit 1) t on t.state = 2
+)
+select l.kind, l.effect, coalesce(c.blocked, 0) as blocked,
+  (select count(*) from (select from tasks t where t.lane = l.lane and t.state in (0, 2)
+     limit coalesce(c.blocked, 0) + :limit) u) - coalesce(c.blocked, 0) as upcoming
+from lanes l left join (select lane, count(*) as blocked from blocked group by lane) c on c.lane = l.lane
+where l.queue = :queue;
+
 -- name: original_children
 -- row: ListedTask
 -- List a page of a task's own and inherited children, each as the first task of its lineage, oldest first.
