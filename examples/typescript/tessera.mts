@@ -135,7 +135,7 @@ export class Tessera {
         } catch (error) {
           if (!hasCode(error, "stale_lease")) throw error;
           // The lease may have expired in an outage. This throws if the task was since claimed or cancelled.
-          lease = await this.#request("leases/reclaim", leaseId(lease), graceOver);
+          lease = await this.#request("leases/reclaim", { ...leaseId(lease), after_deadline: true }, graceOver);
         }
       }
     };
@@ -151,7 +151,7 @@ export class Tessera {
     try {
       let outcome: Outcome | undefined;
       while (!(outcome = await within(running, Math.min(lease.heartbeat_seconds * 1000, leaseMs) / 3))) {
-        // Renew early, because a lease that reaches its hard cap during an outage cannot be reclaimed.
+        // Renew early, so that a short outage does not take the lease to its hard cap.
         const renew = Date.parse(lease.hard_expires_at) - Date.parse(lease.expires_at) < leaseMs / 2;
         lease = await send<Lease>("tasks/heartbeat", { renew });
       }

@@ -173,9 +173,10 @@ def test_a_job_outlasts_the_hard_cap_and_a_restart(tmp_path: Path) -> None:
     assert task["fencing_token"] > 1
 
 
-def test_a_lease_that_expires_in_an_outage_is_reclaimed(tmp_path: Path) -> None:
+@pytest.mark.parametrize("cap", [600, 2], ids=["missed heartbeats", "hard cap"])
+def test_a_lease_that_expires_in_an_outage_is_reclaimed(tmp_path: Path, cap: int) -> None:
     with serving(tmp_path) as first:
-        queue = first.queue("q", heartbeat_seconds=1, miss_limit=2, max_attempts=20)
+        queue = first.queue("q", heartbeat_seconds=1, miss_limit=2, lease_seconds=cap, max_attempts=20)
         with started(first, queue, LONG_JOB) as node:
             assert node.stdout.readline() == "started\n"
             first.stop()
