@@ -96,7 +96,7 @@ def wake_for_any_ready_task(patch):
         (forget_the_last_step, "a recorded step ran again"),
         (forget_idempotency_keys, "a replay did not return the first receipt"),
         (skip_the_grace_period, "work was repeated needlessly"),
-        (never_remind, "a task is never claimed"),
+        (never_remind, "a claimable task waits although an agent is idle"),
         (wake_for_any_ready_task, "a wake without claimable work"),
     ],
 )
