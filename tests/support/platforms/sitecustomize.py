@@ -4,6 +4,7 @@ Tessera's modules get altered views of the system's modules. Other packages stil
 compiled parts were built.
 """
 
+import _socket
 import builtins
 import errno
 import fcntl
@@ -53,6 +54,15 @@ def darwin_fcntl(file, command, argument=0):
     return struct.pack("qqihh", start, length, pid, kind, whence)
 
 
+def darwin_getsockopt(connection, level, option, *size):
+    """Answer LOCAL_PEERCRED with a `struct xucred`."""
+    real = _socket.socket.getsockopt
+    if (connection.family, level, option) != (_socket.AF_UNIX, 0, 1):
+        return real(connection, level, option, *size)
+    _, uid, _ = struct.unpack("3i", real(connection, _socket.SOL_SOCKET, _socket.SO_PEERCRED, 12))
+    return struct.pack("=II68x", 0, uid)
+
+
 @cache
 def view_of(module):
     def attribute(name):
@@ -66,6 +76,8 @@ def view_of(module):
         view.platform = PLATFORM
     elif module is fcntl:
         view.fcntl, view.F_FULLFSYNC = darwin_fcntl, F_FULLFSYNC
+    elif module.__name__ == "socket":
+        module.socket.getsockopt = darwin_getsockopt
     elif module.__name__ == "psutil":
         view.LINUX, environ = False, module.Process.environ
         # macOS hides the environment of its own programs.
