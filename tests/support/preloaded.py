@@ -37,7 +37,12 @@ def _read_at_startup(env: Mapping[str, str]) -> dict[str, str]:
     return {name: env[name] for name in env if name.startswith(("PYTHON", "LANG", "LC_", "LD_", "OTEL_"))}
 
 
+def _network() -> str | None:
+    return os.readlink("/proc/thread-self/ns/net") if sys.platform == "linux" else None
+
+
 _STARTUP_ENV = _read_at_startup(os.environ)
+_STARTUP_NETWORK = _network()
 
 
 class Popen(_PlainPopen):
@@ -52,6 +57,7 @@ class Popen(_PlainPopen):
             and (args[1] in ("-m", "-c") or str(args[1]).endswith(".py"))
             and options.keys() <= _OPTIONS
             and _read_at_startup(self._env) == _STARTUP_ENV
+            and _network() == _STARTUP_NETWORK  # a fork is in the network namespace of the server
         )
         super().__init__(args, **options)
 
