@@ -129,3 +129,9 @@ def test_internal_error_detail_is_hidden() -> None:
     """The detail of an internal error is hidden; that of other errors is shown."""
     assert "secret" not in problem(TesseraError("secret")).decode()
     assert json.loads(problem(StaleLease("it is over")))["detail"] == "it is over"
+
+
+def test_an_optional_schema_can_be_null() -> None:
+    (park,) = (tool for tool in json.loads(tool_server.tool_list("all")) if tool["name"] == "park")
+
+    assert "null" in park["inputSchema"]["properties"]["input_schema"]["type"]

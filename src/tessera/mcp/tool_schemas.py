@@ -18,7 +18,6 @@ Schema = dict[str, Any]
 _LOOK_AHEAD: Final = r"(?!\n)"  # needed for Python's `$`, but unsupported by some schema validators
 # Some clients send an argument without a type as a string. Some model APIs require `items` for any array.
 _ANY_JSON: Final = {"type": ["object", "array", "string", "number", "boolean", "null"], "items": {}}
-_OBJECTS: Final = frozenset({"brief", "task", "input_schema", "answer_schema"})
 
 
 def input_schema(
@@ -131,7 +130,7 @@ class _Writer(Struct, frozen=True):
             case inspect.RawType() | inspect.AnyType():
                 if not self.is_input:
                     return {}
-                return {"type": "object"} if where.split(".")[-2] in _OBJECTS else dict(_ANY_JSON)
+                return {"type": "object"} if where.split(".")[-2] == "brief" else dict(_ANY_JSON)
         raise TypeError(f"cannot convert the field type {kind} to a JSON Schema")
 
     def _union(self, kind: inspect.UnionType, where: str) -> Schema:
