@@ -2,30 +2,66 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import threading
 from contextlib import suppress
 from functools import cache
-from typing import Final
+from typing import Any, Final
 
 from tessera.worker import reports
 
 _SDKS: Final = ("openai", "anthropic", "google.genai", "litellm", "pydantic_ai")
+_BEDROCK_ID: Final = re.compile(r"^([a-z-]+\.)?(anthropic|deepseek|mistral|openai)\.|^arn:aws:bedrock:")
 
 
-def usd(model: str, **tokens: int) -> float | None:
-    """Return the list price of a call, or None if the model has none.
+def usd(
+    model: str, *, provider: str | None = None, tiers: dict[str, str] | None = None, **tokens: Any
+) -> float | None:
+    """Return the list price of one call, or None if it has none or depends on an unknown provider.
 
-    `tokens` has `input_tokens`, including cached ones, `output_tokens`, and optionally `cache_read_tokens`
-    and `cache_write_tokens`.
+    Args:
+        model: The model's name, which may start with its provider, as in `groq/NAME` or `groq:NAME`.
+        provider: The provider whose prices apply.
+        tiers: What selects other prices than the standard ones, such as `service_tier`.
+        tokens: `input_tokens`, including cached ones, `output_tokens`, and other counts of `genai-prices`.
     """
     from genai_prices import Usage, calc_price
+    from genai_prices.data_snapshot import get_snapshot
 
-    # Routers and frameworks put the provider before the name.
-    for name in dict.fromkeys((model, model.rpartition("/")[2], model.partition(":")[2])):
-        with suppress(Exception):  # an unknown model or inconsistent counts must not discard a step's result
-            return float(calc_price(Usage(**tokens), name).total_price)
+    if model.endswith(":free"):  # OpenRouter's free variants, which the list may match to the paid model
+        return 0.0
+    if provider is None and _BEDROCK_ID.match(model):  # the list would also match it to the maker's prices
+        provider = "aws"
+    prefix, *rest = re.split("[/:]", model, maxsplit=1)
+    # Ways to read the name, most specific first. For the provider None, the list uses the model's maker.
+    readings: list[list[tuple[str, str | None]]] = (
+        [[(name, provider)] for name in (model, *rest)]
+        if provider
+        else [
+            [(name, prefix) for name in rest],
+            [(model, None)],
+            [(model, each.id) for each in get_snapshot().providers],
+            [(name, None) for name in (model.rpartition("/")[2], model.partition(":")[2])],
+        ]
+    )
+    for candidates in readings:
+        found = set()
+        for name, seller in candidates:
+            with suppress(Exception):  # an unknown model or inconsistent counts must not discard a result
+                found.add(
+                    calc_price(Usage(**tokens), name, provider_id=seller, price_context=tiers).total_price
+                )
+        if found:
+            return float(found.pop()) if len(found) == 1 else None
     return None
+
+
+def provider_id(name: str) -> str | None:
+    """Return the price list's id for a provider, such as `aws` for `bedrock`, or None if it is not listed."""
+    from genai_prices.data_snapshot import find_provider_by_id, get_snapshot
+
+    return getattr(find_provider_by_id(get_snapshot().providers, name), "id", None)
 
 
 @cache
@@ -39,7 +75,7 @@ def load_soon() -> None:
 def warn_of_unpriced(model: str) -> None:
     """Log once that a budget in dollars cannot count a model."""
     reports.log.warning(
-        "The model %s has no known price, so a budget in dollars does not count its calls. Report their cost "
-        "with tessera.durable.record_cost, or set budget_tokens",
+        "The model %s has no known price, so a budget in dollars does not count its calls. Pass its provider "
+        "or its cost to tessera.durable.record_cost, or set budget_tokens",
         model,
     )
