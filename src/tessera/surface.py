@@ -351,6 +351,10 @@ _ROWS: tuple[Row, ...] = (
         idempotent=True,
     ),
     Row(
+        "steps.charges.record_costs", "RecordCosts", "StepsRecorded", "/v1/steps/costs", _QUEUE, "work",
+        idempotent=True,
+    ),
+    Row(
         "steps.rerun.rerun", "Rerun", "Enqueued", "/v1/tasks/{task_id}/rerun", "admin", "rerun",
         idempotent_with="new_task_id",
     ),

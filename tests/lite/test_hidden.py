@@ -78,6 +78,7 @@ CALLS: dict[str, Call] = {
     "stream": lambda key, queue, task: key.stream(task),
     "streams": lambda key, queue, task: key.streams([{"task_id": task}]),
     "send_message": lambda key, queue, task: key.send_message(task, 1),
+    "record_costs": lambda key, queue, task: key.record_costs(task, 1),
     "start_step": lambda key, queue, task: key.start_step(task, 1),
     "workflow_cost": lambda key, queue, task: key.workflow_cost(task),
     "reclaim": lambda key, queue, task: key.reclaim(task, 1),

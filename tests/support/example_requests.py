@@ -61,6 +61,7 @@ REQUESTS: dict[str, dict[str, Any]] = {name: {} for name in SURFACE} | {
     "stream": {"task_id": "t"},
     "streams": {"streams": [{"task_id": "t"}]},
     "send_message": {"task_id": "t", "value": 1},
+    "record_costs": LEASE,
     "start_step": LEASE,
     "rerun": {"task_id": "t"},
     "workflow_cost": {"task_id": "t"},

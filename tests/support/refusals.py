@@ -89,6 +89,7 @@ REFUSALS: dict[str, set[str]] = {
     "stream": {"invalid_request", "not_found", "forbidden"},
     "streams": {"invalid_request", "not_found", "forbidden"},
     "send_message": _CHANGE | {"idempotency_conflict"},
+    "record_costs": _LEASE,
     "start_step": _LEASE,
     "rerun": _CHANGE | {"idempotency_conflict"},
     "workflow_cost": {"invalid_request", "not_found", "forbidden"},

@@ -1772,6 +1772,34 @@ class AsyncVerbs:
         """
         return _joined(await self._call_raw("step_blob", task_id=task_id, sha256=sha256))
 
+    async def record_costs(
+        self,
+        task_id: str,
+        fencing_token: int,
+        costs: Iterable[Mapping[str, Any]] = (),
+        *,
+        hold: str | None = None,
+    ) -> models.StepsRecorded:
+        """Record what steps have spent, even after their lease has ended. This is safe to repeat.
+
+        Args:
+            task_id: The task's id.
+            fencing_token: The token of the lease under which the steps started.
+            costs: Dicts with a `key`, and optionally `model`, `input_tokens`, `output_tokens`, `cost_usd`
+                and `permit`, as for `record_steps`.
+            hold: A permit whose step is still running. It counts for another `heartbeat_seconds`.
+
+        Returns:
+            The keys that were already charged, in `existing`.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        rows = [dict(cost) for cost in costs]
+        return await self._call(
+            "record_costs", task_id=task_id, fencing_token=fencing_token, costs=rows, hold=hold
+        )
+
     async def update_waits(
         self,
         task_id: str,
@@ -1783,6 +1811,7 @@ class AsyncVerbs:
         questions: Iterable[Mapping[str, Any]] | None = None,
         mailboxes: Iterable[Mapping[str, Any]] = (),
         await_budget: bool = False,
+        await_limit: bool = False,
         reset_failures: bool = False,
         suspend: bool = False,
         wake_in: float | None = None,
@@ -1804,6 +1833,7 @@ class AsyncVerbs:
             mailboxes: The mailboxes that the task waits for. Each is a dict with a `name`, the number of the
                 last message received from it as `after`, and optionally a JSON `schema`.
             await_budget: With `suspend`, wait only until a person has raised the task's spent budget.
+            await_limit: With `suspend`, also wake the task for its turn in a line that it has joined.
             reset_failures: Set the task's failure count to 0.
             suspend: End the lease without counting a failure. The task becomes ready when one of `groups` has
                 no unfinished child, a question is answered, or `wake_in` has passed.
@@ -1832,6 +1862,7 @@ class AsyncVerbs:
             questions=None if questions is None else [dict(question) for question in questions],
             mailboxes=[dict(mailbox) for mailbox in mailboxes],
             await_budget=await_budget,
+            **{"await_limit": True} if await_limit else {},
             reset_failures=reset_failures,
             suspend=suspend,
             wake_in=wake_in,
@@ -1942,6 +1973,8 @@ class AsyncVerbs:
         permit: str | None = None,
         budget_usd: float | None = None,
         budget_tokens: int | None = None,
+        join_line: bool = False,
+        hold: bool = False,
     ) -> models.StepAdmission:
         """Ask whether the workflow's budget and the shared limits let a step start.
 
@@ -1953,6 +1986,8 @@ class AsyncVerbs:
                 until `record_steps` gets this name, or the lease ends.
             budget_usd: Give the task a budget in dollars, unless it has a budget.
             budget_tokens: Give the task a budget in tokens, unless it has a budget.
+            join_line: Take turns with other tasks. `update_waits` can suspend the task until its turn.
+            hold: Keep the permit for `heartbeat_seconds` even if the lease ends.
 
         Returns:
             `may_start`, or else `is_over_budget` or the `wait_seconds` until a limit opens, if known.
@@ -1967,6 +2002,7 @@ class AsyncVerbs:
             fencing_token=fencing_token,
             uses=list(uses),
             permit=permit,
+            **{"join_line": join_line, "hold": hold} if join_line or hold else {},
             budget_usd=budget_usd,
             budget_tokens=budget_tokens,
         )

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
-from weakref import WeakValueDictionary
 
 from tessera import models
+from tessera.core.errors import InvalidRequest
 from tessera.durable.errors import OverBudget
-from tessera.durable.execution import Execution
+from tessera.durable.execution import Execution, Line
+from tessera.durable.history.calls import Call
 from tessera.durable.usage import running_step
 
 POLL_SECONDS_MIN: Final = 0.02
@@ -19,48 +20,57 @@ POLL_SECONDS_MAX: Final = 0.5
 BUDGET_POLL_SECONDS: Final = 1.0
 
 
-@dataclass(eq=False)
-class _Line:
-    """One worker's steps that wait for the same resources. Only the first polls the store."""
+async def admit(
+    execution: Execution, call: Call, uses: Sequence[str], permit: str | None, rest: Callable[[], object]
+) -> bool:
+    """Return True when a step may start, or False when its run is ending. Call this on the worker's loop.
 
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
-    waiting: list[Execution] = field(default_factory=list)
-
-
-_LINES: Final[WeakValueDictionary[tuple[object, ...], _Line]] = WeakValueDictionary()
-
-
-async def admit(execution: Execution, uses: Sequence[str], permit: str | None) -> None:
-    """Return when a step may start, or when its run is ending. Call this on the worker's loop.
-
-    If the budget is spent, the run ends with `OverBudget`. A step inside another step waits instead, because
-    the outer step would have to run again.
+    If the budget is spent, the run ends with `OverBudget`. During a long wait for a limit, `rest` is called
+    to suspend the task. A step inside another step keeps its worker in both cases, because the outer step
+    would have to run again.
     """
-    key = (execution.worker.loop, *uses)
-    line = _LINES.setdefault(key, _Line()) if uses else _Line()
-    line.waiting.append(execution)
+    line = execution.lines.setdefault(tuple(uses), Line()) if uses else Line()
+    line.calls.add(call)
     try:
-        while not await _take_turn(execution, line, uses, permit):
+        while (verdict := await _take_turn(execution, line, uses, permit, rest)) and verdict.is_over_budget:
             if running_step.get() is None:
                 execution.interruption = execution.interruption or OverBudget()
-                return
+                return False
             execution.worker.progress("waiting for more budget")
             await asyncio.sleep(BUDGET_POLL_SECONDS)
+        return verdict is not None
     finally:
-        line.waiting.remove(execution)
+        line.calls.remove(call)
 
 
-async def _take_turn(execution: Execution, line: _Line, uses: Sequence[str], permit: str | None) -> bool:
-    """Wait for the limits. Return False if the budget is spent."""
-    held, pause = execution.held, POLL_SECONDS_MIN
+async def _take_turn(
+    execution: Execution, line: Line, uses: Sequence[str], permit: str | None, rest: Callable[[], object]
+) -> models.StepAdmission | None:
+    """Ask until the step may start or the budget is spent. Return None if the run ends first."""
+    held, pause, idle_seconds, entries = execution.held, POLL_SECONDS_MIN, 0.0, execution.history.entries
     ask = partial(held.link.store.start_step, held.lease.task_id, uses=uses, permit=permit)
+
+    async def join(token: int) -> models.StepAdmission:
+        with suppress(InvalidRequest):  # an older service has no lines
+            return await ask(token, join_line=True, hold=True)
+        return await ask(token)
+
     async with line.turn:
-        while not execution.must_stop():
-            verdict: models.StepAdmission = await held.request(ask)
+        recorded = len(entries)
+        while not (execution.must_stop() or execution.is_refusing):
+            verdict: models.StepAdmission = await held.request(join if uses else ask)
             if verdict.may_start or verdict.is_over_budget:
-                return not verdict.is_over_budget
-            for each in set(line.waiting):
-                each.held.checkpoint_saved()  # waiting here does not mean that a task is stuck
-            await asyncio.sleep(min(verdict.wait_seconds or pause, POLL_SECONDS_MAX))
-            pause *= 1.25
-    return True
+                return verdict
+            held.checkpoint_saved()  # waiting here does not mean that a task is stuck
+            if execution.worker.activity.steps or recorded != len(entries):
+                recorded, idle_seconds = len(entries), 0.0
+            elif verdict.suspend_after_seconds is not None and idle_seconds >= verdict.suspend_after_seconds:
+                line.is_long = True
+                rest()
+            try:
+                seconds = 0 if execution.is_refusing else min(verdict.wait_seconds or pause, POLL_SECONDS_MAX)
+                await asyncio.sleep(seconds)
+            finally:
+                line.is_long = False
+            idle_seconds, pause = idle_seconds + seconds, pause * 1.25
+    return None

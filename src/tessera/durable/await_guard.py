@@ -46,7 +46,7 @@ def report_missed_calls(calls: Dispatcher) -> None:
     execution, error = calls.execution, calls.execution.error
     if isinstance(error, AttributeError) and error.obj is None and error.name in ("step", "options"):
         error.args = (f"{error}. {_NO_CONTEXT}",)  # a note would be missing from the task's last error
-    has_ended = not (execution.interruption or calls.waits.suspended or execution.history.cancellation)
+    has_ended = not (execution.interruption or calls.waits.is_suspending or execution.history.cancellation)
     problems = set()
     for coroutine, what, is_in_thread in execution.coroutines:
         if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED:

@@ -8,8 +8,8 @@ import re
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextvars import ContextVar
 from dataclasses import replace
-from functools import partial
-from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, overload
+from functools import cache, partial
+from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, SupportsFloat, TypeVar, overload
 
 import msgspec
 
@@ -21,6 +21,7 @@ from tessera.core.plain_json import plain_json
 from tessera.durable import usage, values
 from tessera.durable.await_guard import GuardedCall, tracked
 from tessera.durable.base_task import BaseTask, OneArgumentTask
+from tessera.durable.charges import warn_of_unpriced
 from tessera.durable.dispatch import Dispatcher
 from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, InvalidMessage, MessageTimeout
 from tessera.durable.handle import Handle
@@ -34,7 +35,9 @@ from tessera.durable.steps import StepCall
 from tessera.durable.streams.writer import PART_BYTES_MAX
 from tessera.durable.waits.kinds import REJECTED, Children, Question, Receive, Sleep, Wait
 from tessera.library import Tessera
+from tessera.worker import reports
 from tessera.worker.outcomes import Failed
+from tessera.worker.slots import active_runs
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -58,26 +61,45 @@ def current_context() -> TaskContext | SyncTaskContext | None:
 
 
 def record_cost(
-    usd: float | None = None,
+    usd: float | object | None = None,
     *,
     model: str | None = None,
     input_tokens: int | None = None,
     output_tokens: int | None = None,
+    provider: str | None = None,
 ) -> None:
-    """Record the cost of an LLM call for the running task, without needing the task's context.
+    """Record the cost of one LLM call for the running task, without needing the task's context.
 
-    Outside a task, this does nothing.
+    Outside a task, this does nothing. A thread that a step starts needs a copy of the step's context
+    variables, which `asyncio.to_thread` and `contextvars.copy_context().run` provide.
 
     Args:
-        usd: The cost in US dollars.
+        usd: The call's response, or its cost in US dollars.
         model: The model's name.
         input_tokens: The number of tokens sent.
         output_tokens: The number of tokens received.
+        provider: The provider's id in genai-prices, such as `groq`, if several offer the model.
+
+    Raises:
+        TypeError: `usd` is neither a number nor a response.
+        ValueError: An amount is negative or not finite.
     """
     if (step := usage.running_step.get()) is not None:
-        step.usage.add(usd, model, input_tokens, output_tokens)
+        step.usage.add(usd, model, input_tokens, output_tokens, provider)
     elif (context := current.get()) is not None:
-        context.cost(usd, model=model, input_tokens=input_tokens, output_tokens=output_tokens)
+        context.cost(
+            usd, model=model, input_tokens=input_tokens, output_tokens=output_tokens, provider=provider
+        )
+    elif any(run.running for run in active_runs.copy()):
+        _warn_of_lost_cost()
+
+
+@cache
+def _warn_of_lost_cost() -> None:
+    reports.log.warning(
+        "record_cost was called outside a task, so the cost is not counted. In a thread of a step, "
+        "use pool.submit(contextvars.copy_context().run, function) or asyncio.to_thread"
+    )
 
 
 def emit(chunk: Any) -> None:
@@ -91,6 +113,7 @@ def emit(chunk: Any) -> None:
 
     Raises:
         Failed: No step is running, or the chunk is not valid.
+        asyncio.CancelledError: The step was cancelled or has timed out, and must stop.
     """
     if (step := usage.running_step.get()) is None:
         if current.get() is not None:
@@ -104,8 +127,7 @@ def emit(chunk: Any) -> None:
         raise Failed(f"step {step.name!r} cannot emit this chunk: {error}", retry=False) from error
     if len(text) >= PART_BYTES_MAX:
         raise Failed(f"step {step.name!r} cannot emit more than 64 KiB at once: split the chunk", retry=False)
-    if (add := step.emit) is not None:
-        add(text)
+    step.emit(text)
 
 
 class BaseContext:
@@ -163,11 +185,12 @@ class BaseContext:
 
     def cost(
         self,
-        usd: float | None = None,
+        usd: float | object | None = None,
         *,
         model: str | None = None,
         input_tokens: int | None = None,
         output_tokens: int | None = None,
+        provider: str | None = None,
     ) -> None:
         """Record the cost of an LLM call, so that it appears in `tessera steps` and `tessera costs`.
 
@@ -176,22 +199,27 @@ class BaseContext:
         twice.
 
         Args:
-            usd: The cost in US dollars.
+            usd: The call's response, or its cost in US dollars.
             model: The model's name.
             input_tokens: The number of tokens sent.
             output_tokens: The number of tokens received.
+            provider: The provider's id in genai-prices, such as `groq`, if several offer the model.
 
         Raises:
+            TypeError: `usd` is neither a number nor a response.
             ValueError: An amount is negative or not finite.
         """
-        step = usage.running_step.get()
+        step, execution = usage.running_step.get(), self._execution
         amounts = usage.Usage() if step is None else step.usage
-        amounts.add(usd, model, input_tokens, output_tokens)
+        amounts.add(usd, model, input_tokens, output_tokens, provider)
         if step is None:
-            key = self._calls.keys.next("cost", *amounts.fields.items())
-            self._execution.add_prices(amounts)
-            key += f":{generation}" if (generation := self._execution.history.generation) else ""
-            self._execution.journal.add({"key": key, "name": "cost", **amounts.fields})
+            warn_of_unpriced(execution, rows := amounts.take_rows())
+            # The key must not depend on the price list, which may change before the function runs again.
+            names = ["cost_usd"] * isinstance(usd, SupportsFloat) + ["input_tokens", "output_tokens", "model"]
+            for row in rows:
+                key = self._calls.keys.next("cost", *((name, row[name]) for name in names if name in row))
+                key += f":{generation}" if (generation := execution.history.generation) else ""
+                execution.journal.add({"key": key, "name": "cost", **row})
 
     def options(
         self,

@@ -55,7 +55,7 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     """Save what a run has left, and return `(result, exception)`. The result may be a `Suspend`."""
     execution = calls.execution
     if execution.unawaited and not (
-        execution.interruption or calls.waits.suspended or execution.history.cancellation
+        execution.interruption or calls.waits.is_suspending or execution.history.cancellation
     ):
         if execution.error is None:
             execution.error = execution.unawaited
@@ -86,7 +86,7 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     if isinstance(interruption, OverBudget):
         fields = {"await_budget": True, "wake_in": None, "needs_cleanup": execution.needs_cleanup}
         return Suspend(fields, reports.RELEASED, "waiting for more budget"), None
-    if type(interruption) is Suspended or (calls.waits.suspended and not interruption):
+    if type(interruption) is Suspended or (calls.waits.is_suspending and not interruption):
         return await calls.waits.suspension(calls.waits.suspended), None
     if interruption is not None and not isinstance(interruption, Rerun):
         return None, interruption

@@ -14,7 +14,6 @@ from typing import Any, Final, NoReturn, TypeVar
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
-from tessera.durable import prices
 from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Skipped
 from tessera.durable.hidden import hide
 from tessera.durable.history import entries as events
@@ -28,7 +27,7 @@ from tessera.durable.journal import Journal
 from tessera.durable.pauses import leaves
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.durable.stalls import StallGuard
-from tessera.durable.usage import Usage, running_step
+from tessera.durable.usage import running_step
 from tessera.worker.context import Context
 from tessera.worker.held_lease import LeaseStatus
 from tessera.worker.outcomes import Stopped
@@ -62,6 +61,19 @@ class Policy:
     records_inputs: bool = True
 
 
+@dataclass
+class Line:
+    """The steps of one run that wait for the same resources. Only the first polls the store.
+
+    Attributes:
+        is_long: True while their wait is a reason to suspend the task.
+    """
+
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    calls: set[Call] = field(default_factory=set)
+    is_long: bool = False
+
+
 class Execution:
     """One run of a task function, from its first line until it returns, raises or waits.
 
@@ -77,6 +89,8 @@ class Execution:
         redone: The changes to their inputs that were repeated for steps in threads, by position.
         mismatch: The key of the entry whose step now has other inputs, and a description of these.
         running: The steps whose functions are running, with their asyncio tasks.
+        lines: The steps that wait for limits, by their resources.
+        awaits_limit: True if the task is being suspended while a step waits for a limit.
         is_shared: Tells whether other tasks may use an object too.
         postponed: The setbacks whose clean-up steps were skipped, so that they can be retried first.
         postponed_at: The length of the history when that first happened.
@@ -87,6 +101,7 @@ class Execution:
 
     replay: Replay
     mismatch: tuple[str, str] | None = None
+    awaits_limit = False
     result: Any = None
     error: BaseException | None = None
 
@@ -106,6 +121,7 @@ class Execution:
         self.sharing = Sharing()
         self.collected: dict[Entry, BaseException] = {}
         self.running: dict[Call, asyncio.Task[Any] | None] = {}
+        self.lines: dict[tuple[str, ...], Line] = {}
         self.is_shared: Callable[[object], bool] = lambda value: False
         self.postponed = self.postponed_at = 0
         self.skippable: set[Call] = set()
@@ -128,6 +144,16 @@ class Execution:
         """True while a stop waits for the running steps, which an exception in the function might cancel."""
         return isinstance(self.interruption, Stopped | OverBudget) and bool(self.worker.activity.steps)
 
+    @property
+    def is_refusing(self) -> bool:
+        """True if this run was interrupted or has ended, so that no call may start."""
+        return (self.interruption is not None and not self.is_finishing_steps) or self.is_over
+
+    @property
+    def queued(self) -> set[Call]:
+        """The steps that will wait so long for a limit that they need not keep the task's worker."""
+        return {call for line in [*self.lines.values()] if line.is_long for call in line.calls.copy()}
+
     def must_stop(self) -> bool:
         """Return True if a step must not start. Unless the lease is lost, one inside a running step may."""
         is_ending = self.worker.stopping or isinstance(self.interruption, OverBudget)
@@ -142,15 +168,9 @@ class Execution:
             if key in history.streamed and not self.policy.is_dry_run:
                 self.journal.stream.add(_stream_id(self.journal.scope, key), name, chunk)
 
-    def add_prices(self, usage: Usage) -> None:
-        """Complete the costs in `usage`, and warn if the task's budget cannot count some."""
-        for model in usage.add_prices():
-            if self.has_budget:
-                prices.warn_of_unpriced(model)
-
     def check(self) -> None:
         """Raise if this run was interrupted or has ended. Call this before each step and wait."""
-        if (self.interruption is not None and not self.is_finishing_steps) or self.is_over:
+        if self.is_refusing:
             self.needs_cleanup = True
             self.note_refusal()
             raise hide(self.interruption or asyncio.CancelledError())

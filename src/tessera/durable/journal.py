@@ -43,6 +43,7 @@ _OVERSIZED: Final = {"type": "oversized"}  # in place of a large detail, which i
 # A worker that knows only the first format fails on the missing run number, instead of repeating every step.
 _FORMAT_ROW: Final = {"key": FORMAT, "name": FORMAT, "kind": "internal", "output": 2, "detail": {"run": None}}
 _UPGRADE_ROW: Final = {"key": "upgraded", "name": "upgraded", "kind": "internal"}
+_COST_FIELDS: Final[tuple[str, ...]] = ("model", "input_tokens", "output_tokens", "cost_usd", "permit")
 
 
 class Journal:
@@ -62,6 +63,7 @@ class Journal:
     ) -> None:
         """`start` runs a coroutine in the background, on the worker's loop."""
         self._start = start
+        self._charge: Callable[[list[Row]], None] | None = None
         self._announcements: list[str] = []  # the keys of the `Emitted` rows that may not be durable
         self.scope = self.barrier = ""
         self.is_legacy = self._is_inherited = False
@@ -163,6 +165,13 @@ class Journal:
             self.unsent[row["key"]] = row, text
             if row.get("kind", "step") != "step":  # a step's outcome is durable before the function sees it
                 self.barrier = row["key"]
+            if self._charge is not None:
+                self._charge(_costs([row]))
+
+    def close(self, charge: Callable[[list[Row]], None]) -> None:
+        """Pass to `charge` the costs of the rows that were not written, and of any that are added later."""
+        self._charge = charge
+        charge(_costs(row for row, _ in [*self.unsent.values()]))
 
     async def flush(self, until: str | None = None) -> None:
         """Write the queued rows, at least up to the key `until`, and return once they are durable.
@@ -252,3 +261,8 @@ class Journal:
         for row in rows:
             self.unsent.pop(row["key"], None)
         self._held.checkpoint_saved()
+
+
+def _costs(rows: Iterable[Row]) -> list[Row]:
+    costs = ({name: row[name] for name in ("key", *_COST_FIELDS) if name in row} for row in rows)
+    return [cost for cost in costs if len(cost) > 1]

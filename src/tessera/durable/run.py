@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.durable.await_guard import report_missed_calls
+from tessera.durable.charges import charge
 from tessera.durable.context import SyncTaskContext, TaskContext, current
 from tessera.durable.dispatch import Dispatcher
 from tessera.durable.ending import AGAIN, finish, note_error
@@ -31,10 +33,13 @@ async def run_async(
         calls = Dispatcher(Execution(worker, policy), function)
         if preloads:
             await calls.preload()
-        await _run_on_loop(function, calls)
-        report_missed_calls(calls)
-        if (outcome := _unwrap(*await finish(calls))) is not AGAIN:
-            return outcome
+        try:
+            await _run_on_loop(function, calls)
+            report_missed_calls(calls)
+            if (outcome := _unwrap(*await finish(calls))) is not AGAIN:
+                return outcome
+        finally:
+            calls.execution.journal.close(partial(charge, calls.execution))
         worker.check()
         preloads = True
 
@@ -50,8 +55,11 @@ def run_sync(function: Callable[[SyncTaskContext], Any], worker: Context, policy
         report_missed_calls(calls)
         if calls.is_plain:
             return _unwrap(execution.result, execution.error)
-        if (outcome := _unwrap(*execution.submit(finish(calls)).result())) is not AGAIN:
-            return outcome
+        try:
+            if (outcome := _unwrap(*execution.submit(finish(calls)).result())) is not AGAIN:
+                return outcome
+        finally:
+            execution.journal.close(partial(charge, execution))
         worker.check()
         preloads = True
 

@@ -6,7 +6,7 @@ import asyncio
 import inspect
 import sys
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import wait
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
@@ -17,8 +17,9 @@ from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.plain_json import InvalidValue
 from tessera.durable import admission, prices, threads, values
+from tessera.durable.charges import Meter, charge
 from tessera.durable.dispatch import Dispatcher
-from tessera.durable.errors import OverBudget, Skipped
+from tessera.durable.errors import OverBudget, Skipped, Suspended
 from tessera.durable.hidden import WORKER_EVENTS, Hidden, hide
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import THREAD
@@ -33,7 +34,7 @@ from tessera.durable.scheduling import loop_hooks
 from tessera.durable.step_options import StepOptions
 from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
-from tessera.durable.usage import RunningStep, Usage, running_step
+from tessera.durable.usage import RunningStep, running_step
 from tessera.triage.causes import truncate_error
 from tessera.worker import activity, reports
 from tessera.worker.attempt import is_async
@@ -71,7 +72,7 @@ class StepCall(Call):
             message = "a step needs a name: context.step('name', function, *args)"
             self._execution.interrupt(Failed(message, retry=False))
         super().__init__("step", name, inputs or calls.reader.of_step(name, function))
-        self._usage, self._seconds = Usage(), 0.0
+        self._meter, self._seconds = Meter(calls.execution, name), 0.0
         self._columns: dict[str, Any] = {}  # of the current try's row
         self._uses = () if options.uses and interceptor.get() else options.uses  # a test's clock is stopped
         self._activity = activity.Activity(
@@ -95,7 +96,7 @@ class StepCall(Call):
     async def run(self) -> Any:
         """Return the recorded result, or run the step. A synchronous function gets its own thread."""
         try:
-            return await self._run()
+            return _passed_on(await self._run())
         except Skipped:
             return None
         except WORKER_EVENTS as error:
@@ -103,16 +104,23 @@ class StepCall(Call):
                 raise
             raise hide(error) from None
         finally:
-            self._changes.leave()
+            self._leave()
 
     def run_blocking(self) -> Any:
         """Return the recorded result, or run the step in the calling thread."""
         try:
-            return self._run_blocking()
+            return _passed_on(self._run_blocking())
         except Skipped:
             return None
         finally:
-            self._changes.leave()
+            self._leave()
+
+    def _leave(self) -> None:
+        """Charge a try that has no recorded outcome. A suspended task keeps its place in a limit's line."""
+        self._changes.leave()
+        _passed_on(sys.exception())
+        if self._meter.is_open:
+            charge(self._execution, self._meter.close())
 
     async def _run(self) -> Any:
         while (entry := await self._calls.outcome(self)) is not None:
@@ -241,10 +249,13 @@ class StepCall(Call):
         execution, seconds, pause = self._execution, self._options.timeout, 0.0
         while True:
             for delay in self._delays(pause):
-                await (asyncio.sleep(delay) if delay else execution.on_loop(self._prepare()))
+                await (asyncio.sleep(delay) if delay else execution.on_loop(self._prepare(self._rest())))
             try:
                 with self._attempt(asyncio.current_task()) as function:
-                    return await (_called(function) if seconds is None else self._within(seconds, function))
+                    called = (
+                        _called(function, self._meter) if seconds is None else self._within(seconds, function)
+                    )
+                    return self._meter.count(await called)
             except Exception as error:
                 pause = self._retry_pause(error)
             await execution.on_loop(execution.journal.flush())
@@ -256,16 +267,15 @@ class StepCall(Call):
                 if delay:
                     threading.Event().wait(delay)
                 else:
-                    execution.blocking(self._prepare())
+                    execution.blocking(self._prepare(self._rest()))
             try:
                 with self._attempt(threading.current_thread()) as function, loop_hooks.paused():
                     if seconds is None:
-                        return threads.completed(function)
-                    if wait(
-                        [future := threads.in_thread(partial(threads.completed, function))], seconds
-                    ).not_done:
+                        return self._meter.count(threads.completed(function))
+                    future = self._meter.thread = threads.in_thread(partial(threads.completed, function))
+                    if wait([future], seconds).not_done:
                         raise TimeoutError(self._report_timeout())
-                    return future.result()
+                    return self._meter.count(future.result())
             except Exception as error:
                 pause = self._retry_pause(error)
             execution.blocking(execution.journal.flush())
@@ -292,12 +302,27 @@ class StepCall(Call):
     def _needs_admission(self) -> bool:
         return self._execution.has_budget or bool(self._uses)
 
-    async def _prepare(self) -> None:
-        execution, uses = self._execution, self._uses
+    async def _prepare(self, rest: Callable[[], object]) -> None:
+        execution, uses, meter = self._execution, self._uses, self._meter
         await execution.prepare_effect()
         if self._needs_admission:
-            self._columns = {"permit": execution.journal.new_key()} if uses else {}
-            await admission.admit(execution, uses, self._columns.get("permit"))
+            meter.permit = execution.journal.new_key() if uses else None
+            if await admission.admit(execution, self, uses, meter.permit, rest) and uses:
+                meter.follow()
+
+    def _rest(self) -> Callable[[], object]:
+        """Return a function that suspends the task if it has nothing to do but wait for limits."""
+        calls, execution = self._calls, self._execution
+        if scheduler := calls.scheduler():
+            return partial(asyncio.get_running_loop().call_soon_threadsafe, scheduler.wake)
+
+        def suspend() -> None:
+            if not (execution.interruption or any(loop.is_running() for loop in [*calls.schedulers])):
+                execution.awaits_limit, calls.waits.suspended = True, list(calls.waits.all)
+                execution.stalls.watch_exit()
+                execution.interruption = Suspended()
+
+        return suspend
 
     async def _within(self, seconds: float, function: partial[Any]) -> Any:
         loop, step, worker, why = asyncio.get_running_loop(), self._activity, self._execution.worker, ""
@@ -316,7 +341,7 @@ class StepCall(Call):
         alarm = loop.call_later(seconds, expire)
         try:
             async with asyncio.timeout(None) as timeout:
-                return await _called(function)
+                return await _called(function, self._meter)
         except (TimeoutError, asyncio.CancelledError) as error:
             # Before Python 3.11.3, a timeout during a clean-up raises `CancelledError`.
             if (
@@ -362,14 +387,12 @@ class StepCall(Call):
         execution, key, test = self._execution, self.identity.key, interceptor.get()
         execution.check()
         execution.has_run_step, self._activity.runner = True, runner
+        meter = self._meter
+        meter.is_open, self._activity.abandon = True, meter.abandon
+        meter.usage.arguments = (*self._function.args, *self._function.keywords.values())
         execution.worker.activity.steps.append(self._activity)
         step = RunningStep(
-            key,
-            self.name,
-            self._idempotency_key,
-            self._usage,
-            partial(execution.emit, key, self.name),
-            execution.history,
+            key, self.name, self._idempotency_key, meter.usage, partial(self._emit, meter), execution.history
         )
         prices.load_soon()
         records = (
@@ -384,12 +407,24 @@ class StepCall(Call):
         try:
             with _span(self.name):
                 yield self._function if test is None else test.step_function(self.name, self._function)
+        except BaseException as error:
+            meter.count(None, error)
+            raise
         finally:
-            step.emit = None  # a thread that has timed out may still be running
             running_step.reset(tokens[0])
             activity.current.reset(tokens[1])
             execution.worker.activity.steps.remove(self._activity)
             self._seconds = (execution.elapsed_us() - start_us) / SECOND_US
+
+    def _emit(self, meter: Meter, chunk: bytes) -> None:
+        """Stream a chunk, or stop a thread whose result is no longer wanted."""
+        meter.has_emitted = True
+        if meter.is_abandoned or meter.was_interrupted:
+            raise asyncio.CancelledError
+        if self._execution.worker.lost and asyncio._get_running_loop() is not self._execution.worker.loop:
+            self._execution.interrupt(StaleLease())
+        if meter.is_open:
+            self._execution.emit(self.identity.key, self.name, chunk)
 
     def _idempotency_key(self) -> str:
         """Return the step's idempotency key, which derives from its arguments.
@@ -433,8 +468,6 @@ class StepCall(Call):
         execution, call = self._execution, self.identity
         is_cancelled = isinstance(error, asyncio.CancelledError)
         if error is not None and (execution.is_over or not self._is_own(error)):
-            execution.add_prices(self._usage)
-            self._record_costs([self._usage.fields])
             raise error
         changes = self._changes.find()
         call.check = self._changes.check()
@@ -445,7 +478,6 @@ class StepCall(Call):
             is_final = self._options.retries is not None or isinstance(error, self._options.no_retry)
             failure = events.Raised(call, was_cancelled, changes, is_final)
             return self._append(failure, describe_error(error), error), None
-        self._usage.complete_from(value)
         try:
             output, types, result = codec.dump(value, values.return_hint(self._function.func))
         except InvalidValue as invalid:
@@ -457,20 +489,22 @@ class StepCall(Call):
         return entry, result
 
     def _append(self, event: events.Event, output: Any, error: BaseException | None = None) -> Entry:
-        self._execution.add_prices(self._usage)
-        columns = {"kind": "step", "duration_seconds": self._seconds, **self._usage.fields, **self._columns}
-        self._columns = {}
+        *others, own = self._meter.close() or [{}]  # a row has only one model
+        columns = {"kind": "step", "duration_seconds": self._seconds, **own, **self._columns}
+        self._columns, self._meter = {}, Meter(self._execution, self.name)
         if error is not None:
             self._execution.emit(self.identity.key, self.name, None)
             columns["error"] = truncate_error(f"{type(error).__name__}: {text_of(error)}")
-        self._record_costs([])
+        for row in others:
+            self._execution.journal.add({"key": self._execution.journal.new_key(), "name": "cost", **row})
         return self._execution.history.append(event, self.name, output, **columns)
 
-    def _record_costs(self, costs: list[dict[str, Any]]) -> None:
-        """Record `costs` and those of the step's other models, because a row has only one model."""
-        journal, usage, self._usage = self._execution.journal, self._usage, Usage()
-        for fields in filter(None, (*costs, *usage.other_models.values())):
-            journal.add({"key": journal.new_key(), "name": "cost", **fields})
+
+def _passed_on(outcome: Any) -> Any:
+    """Return a step's result or exception, and keep a step around it from being charged for it again."""
+    if outer := running_step.get():
+        outer.usage.exclude(outcome)
+    return outcome
 
 
 def _span(name: str) -> AbstractContextManager[object]:
@@ -478,10 +512,14 @@ def _span(name: str) -> AbstractContextManager[object]:
     return getattr(spans, "step_span", nullcontext)(name)
 
 
-async def _called(function: partial[Any]) -> Any:
+async def _called(function: partial[Any], meter: Meter) -> Any:
     if type(function.func) is FunctionType and function.func.__code__.co_flags & inspect.CO_COROUTINE:
         return await function()
-    value = function() if is_async(inspect.unwrap(function.func)) else await threads.from_thread(function)
+    if is_async(inspect.unwrap(function.func)):
+        value = function()
+    else:
+        meter.thread = threads.in_thread(function)
+        value, meter.thread = await threads.from_thread(meter.thread), None
     if step := activity.current.get():
         step.runner = asyncio.current_task()
     return await value if inspect.isawaitable(value) else value

@@ -19,14 +19,13 @@ def completed(function: Callable[[], Any]) -> Any:
     return asyncio.run(value) if inspect.iscoroutine(value) else value
 
 
-async def from_thread(function: Callable[[], Any]) -> Any:
-    """Await the result of a function that runs in a new thread."""
+async def from_thread(future: Future[Any]) -> Any:
+    """Await the result of a function that `in_thread` has started."""
 
     def discard(done: Future[Any]) -> None:  # a lambda may have returned a coroutine
         if not (done.cancelled() or done.exception()) and inspect.iscoroutine(result := done.result()):
             result.close()
 
-    future = in_thread(function)
     try:
         return await asyncio.wrap_future(future)
     except asyncio.CancelledError:

@@ -3,158 +3,146 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
 from contextvars import ContextVar
-from dataclasses import dataclass, field
-from functools import cache, cached_property, reduce
-from typing import Any, Final
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final, SupportsFloat
+
+from msgspec.structs import asdict, replace
 
 from tessera.core.limits import MODEL_CHARS_MAX
 from tessera.durable import prices
 from tessera.durable.history.branches import Branch
+from tessera.durable.history.entries import Row
 from tessera.durable.history.log import History
 from tessera.durable.history.replay import Replay
-from tessera.worker import reports
+from tessera.durable.model_calls import ModelCall, calls_in
+from tessera.durable.usage_formats import find
 
-# For each API, the counts that add up to the total.
-_COUNTS: Final = {
-    "input_tokens": (
-        ["input_tokens"],
-        ["prompt_tokens"],
-        ["prompt_token_count", "tool_use_prompt_token_count"],
-    ),
-    "output_tokens": (
-        ["output_tokens"],
-        ["completion_tokens"],
-        ["candidates_token_count", "thoughts_token_count"],
-    ),
-}
-_CACHED: Final = {
-    "cache_read_input_tokens": "cache_read_tokens",
-    "cache_creation_input_tokens": "cache_write_tokens",
-    "prompt_tokens_details.cached_tokens": "cache_read_tokens",
-    "input_tokens_details.cached_tokens": "cache_read_tokens",
-    "cached_content_token_count": "cache_read_tokens",
-}
+_AMOUNTS: Final = ("cost_usd", "input_tokens", "output_tokens")
 
 
-@dataclass
 class Usage:
-    """The tokens and cost of a step.
+    """The model calls of one try of a step. Each is priced alone, because prices depend on a call's size.
 
     Attributes:
-        fields: The amounts of the model that was called last, named as in `record_steps`.
-        other_models: The same fields for each other model that the step called, by its name.
-        cached: How many of the input tokens in `fields` were read from or written to a prompt cache.
+        on_late_call: Set once the try has ended. It gets the amounts that a thread reports after that.
+        arguments: The step's arguments. A response among them costs nothing to return.
     """
 
-    fields: dict[str, Any] = field(default_factory=dict)
-    other_models: dict[str, dict[str, Any]] = field(default_factory=dict)
-    cached: dict[str, int] = field(default_factory=dict)
+    on_late_call: Callable[[list[Row]], None] | None = None
+
+    def __init__(self) -> None:
+        self.arguments: tuple[object, ...] = ()
+        self._calls: deque[ModelCall] = deque()  # not charged yet
+        self._counted: list[tuple[object, tuple[int, int]]] = []  # the id and tokens of each response
+        self._given: ModelCall | None = None  # the last amounts that were reported as numbers
 
     def add(
-        self, usd: float | None, model: str | None, input_tokens: int | None, output_tokens: int | None
+        self,
+        cost: object,
+        model: str | None,
+        input_tokens: int | None,
+        output_tokens: int | None,
+        provider: str | None,
     ) -> None:
-        """Add one LLM call's tokens and cost. If `model` is None, they count towards the last model."""
-        if model:
-            model = model[:MODEL_CHARS_MAX]
-            if (last := self.fields.get("model", model)) != model:
-                self.other_models[last], self.fields = self.fields, self.other_models.pop(model, {})
-        amounts = (
-            ("cost_usd", usd, float),
-            ("input_tokens", input_tokens, int),
-            ("output_tokens", output_tokens, int),
-        )
-        for name, amount, convert in amounts:
-            if amount is not None:
-                if not 0 <= amount < math.inf:
+        """Count a response, or one call's dollars and tokens. The model defaults to the last one."""
+        if cost is None or isinstance(cost, SupportsFloat):
+            usd = None if cost is None else float(cost)
+            for name, amount in zip(_AMOUNTS, (usd, input_tokens, output_tokens), strict=True):
+                if amount is not None and not 0 <= amount < math.inf:
                     raise ValueError(f"{name} must be a finite number of at least 0, not {amount}")
-                self.fields[name] = self.fields.get(name, 0) + convert(amount)
-        if model:
-            self.fields["model"] = model
-
-    def complete_from(self, response: object) -> None:
-        """Fill in missing tokens, cost and model from an OpenAI, Anthropic, Gemini or LiteLLM response."""
-        if (usage := _part(response, "usage")) is None and (
-            usage := _part(response, "usage_metadata")
-        ) is None:
-            kind = _part(response, "object")
-            if not self.fields and isinstance(kind, str) and kind == "chat.completion":
-                _warn_of_missing_usage()
-            return
-        if "input_tokens" not in self.fields:
-            self.cached = {
-                name: count
-                for path, name in _CACHED.items()
-                if _is_count(count := reduce(_part, path.split("."), usage)) and count
-            }
-        for name, spellings in _COUNTS.items():
-            found = (
-                [count for part in parts if _is_count(count := _part(usage, part))] for parts in spellings
+            model = model[:MODEL_CHARS_MAX] if model else self._given.model if self._given else None
+            tokens = (None if each is None else int(each) for each in (input_tokens, output_tokens))
+            self._given = ModelCall(model, next(tokens), next(tokens), usd)
+            self._append([_priced(self._given, provider)])
+        elif calls := calls_in(cost, model, provider):
+            self._add_response(cost, calls)
+        else:
+            raise TypeError(
+                f"a cost must be dollars or a model's response with its usage, not {type(cost).__name__}"
             )
-            if totals := [sum(counts) for counts in found if counts]:
-                cached = _uncounted_input(usage) if name == "input_tokens" else 0
-                self.fields.setdefault(name, next(filter(None, totals), 0) + cached)
-        cost = _part(_part(response, "_hidden_params"), "response_cost")
-        if isinstance(cost, float) and 0 < cost < math.inf:  # LiteLLM may report 0 for an unknown price
-            self.fields.setdefault("cost_usd", float(cost))
-        for model in (_part(response, "model"), _part(response, "model_version")):
-            if self.fields and isinstance(model, str) and model:
-                self.fields.setdefault("model", model[:MODEL_CHARS_MAX])
 
-    def add_prices(self) -> list[str]:
-        """Fill in the missing costs from list prices, and return the models that have none."""
-        unpriced = []
-        for fields in (self.fields, *self.other_models.values()):
-            tokens = {name: fields[name] for name in _COUNTS if fields.get(name)}
-            if tokens and "cost_usd" not in fields:
-                cached = self.cached if fields is self.fields else {}
-                if (
-                    "model" in fields
-                    and (cost := prices.usd(fields["model"], **tokens, **cached)) is not None
-                ):
-                    fields["cost_usd"] = cost
-                else:
-                    unpriced.append(fields.get("model", "(not named)"))
-        return unpriced
+    def add_outcome(self, outcome: object) -> None:
+        """Count the calls in the step's result or exception, except those that were counted already."""
+        if any(outcome is each for each in self.arguments):
+            return
+        given, is_error = self._given, isinstance(outcome, BaseException)
+        found = calls_in(outcome, given.model if given else None)
+        if not (calls := [call for call in found if not self._was_counted(outcome, call)]):
+            return
+        if given is None or (is_error and given.output_tokens not in (None, calls[0].output_tokens)):
+            self._add_response(outcome, calls)
+        elif self._calls:  # the numbers describe this response, which supplies only what they lack
+            known = {name: value for name, value in asdict(given).items() if value is not None}
+            is_same = _tokens(replace(calls[0], **known)) == _tokens(calls[0])
+            if is_same or self._calls[-1].cost_usd is None:
+                self._calls[-1] = _priced(
+                    replace(calls[0], **({} if is_same else {"cost_usd": None}) | known)
+                )
+
+    def exclude(self, outcome: object) -> None:
+        """Do not count the outcome of a step inside this one again, if this step passes it on."""
+        self._counted += [(find(outcome, "id"), _tokens(call)) for call in calls_in(outcome)]
+
+    def _was_counted(self, response: object, call: ModelCall) -> bool:
+        ids = [each for each, tokens in self._counted if tokens == _tokens(call)]
+        return bool(ids) and (None in ids or find(response, "id") in (None, *ids))
+
+    def add_unknown(self) -> bool:
+        """Count a call of unknown cost and return True, unless the step has reported some call."""
+        if is_silent := not (self._given or self._counted):
+            self._add_response(None, [ModelCall()])
+        return is_silent
+
+    def take_rows(self) -> list[Row]:
+        """Remove the calls, and return their sums for each model, with the unpriced calls apart."""
+        rows: dict[tuple[object, bool], Row] = {}
+        with suppress(IndexError):  # another thread may take some, too
+            while self._calls:
+                call = self._calls.popleft()
+                key = call.model, call.cost_usd is None
+                row = rows[key] = rows.pop(key, {"model": call.model} if call.model else {})
+                amounts = ((name, getattr(call, name)) for name in _AMOUNTS)
+                row |= {name: row.get(name, 0) + amount for name, amount in amounts if amount is not None}
+        return [*rows.values()]
+
+    def _add_response(self, response: object, calls: list[ModelCall]) -> None:
+        self._counted += [(find(response, "id"), _tokens(call)) for call in calls]
+        # The store ignores a row without any amount.
+        self._append([replace(call, input_tokens=call.input_tokens or 0) for call in calls])
+
+    def _append(self, calls: list[ModelCall]) -> None:
+        self._calls.extend(calls)
+        if self.on_late_call is not None:
+            self.on_late_call(self.take_rows())
 
 
-@cache
-def _warn_of_missing_usage() -> None:
-    reports.log.warning(
-        "A step returned a chat completion without usage, so costs, budgets and token limits do not count "
-        'it. For a streamed call, pass stream_options={"include_usage": True}'
+def _priced(call: ModelCall, provider: str | None = None) -> ModelCall:
+    if call.cost_usd is not None or not (call.model and (call.input_tokens or call.output_tokens)):
+        return call
+    sent, received = _tokens(call)
+    return replace(
+        call, cost_usd=prices.usd(call.model, provider=provider, input_tokens=sent, output_tokens=received)
     )
 
 
-def _uncounted_input(usage: object) -> int:
-    """Return the cached tokens that Anthropic leaves out of `input_tokens`. `prompt_tokens` includes them."""
-    if _part(usage, "prompt_tokens"):
-        return 0
-    counts = (_part(usage, name) for name in ("cache_read_input_tokens", "cache_creation_input_tokens"))
-    return sum(filter(_is_count, counts))
-
-
-def _is_count(value: object) -> bool:
-    return type(value) is int and 0 <= value < 2**31
-
-
-def _part(value: object, name: str) -> Any:
-    try:
-        return value.get(name) if isinstance(value, Mapping) else getattr(value, name, None)
-    except Exception:  # a property can raise anything, which must not discard the step's result
-        return None
+def _tokens(call: ModelCall) -> tuple[int, int]:
+    return call.input_tokens or 0, call.output_tokens or 0
 
 
 @dataclass
 class RunningStep:
-    """A step whose function is running. `emit` takes a chunk as JSON, and is None once the try has ended."""
+    """A step whose function is running. `emit` takes a chunk as JSON."""
 
     key: str
     name: str
     idempotency_key: Callable[[], str]
     usage: Usage
-    emit: Callable[[bytes], None] | None
+    emit: Callable[[bytes], None]
     history: History
 
     @cached_property

@@ -95,6 +95,8 @@ class ApplicationMethods:
         permit: str | None = None,
         budget_usd: float | None = None,
         budget_tokens: int | None = None,
+        join_line: bool = False,
+        hold: bool = False,
     ) -> models.StepAdmission:
         """Ask whether the workflow's budget and the shared limits let a step start.
 
@@ -106,6 +108,8 @@ class ApplicationMethods:
                 until `record_steps` gets this name, or the lease ends.
             budget_usd: Give the task a budget in dollars, unless it has a budget.
             budget_tokens: Give the task a budget in tokens, unless it has a budget.
+            join_line: Take turns with other tasks. `update_waits` can suspend the task until its turn.
+            hold: Keep the permit for `heartbeat_seconds` even if the lease ends.
 
         Returns:
             `may_start`, or else `is_over_budget` or the `wait_seconds` until a limit opens, if known.
@@ -120,6 +124,7 @@ class ApplicationMethods:
             fencing_token=fencing_token,
             uses=list(uses),
             permit=permit,
+            **({"join_line": join_line, "hold": hold} if join_line or hold else {}),
             budget_usd=budget_usd,
             budget_tokens=budget_tokens,
         )

@@ -123,6 +123,32 @@ class StepMethods:
         """
         return _joined(self._call_raw("step_blob", task_id=task_id, sha256=sha256))
 
+    def record_costs(
+        self,
+        task_id: str,
+        fencing_token: int,
+        costs: Iterable[Mapping[str, Any]] = (),
+        *,
+        hold: str | None = None,
+    ) -> models.StepsRecorded:
+        """Record what steps have spent, even after their lease has ended. This is safe to repeat.
+
+        Args:
+            task_id: The task's id.
+            fencing_token: The token of the lease under which the steps started.
+            costs: Dicts with a `key`, and optionally `model`, `input_tokens`, `output_tokens`, `cost_usd`
+                and `permit`, as for `record_steps`.
+            hold: A permit whose step is still running. It counts for another `heartbeat_seconds`.
+
+        Returns:
+            The keys that were already charged, in `existing`.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        rows = [dict(cost) for cost in costs]
+        return self._call("record_costs", task_id=task_id, fencing_token=fencing_token, costs=rows, hold=hold)
+
     def update_waits(
         self,
         task_id: str,
@@ -134,6 +160,7 @@ class StepMethods:
         questions: Iterable[Mapping[str, Any]] | None = None,
         mailboxes: Iterable[Mapping[str, Any]] = (),
         await_budget: bool = False,
+        await_limit: bool = False,
         reset_failures: bool = False,
         suspend: bool = False,
         wake_in: float | None = None,
@@ -155,6 +182,7 @@ class StepMethods:
             mailboxes: The mailboxes that the task waits for. Each is a dict with a `name`, the number of the
                 last message received from it as `after`, and optionally a JSON `schema`.
             await_budget: With `suspend`, wait only until a person has raised the task's spent budget.
+            await_limit: With `suspend`, also wake the task for its turn in a line that it has joined.
             reset_failures: Set the task's failure count to 0.
             suspend: End the lease without counting a failure. The task becomes ready when one of `groups` has
                 no unfinished child, a question is answered, or `wake_in` has passed.
@@ -183,6 +211,7 @@ class StepMethods:
             questions=None if questions is None else [dict(question) for question in questions],
             mailboxes=[dict(mailbox) for mailbox in mailboxes],
             await_budget=await_budget,
+            **({"await_limit": True} if await_limit else {}),  # an older service rejects the field
             reset_failures=reset_failures,
             suspend=suspend,
             wake_in=wake_in,

@@ -15,7 +15,7 @@ from tessera.core.limits import REASON_BYTES_MAX, SECOND_US, WORKER_PAUSE_SECOND
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
-from tessera.limits import reservations, resources, waiting
+from tessera.limits import lines, reservations, resources, waiting
 from tessera.limits.resources import TOGETHER
 from tessera.limits.rows import LimitStateRow
 from tessera.limits.rules import Rules, SharedRules
@@ -269,6 +269,7 @@ def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits
         held_back=waiting.held_back(tx, queue),
         next=after,
         shared=matching_limits(tx, queue.queue),
+        steps=lines.counts(tx, queue.queue),
     )
 
 

@@ -147,5 +147,33 @@ class PermitUsage(Row, frozen=True):
     running: int
     started: int
     first_started_at: int
-    ended: int
+    first_ended_at: int
+    average_tokens: int | None
     tokens: int
+
+
+class Place(Row, frozen=True):
+    """A task's place in the line for a shared limit."""
+
+    resource: str
+    serial: int
+    permit: str
+    tenant: str
+    priority: int
+    turn: int
+    joined_at: int
+    due_at: int
+    is_waiting: int
+
+    @property
+    def order(self) -> tuple[int, ...]:
+        """The sort key of the line."""
+        return -self.priority, self.turn, self.joined_at, self.serial
+
+
+class PermitCounts(Row, frozen=True):
+    """The running steps of a resource, and the tasks in its line."""
+
+    resource: str
+    running: int
+    waiting: int

@@ -13,7 +13,7 @@ from tessera.core.errors import Forbidden, NotFound
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
-from tessera.limits import shared_usage
+from tessera.limits import lines, shared_usage
 from tessera.limits.rows import SharedLimitRow
 from tessera.limits.rules import Rule, SharedRules
 from tessera.limits.shared_usage import SharedResources, SharedUsage
@@ -93,6 +93,7 @@ def shared_limits(
         limits=[shown(row) for row in tx.all("shared_limits_page")],
         used=[_used(name, usage, tx.now) for name, usage in shared.usages.items()],
         next=after,
+        steps=lines.counts(tx),
     )
 
 

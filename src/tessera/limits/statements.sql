@@ -559,28 +559,90 @@ order by t.serial;
 
 -- name: permit_usage
 -- row: PermitUsage
--- Count the permits of a resource. A permit is running until it is returned or its lease ends.
+-- Count the permits of a resource. A permit is running until it is returned, or neither held nor under a live lease.
 select count(case when p.permit = :permit then 1 end) as is_held,
-  count(case when p.ended_at is null and exists (
+  count(case when p.ended_at is null and (p.held_until > :now or exists (
     select 1 from tasks t cross join leases h on h.serial = t.serial
-    where t.serial = p.serial and t.attempts = p.attempt and h.expires_at > :now) then 1 end) as running,
+    where t.serial = p.serial and t.attempts = p.attempt and h.expires_at > :now)) then 1 end) as running,
   count(case when p.started_at > :since then 1 end) as started,
   coalesce(min(case when p.started_at > :since then p.started_at end), 0) as first_started_at,
-  count(case when p.ended_at > :since then 1 end) as ended,
+  coalesce(min(case when p.ended_at > :since then p.ended_at end), 0) as first_ended_at,
+  cast(round(avg(p.tokens)) as bigint) as average_tokens,
   cast(coalesce(sum(case when p.ended_at > :since then p.tokens end), 0) as bigint) as tokens
 from permits p where p.resource = :resource;
 
 -- name: insert_permit
 -- Give a step a permit for a resource.
-insert into permits (resource, permit, serial, attempt, started_at) values (:resource, :permit, :serial, :attempt, :now);
+insert into permits (resource, permit, serial, attempt, started_at, held_until)
+values (:resource, :permit, :serial, :attempt, :now, :held_until);
+
+-- name: hold_permit
+-- Keep a step's permits running, whether or not its lease has ended.
+update permits set held_until = :held_until where permit = :permit and serial = :serial;
 
 -- name: end_permit
--- Return a step's permits, and record its tokens.
-update permits set ended_at = coalesce(server_now, :now), tokens = :tokens
-where permit = :permit and serial = :serial and ended_at is null;
+-- Return a step's permits, and add to its tokens.
+update permits set ended_at = coalesce(ended_at, coalesce(server_now, :now)), tokens = coalesce(tokens, 0) + :tokens
+where permit = :permit and serial = :serial;
 
 -- name: forget_permits
--- Delete the permits of a resource that are not running and have not been for a minute.
-delete from permits where resource = :resource and coalesce(ended_at, started_at) <= :since
-  and (ended_at is not null or not exists (
+-- Delete the permits of a resource that have not been running for a minute. The last to end stays, as an estimate of tokens.
+delete from permits where resource = :resource and coalesce(ended_at, held_until, started_at) <= :since
+  and (ended_at < (select max(p.ended_at) from permits p where p.resource = :resource) or ended_at is null and not exists (
     select 1 from tasks t where t.serial = permits.serial and t.attempts = permits.attempt and t.state = 1));
+
+-- name: line_front
+-- row: Place
+-- List the first unfinished tasks that wait for a resource, except those that have missed their call.
+select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting
+from places w cross join tasks t on t.serial = w.serial
+where w.resource = :resource and w.is_waiting = 1 and w.due_at > :overdue and t.state < 3
+order by w.priority desc, w.turn, w.joined_at, w.serial limit :limit;
+
+-- name: place_of_task
+-- row: Place
+-- Get a task's place in the line for a resource.
+select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting
+from places w where w.serial = :serial and w.resource = :resource;
+
+-- name: next_due_place
+-- row: Place
+-- Get the place for which a task must ask again first.
+select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting
+from places w where w.serial = :serial and w.is_waiting = 1 and w.due_at > :overdue order by w.due_at, w.resource limit 1;
+
+-- name: last_turn_of_tenant
+-- row: Scalar
+-- Get the turn of a tenant's last unfinished task in a line.
+select w.turn as value from places w cross join tasks t on t.serial = w.serial
+where w.resource = :resource and w.tenant = :tenant and t.state < 3 order by w.turn desc limit 1;
+
+-- name: save_place
+-- Add a task to a line, or update its place.
+insert into places (resource, serial, permit, tenant, priority, turn, joined_at, due_at, is_waiting)
+values (:resource, :serial, :permit, :tenant, :priority, :turn, :joined_at, :due_at, :is_waiting)
+on conflict (serial, resource) do update set permit = excluded.permit, due_at = excluded.due_at, is_waiting = excluded.is_waiting;
+
+-- name: call_place
+-- Record that a task's turn has come.
+update places set due_at = :due_at where serial = :serial and resource = :resource;
+
+-- name: leave_line
+-- Delete a task's place in a line, and all places that were due before `due_at`.
+delete from places where (serial = :serial and resource = :resource) or due_at < :due_at;
+
+-- name: withdraw_place
+-- Delete the places of a step that has ended without starting.
+delete from places where serial = :serial and permit = :permit;
+
+-- name: permit_counts
+-- row: PermitCounts
+-- Count the running steps and the waiting tasks of the busiest resources, in one queue or (for 0) in all.
+select u.resource, count(case when u.is_waiting = 0 then 1 end) as running, count(case when u.is_waiting = 1 then 1 end) as waiting
+from (
+  select p.resource, t.queue, 0 as is_waiting from permits p cross join tasks t on t.serial = p.serial
+  where p.ended_at is null and (p.held_until > :now or t.attempts = p.attempt and t.state = 1)
+  union all
+  select w.resource, t.queue, 1 from places w cross join tasks t on t.serial = w.serial
+  where w.is_waiting = 1 and w.due_at > :overdue and t.state < 3) u
+where :queue in (0, u.queue) group by u.resource order by count(*) desc, u.resource limit :limit;

@@ -255,6 +255,16 @@ class InUse(Answer, frozen=True):
     reason: str | None
 
 
+class StepUsage(Answer, frozen=True):
+    """How the steps of durable tasks use a shared limit."""
+
+    resource: str
+    running: int
+    """The number of running steps."""
+    waiting: int
+    """The number of tasks with a step that waits for the limit."""
+
+
 class Limits(Answer, frozen=True):
     """A queue's limits, current usage and pauses.
 
@@ -269,6 +279,8 @@ class Limits(Answer, frozen=True):
     held_back: int
     next: str | None
     shared: list[SharedLimit] = []
+    steps: list[StepUsage] = []
+    """The 100 resources that steps use and wait for most."""
 
 
 class AskSharedLimits(Model, frozen=True):
@@ -293,6 +305,8 @@ class SharedLimits(Answer, frozen=True):
     limits: list[SharedLimit]
     used: list[InUse]
     next: str | None
+    steps: list[StepUsage] = []
+    """The 100 resources that steps use and wait for most."""
 
 
 class Queues(Answer, frozen=True):

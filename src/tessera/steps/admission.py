@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 from tessera.access.grants import Caller
 from tessera.core.errors import InvalidRequest
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.limits import budgets
 from tessera.limits.permits import Permits
@@ -22,11 +23,15 @@ def start_step(tx: Transaction, runtime: Runtime, caller: Caller, request: Start
     """
     if request.uses and request.permit is None:
         raise InvalidRequest("permit: a step that uses resources needs a name for its permit")
-    task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
     gets_budget = task.budget is None and (request.budget_usd or request.budget_tokens)
     shortage = budgets.Shortage(tx, task)
     needs_permits = request.permit is not None and request.uses and not shortage.is_spent
-    permits = Permits(tx, task, str(request.permit), request.uses) if needs_permits else None
+    permits = (
+        Permits(tx, task, str(request.permit), request.uses, in_line=request.join_line)
+        if needs_permits
+        else None
+    )
     runtime.reach("start_step.read")
 
     if gets_budget:
@@ -38,9 +43,12 @@ def start_step(tx: Transaction, runtime: Runtime, caller: Caller, request: Start
     if shortage.is_spent:
         shortage.ask(tx, runtime.new_id("q_"))
     if permits is not None:
-        permits.write(tx)
+        permits.write(tx, tx.now + round(queue.heartbeat_seconds * SECOND_US) if request.hold else None)
     runtime.reach("start_step.written")
     wait_seconds = permits.wait_seconds if permits else None
     return StepAdmission(
-        not shortage.is_spent and wait_seconds is None, shortage.is_spent, wait_seconds or None
+        not shortage.is_spent and wait_seconds is None,
+        shortage.is_spent,
+        wait_seconds or None,
+        permits.suspend_after_seconds if permits else None,
     )

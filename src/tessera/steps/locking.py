@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tessera.core.canonical_json import json_text
+from tessera.steps.charges import job_ids
 from tessera.steps.models import RecordSteps, StartStep
 from tessera.storage.hints import Calls, Hints, Planner, Read
 
-_POOLS = dict.fromkeys(("record_steps", "start_step", "append_streams"), "holding")
+_POOLS = dict.fromkeys(("record_steps", "record_costs", "start_step", "append_streams"), "holding")
 
 
 def _reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
@@ -16,6 +17,8 @@ def _reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
         if isinstance(request, RecordSteps):
             keys = json_text([step.key for step in request.steps])
             yield planner.read("steps_keyed", task_id=request.task_id, keys=keys)
+            if ids := job_ids(request.task_id, request.steps):
+                yield planner.read("jobs_among", job_ids=json_text([*ids.values()]))
         elif isinstance(request, StartStep):
             task = planner.recall("task_named", task_id=request.task_id)
             if task is not None and task.budget is not None:
@@ -25,8 +28,8 @@ def _reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
 POSTGRES = Hints(
     pools=_POOLS,
     prefetch=(_reads,),
-    optimistic={"record_steps": lambda request: not any(step.blobs for step in request.steps)},
-    optimistic_writes=frozenset({"insert_step", "insert_job", "charge_budget", "end_permit"}),
-    assumed_empty=frozenset({"steps_keyed"}),
+    optimistic={"record_steps": lambda request: not any(step.blobs or step.permit for step in request.steps)},
+    optimistic_writes=frozenset({"insert_step", "insert_job", "charge_budget"}),
+    assumed_empty=frozenset({"steps_keyed", "jobs_among"}),
 )
 D1 = Hints(pools=_POOLS)

@@ -73,6 +73,31 @@ class RecordSteps(Model, frozen=True):
     steps: Annotated[list[NewStep], Meta(min_length=1, max_length=limits.STEPS_PER_RECORD_MAX)]
 
 
+class StepCost(Model, frozen=True):
+    """What a step has spent. The fields are those of a recorded step."""
+
+    key: StepKey
+    """Identifies the amounts within their task."""
+    model: StepModel | None = None
+    """The model that the step called."""
+    input_tokens: TokenCount | None = None
+    output_tokens: TokenCount | None = None
+    cost_usd: Amount | None = None
+    permit: StepKey | None = None
+    """The name that `start_step` was given, which ends the step's use of its resources."""
+
+
+class RecordCosts(Model, frozen=True):
+    """A request to record what steps have spent under a lease, which may have ended."""
+
+    task_id: KnownId
+    fencing_token: Token
+    costs: Annotated[list[StepCost], Meta(max_length=limits.STEPS_PER_RECORD_MAX)] = []
+    """The amounts to charge."""
+    hold: StepKey | None = None
+    """A permit whose step is still running. It counts for another `heartbeat_seconds`."""
+
+
 class StepsRecorded(Answer, frozen=True):
     """The result of recording steps.
 
@@ -192,6 +217,10 @@ class StartStep(Model, frozen=True):
     """Give the task a budget in dollars, unless it has a budget."""
     budget_tokens: BudgetTokens | None = None
     """Give the task a budget in tokens, unless it has a budget."""
+    join_line: bool = False
+    """Take turns with other tasks. If the step must wait, its task keeps its place while it is suspended."""
+    hold: bool = False
+    """Keep the permit for `heartbeat_seconds` even if the lease ends. `record_costs` extends that."""
 
 
 class StepAdmission(Answer, frozen=True):
@@ -203,6 +232,8 @@ class StepAdmission(Answer, frozen=True):
     """True if the workflow's budget is spent."""
     wait_seconds: float | None
     """The time until a limit lets the step start, if that is known."""
+    suspend_after_seconds: float | None = None
+    """With `join_line`, how long to keep asking before suspending the task. Null if the task has a lock."""
 
 
 class Rerun(Model, frozen=True):

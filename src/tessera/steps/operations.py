@@ -5,9 +5,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from types import SimpleNamespace
-from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from tessera.access.grants import Caller
@@ -16,16 +15,13 @@ from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.runtime import Runtime
-from tessera.limits import budgets
 from tessera.queue import leases, tasks, transitions
-from tessera.queue.rows import JobRow, TaskRow
-from tessera.queue.token_counts import tokens_in
+from tessera.queue.rows import TaskRow
 from tessera.steps import access, blobs, stored_steps
-from tessera.steps.models import NewStep, ReadSteps, RecordSteps, Steps, StepsRecorded
+from tessera.steps.charges import Charges
+from tessera.steps.models import ReadSteps, RecordSteps, Steps, StepsRecorded
 from tessera.steps.rows import StepBlobRow
 from tessera.storage.port import Transaction
-
-UNKNOWN_MODEL: Final = "unknown"
 
 
 def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordSteps) -> StepsRecorded:
@@ -42,10 +38,12 @@ def record_many(
 ) -> list[StepsRecorded | TesseraError]:
     """Process `record_steps` requests from several callers. A rejection does not affect the others."""
     new = _NewSteps()
-    outcomes = [result_or_error(new.add, tx, runtime, caller, request) for caller, request in requests]
+    outcomes = [result_or_error(new.add, tx, caller, request) for caller, request in requests]
+    calls = new.charges.next_in_line(tx)
     runtime.reach("record_steps.read")
 
     new.write(tx)
+    new.charges.write(tx, calls)
     runtime.reach("record_steps.written")
     return outcomes
 
@@ -55,16 +53,16 @@ class _NewSteps(Struct):
 
     rows: dict[tuple[int, str], SimpleNamespace] = {}  # by task serial and key
     used: dict[tuple[int, str], StepBlobRow] = {}  # by task serial and hash
-    jobs: list[tuple[TaskRow, list[JobRow]]] = []  # the model calls of each request
+    charges: Charges = field(default_factory=Charges)
     recovered: dict[int, TaskRow] = {}  # crashed tasks that have made progress, by serial
 
-    def add(self, tx: Transaction, runtime: Runtime, caller: Caller, request: RecordSteps) -> StepsRecorded:
+    def add(self, tx: Transaction, caller: Caller, request: RecordSteps) -> StepsRecorded:
         """Accept all of a request's new steps, or raise an error and accept none."""
         columns = [stored_steps.columns(step, f"steps[{index}].") for index, step in enumerate(request.steps)]
         task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
         keys = json_text([step.key for step in request.steps])
         known = {row.value for row in tx.all("steps_keyed", task_id=task.task_id, keys=keys)}
-        existing, accepted, jobs = [], [], []
+        existing, accepted = [], []
         used: dict[tuple[int, str], StepBlobRow] = {}
         for index, step in enumerate(request.steps):
             if step.key in known or (task.serial, step.key) in self.rows:
@@ -83,28 +81,18 @@ class _NewSteps(Struct):
         for step, values in accepted:
             row = SimpleNamespace(serial=task.serial, attempt=task.attempts, recorded_at=tx.now, **values)
             self.rows[task.serial, step.key] = row
-            if (step.input_tokens, step.output_tokens, step.cost_usd) != (None, None, None):
-                jobs.append(_job(runtime, task, step, tx.now))
             if task.lapse and queue.max_crashes and step.kind != "internal" and not step.error:
                 self.recovered[task.serial] = task
-        if jobs:
-            self.jobs.append((task, jobs))
+        self.charges.add(tx, task.key_id, task, task.fencing_token, [step for step, _ in accepted])
         return StepsRecorded(existing)
 
     def write(self, tx: Transaction) -> None:
-        """Save the steps, and charge their costs."""
+        """Save the steps."""
         if self.rows:
             tx.save_all("insert_step", list(self.rows.values()))
         for task in self.recovered.values():
             tasks.save(tx, replace(transitions.revised(task), lapse=None))  # progress resets the crash count
             tx.ready(task.queue)  # its worker may now take another crashed task
-        if self.jobs:
-            tx.save_all("insert_job", [job for _, jobs in self.jobs for job in jobs])
-        for task, jobs in sorted(self.jobs, key=lambda pair: pair[0].budget or ""):  # avoids deadlocks
-            usd, tokens = sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(job.usage) for job in jobs)
-            budgets.charge(tx, task, usd, tokens)
-        if ended := [row for row in self.rows.values() if row.permit]:
-            tx.save_any("end_permit", [_ended(row, tx.now) for row in ended])
         for blob in self.used.values():
             blobs.keep(tx, blob)
 
@@ -129,28 +117,3 @@ def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps)
     found = tx.all("step_inputs_between", serial=serial, after=after, last=last) if request.inputs else []
     inputs = {row.number: row.input for row in found}
     return Steps([stored_steps.shown(row, inputs.get(row.number)) for row in rows], last, count < len(sizes))
-
-
-def _ended(row: SimpleNamespace, now: int) -> SimpleNamespace:
-    tokens = min((row.input_tokens or 0) + (row.output_tokens or 0), 2**31)  # their sum must not overflow
-    return SimpleNamespace(permit=row.permit, serial=row.serial, now=now, tokens=tokens)
-
-
-def _job(runtime: Runtime, task: TaskRow, step: NewStep, now: int) -> JobRow:
-    usage = {"input_tokens": step.input_tokens, "output_tokens": step.output_tokens}
-    return JobRow(
-        job=0,  # assigned by the database
-        job_id=runtime.new_id("step_"),
-        serial=task.serial,
-        fencing_token=task.fencing_token,
-        key_id=task.key_id,
-        model=step.model or UNKNOWN_MODEL,
-        status="completed",
-        usage=json_text({name: tokens for name, tokens in usage.items() if tokens is not None}),
-        cost_usd=step.cost_usd,
-        created_at=now,
-        updated_at=now,
-        worker=task.worker,
-        task_id=task.task_id,
-        queue=task.queue,
-    )

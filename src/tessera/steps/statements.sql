@@ -92,3 +92,15 @@ from tasks t cross join task_messages m on m.serial = :serial where t.task_id = 
 insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, sha256, blobs, detail, output)
 values ((select serial from tasks where task_id = :task_id), :number, :size, 1, 1, :now, :key, :name, :kind, :sha256,
         :blobs, :detail, :output);
+
+-- name: jobs_among
+-- row: Text
+-- List the ids in `job_ids` (a JSON array) that model jobs have.
+select m.job_id as value from json_each(:job_ids) j cross join jobs m on m.job_id = j.value;
+
+-- name: awaited_permits
+-- row: Text
+-- List the resources of the unreturned permits in `permits` (a JSON array), if they have a line.
+select p.resource as value from json_each(:permits) j cross join permits p on p.permit = j.value
+where p.ended_at is null and exists (select 1 from places w where w.resource = p.resource)
+order by p.resource;

@@ -37,3 +37,17 @@ select s.number, s.attempt, s.is_inherited, s.recorded_at, s.key, s.name, s.kind
   convert_to(s.detail, 'UTF8') as detail, convert_to(s.output, 'UTF8') as output, s.serial
 from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
   join lateral (select * from steps where serial = j.value order by number desc limit 1) s on true;
+
+-- name: jobs_among
+-- row: Text
+-- List the ids in `job_ids` (a JSON array) that model jobs have.
+select m.job_id as value from json_array_elements_text(cast(:job_ids as json)) j (value)
+  join lateral (select job_id from jobs where job_id = j.value collate "C" limit 1) m on true;
+
+-- name: awaited_permits
+-- row: Text
+-- List the resources of the unreturned permits in `permits` (a JSON array), if they have a line.
+select p.resource as value from permits p
+where p.permit = any (array(select json_array_elements_text(cast(:permits as json))))
+  and p.ended_at is null and exists (select 1 from places w where w.resource = p.resource)
+order by p.resource;

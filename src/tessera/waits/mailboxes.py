@@ -71,7 +71,7 @@ class Mailboxes:
     """The mailboxes that a request of `update_waits` lists. The constructor only reads.
 
     Attributes:
-        awaited: The schema of each mailbox's next message, as JSON for `suspensions.mailboxes_of`.
+        schemas: The schema of each mailbox's next message.
         messages: The next message of each mailbox that has one.
     """
 
@@ -81,7 +81,7 @@ class Mailboxes:
             raise InvalidRequest("mailboxes: two mailboxes have the same name")
         for schema in filter(None, schemas.values()):
             input_schema.validate_schema(schema, "mailboxes: schema")
-        self.awaited = json_text(schemas) if schemas else None
+        self.schemas = schemas
         self._places = [
             SimpleNamespace(serial=task.serial, mailbox=each.name, after=each.after) for each in listed
         ]

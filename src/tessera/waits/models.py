@@ -86,6 +86,8 @@ class UpdateWaits(Model, frozen=True):
     """Enqueue a clean-up task if the task is cancelled during this suspension."""
     traceparent: Annotated[str, Meta(pattern=names.TRACEPARENT_PATTERN)] | None = None
     """The W3C trace context for new children. Default: the request's, or else the task's."""
+    await_limit: bool = False
+    """With `suspend`, also wake the task for its turn in a line that `start_step` has joined."""
 
 
 class WaitGroup(Answer, frozen=True):

@@ -28,3 +28,13 @@ def suspended(tx: Transaction, serials: Iterable[int]) -> set[int]:
 def mailboxes_of(row: WaitsRow | None) -> dict[str, str | None]:
     """Return the schema for each mailbox that a task waits for. Empty unless the task is suspended."""
     return msgspec.json.decode(row.awaited) if row and row.is_suspended and row.awaited else {}
+
+
+def awaited(mailboxes: dict[str, str | None], limit: str | None) -> str | None:
+    """Return the `awaited` column for the schemas of some mailboxes, and the resource of a limit."""
+    return json_text(mailboxes | ({"": limit} if limit else {})) if mailboxes or limit else None
+
+
+def limit_of(row: WaitsRow) -> str | None:
+    """Return the resource whose limit a suspended task waits for, or None."""
+    return mailboxes_of(row).get("")

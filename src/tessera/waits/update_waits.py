@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+from msgspec.structs import replace
+
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import StaleLease
@@ -12,7 +14,7 @@ from tessera.core.models import raw
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.timestamps import rfc3339
-from tessera.limits import budgets
+from tessera.limits import budgets, lines
 from tessera.queue import cancelled_jobs, event_log, leases, tasks, transitions
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
@@ -34,6 +36,12 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
     task, is_repeat = _task(tx, caller, request)
     if is_repeat:
         request = UpdateWaits(request.task_id, request.fencing_token, groups=request.groups)
+    limit = None
+    if request.await_limit:
+        limit, seconds = lines.next_due(tx, task)
+        request = replace(
+            request, wake_in=seconds if request.wake_in is None else min(seconds, request.wake_in)
+        )
     children = GroupChanges(tx, runtime, caller, task, request)
     questions = QuestionChanges(tx, runtime, task, request.questions)
     answers = [
@@ -62,7 +70,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
         event_log.note(tx, "failures_reset", task, caller.key_id)
     if request.suspend or request.children or questions.new:
         attempt = task.attempts if request.suspend else None
-        awaited = suspensions.FOR_BUDGET if shortage else mailboxes.awaited
+        awaited = suspensions.FOR_BUDGET if shortage else suspensions.awaited(mailboxes.schemas, limit)
         cleanup = int(request.needs_cleanup)
         tx.write("save_waits", serial=task.serial, attempt=attempt, needs_cleanup=cleanup, awaited=awaited)
     if request.suspend:

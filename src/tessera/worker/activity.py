@@ -39,6 +39,7 @@ class Activity:
         steps: For a handler, its running steps in the order in which they started.
         time_out: For a handler, fails the attempt with the given error.
         leave_thread: For a synchronous handler, ends the attempt as if it had raised the given exception.
+        abandon: For a step, called if its attempt ends first.
         delayed_seconds: The time for which other code has blocked a step's event loop.
     """
 
@@ -49,6 +50,7 @@ class Activity:
     steps: list[Activity] = field(default_factory=list)
     time_out: Callable[[str], object] = str
     leave_thread: Callable[[BaseException], object] = str
+    abandon: Callable[[], object] = str
     delayed_seconds: float = 0.0
 
     def position(self, thread: threading.Thread | None = None) -> str:

@@ -112,6 +112,8 @@ class Attempt:
             held.when_progressed, held.is_patient = None, False
             self.context.activity.time_out, self.context.activity.runner = str, None
             self.context.activity.leave_thread = str
+            for step in self.context.activity.steps.copy():
+                step.abandon()
             self._timer.cancel(self._abandon)
             self._timer.cancel(self._beat)
             if self._heartbeat is not None:

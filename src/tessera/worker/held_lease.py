@@ -14,7 +14,7 @@ from functools import partial
 from math import inf
 from typing import Any, Final, TypeVar
 
-from msgspec import Struct, structs
+from msgspec import Struct, field, structs
 
 from tessera import models
 from tessera.client import AsyncTessera
@@ -23,6 +23,7 @@ from tessera.core.limits import CHILDREN_PER_SPLIT_MAX, SECOND_US
 from tessera.core.names import LAPSED
 from tessera.core.runtime import Runtime
 from tessera.worker import children
+from tessera.worker.background import Background
 from tessera.worker.batches import TRANSIENT_ERRORS, UNKNOWN_OPERATION, Batcher
 from tessera.worker.free_slots import Slot
 from tessera.worker.lease_clock import StoreClock, deadline_us
@@ -69,6 +70,7 @@ class Link(Struct, frozen=True):
     clock: StoreClock
     timer: SharedTimer
     on_submit_delayed: Callable[[models.Lease, float], None] = lambda lease, seconds: None
+    background: Background = field(default_factory=Background)
 
 
 class HeldLease:

@@ -134,6 +134,7 @@ class WorkerRun:
                 if self._announcing is not None:
                     self._announcing.cancel()
                     await asyncio.wait([self._announcing])
+                await self._link.background.finish(self._settings.grace_seconds)
         if self._error is not None:
             raise self._error
         return self._last
@@ -163,6 +164,7 @@ class WorkerRun:
             self._loop.call_later(self._settings.grace_seconds, self._give_up, at_once)
 
     def _give_up(self, at_once: bool) -> None:
+        self._link.background.hurry()
         for attempt in self._attempts:
             attempt.give_up(at_once)
 

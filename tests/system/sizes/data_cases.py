@@ -89,6 +89,18 @@ def start_a_step_with_many_resources(fixture: QueueFixture, size: int) -> None:
         fixture.store.remove_shared_limit(pattern)
 
 
+@case("record_costs", maximum=limits.STEPS_PER_RECORD_MAX, error="costs")
+def record_many_costs(fixture: QueueFixture, size: int) -> None:
+    """Each cost is charged once."""
+    (lease,), costs = (
+        fixture.leased(1),
+        [{"key": f"c{n}", "cost_usd": 1, "permit": f"p{n}"} for n in range(size)],
+    )
+    for _ in range(2):
+        fixture.store.record_costs(lease.task_id, lease.fencing_token, costs)
+    assert fixture.store.workflow_cost(lease.task_id).usd == size
+
+
 @case("answer")
 def wake_many_tasks_with_more_budget(fixture: QueueFixture, size: int) -> None:
     """One answer wakes all children that wait for their parent's budget."""

@@ -58,7 +58,7 @@ def _shared_table(limits: list[models.SharedLimit]) -> Renderable:
     )
 
 
-def _used_table(used: list[models.InUse]) -> Renderable:
+def _used_table(answer: models.Limits | models.SharedLimits) -> Renderable:
     rows = (
         (
             _subject(limit),
@@ -68,11 +68,16 @@ def _used_table(used: list[models.InUse]) -> Renderable:
             limit.paused_until and text_layout.moment(limit.paused_until),
             limit.reason,
         )
-        for limit in used
+        for limit in answer.used
     )
-    return text_layout.table(
+    tasks = text_layout.table(
         "in use, leased, concurrency, per minute, paused until, reason", rows, "Nothing is in use."
     )
+    if not answer.steps:
+        return tasks
+    counts = ((each.resource, each.running, each.waiting) for each in answer.steps)
+    steps = text_layout.table("used by steps, running steps, waiting tasks", counts, "")
+    return Group(tasks, Text(), steps) if answer.used else steps
 
 
 @view
@@ -87,20 +92,21 @@ def _removed_shared_limit(answer: models.RemovedSharedLimit) -> Renderable:
 
 @view
 def _shared_limits(answer: models.SharedLimits) -> Renderable:
-    return Group(_shared_table(answer.limits), Text(), _used_table(answer.used))
+    return Group(_shared_table(answer.limits), Text(), _used_table(answer))
 
 
 @view
 def _limits(answer: models.Limits) -> Renderable:
     limits = ((_subject(limit), limit.at_once, limit.per_minute) for limit in answer.limits)
-    none = "No limits of its own." if answer.shared else "No limits."
+    count = answer.held_back + sum(each.waiting for each in answer.steps)
+    none = "No limits of its own." if answer.shared or answer.steps else "No limits."
     return Group(
         text_layout.table("limit on, concurrency, per minute", limits, none),
         *((Text(), _shared_table(answer.shared)) if answer.shared else ()),
         Text(),
-        _used_table(answer.used),
+        _used_table(answer),
         Text(),
-        Text(f"{held_back(answer.held_back)}." if answer.held_back else "No task is held back."),
+        Text(f"{held_back(count)}." if count else "No task is held back."),
     )
 
 

@@ -142,6 +142,8 @@ def _next_steps(task: models.TaskView) -> list[str]:
         return [f"tessera tasks send {name} VALUE", cancel]
     if task.wait_reason == "budget":
         return ["tessera questions list --open", "tessera questions answer QUESTION allow", cancel]
+    if (task.wait_reason or "").startswith("limit:"):
+        return ["tessera limits show --all-queues", cancel]
     claim = f"tessera claim {task.queue} --worker NAME"
     if task.kind == LITE:
         claim = f"tessera lite claim-next {task.queue} --agent AGENT --idempotency-key KEY"

@@ -276,8 +276,10 @@ class Scheduler:
         # A failure may be on its way out of the function, and the retry will need the abandoned children.
         may_poll = not (self._waits.has_abandoned and self._is_unwinding())
         is_busy = self._live.advance(may_poll=may_poll)
-        if not (is_busy or execution.running or self._is_active(has_returned)):
-            return has_returned or bool(turns.blocked)
+        queued = execution.queued if execution.lines and not self._is_winding_down else set()
+        if not is_busy and execution.running.keys() <= queued and not self._is_active(has_returned):
+            execution.awaits_limit = bool(execution.running)
+            return True
         is_between_steps = not (is_busy or execution.running or has_returned)
         if execution.worker.stopping and is_between_steps and not self._has_active_branch(False):
             raise Stopped
@@ -321,11 +323,13 @@ class Scheduler:
 
     def _is_active(self, has_returned: bool) -> bool:
         """Return True if the function can continue although none of its waits ends."""
-        return not (has_returned or self._turns.blocked) or self._has_active_branch(has_returned)
+        is_waiting = has_returned or self._turns.blocked or self._execution.running
+        return not is_waiting or self._has_active_branch(has_returned)
 
     def _has_active_branch(self, only_cleanup: bool) -> bool:
         turns = self._turns
         waiting = {task for _, task in turns.blocked.values()}
+        waiting.update(filter(None, self._execution.running.values()))  # these wait for limits
         if only_cleanup:
             branches = self.branches.by_task.items()
             waiting |= {task for task, branch in branches if not (task.cancelling() or branch.is_cleanup)}
@@ -341,7 +345,8 @@ class Scheduler:
 
     def _end(self) -> None:
         execution, turns = self._execution, self._turns
-        if turns.blocked and execution.is_open and not self._is_halted:
+        is_waiting = turns.blocked or execution.awaits_limit
+        if is_waiting and execution.is_open and not self._is_halted:
             for timer in turns.timers:
                 if timer.start is None:  # it keeps its deadline
                     execution.replay.begin(timer)
@@ -353,7 +358,7 @@ class Scheduler:
             turns.close()
             if not self.ended.done():
                 self.ended.set_result(None)
-        elif turns.blocked:  # only an exception can leave a synchronous function
+        elif is_waiting:  # only an exception can leave a synchronous function
             execution.interruption = execution.interruption or (
                 Rerun() if execution.postponed else Suspended()
             )

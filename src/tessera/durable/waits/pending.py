@@ -53,6 +53,11 @@ class PendingWaits:
         """True if the next update cancels children or withdraws a question."""
         return bool(self._abandoned)
 
+    @property
+    def is_suspending(self) -> bool:
+        """True once it is decided that the task gives up its lease to wait."""
+        return bool(self.suspended) or self._execution.awaits_limit
+
     def add(self, wait: Wait) -> None:
         """Start a wait, or continue one that an earlier run started."""
         if is_new := wait.start is None:
@@ -79,7 +84,7 @@ class PendingWaits:
             wait.start
             and not wait.end
             and wait.kind not in ("sleep", "message")
-            and not (self._execution.is_over or self.suspended)
+            and not (self._execution.is_over or self.is_suspending)
         ):
             self._abandoned.append(wait)
             self.has_changes = True
@@ -114,11 +119,12 @@ class PendingWaits:
             until_all = True
         wake_in = min(*delays, limits.DELAY_SECONDS_MAX) if delays else None
         fields |= {"wake_in": wake_in, "wake_on_all": until_all, "needs_cleanup": execution.needs_cleanup}
+        reason = "waiting for a message" if fields["mailboxes"] else "sleeping"
+        if execution.awaits_limit:
+            fields["await_limit"], reason = True, "waiting for a limit"
         if fields["questions"] or fields["groups"]:
             return Suspend(fields, reports.PARKED if fields["questions"] else reports.SPLIT)
-        return Suspend(
-            fields, reports.RELEASED, "waiting for a message" if fields["mailboxes"] else "sleeping"
-        )
+        return Suspend(fields, reports.RELEASED, reason)
 
     async def cancel_revived(self) -> None:
         """Cancel the abandoned children again. Requeuing a parent can bring back all its failed children."""

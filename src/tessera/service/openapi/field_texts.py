@@ -275,7 +275,8 @@ FIELDS: Final[dict[str, FieldDoc]] = {
     "version": FieldDoc(1, "The version number, starting at 1. Reads default to the latest version."),
     "wait": FieldDoc(0, "The maximum number of seconds to wait (long polling)."),
     "wait_reason": FieldDoc(
-        None, "What a `waiting` task waits for, or `messages` or `budget` for a delayed `ready` task."
+        None,
+        "What a `waiting` task waits for, or `messages`, `budget` or `limit:RESOURCE` for a delayed task.",
     ),
     "wait_seconds": FieldDoc(20),
     "weight": FieldDoc(1, "The queue's relative share when a claim names several queues."),

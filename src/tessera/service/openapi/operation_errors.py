@@ -88,6 +88,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "reap": "ScopeDenied",
     "reclaim": "Forbidden NotFound ScopeDenied StaleLease Unavailable",
     "record_history": "Forbidden NotFound",
+    "record_costs": "Forbidden NotFound",
     "record_steps": "Forbidden NotFound ScopeDenied StaleLease",
     "recover_claims": "ScopeDenied Unavailable",
     "register_job": "Forbidden IdempotencyConflict NotFound ScopeDenied StaleLease",
