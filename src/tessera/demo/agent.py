@@ -133,6 +133,7 @@ def serve(pause_seconds: float) -> None:
                 agent = Agent([server["command"], *server["args"]], pause_seconds)
                 _send(id=number, result={"sessionId": "scripted"})
             case {"id": number, "method": "session/prompt", "params": {"prompt": [{"text": prompt}]}}:
+                _update("usage_update", used=0, size=0, cost={"amount": 0, "currency": "USD"})
                 agent.work(prompt)
                 _send(id=number, result={"stopReason": "end_turn"})
             case {"id": number}:

@@ -126,6 +126,8 @@ class Series(Answer, frozen=True):
     """The cost of model jobs in US dollars, per bucket."""
     tokens: list[int]
     """The tokens that model jobs used, per bucket."""
+    unpriced: list[int] = []
+    """The model jobs of unknown cost, which `cost_usd` leaves out, per bucket."""
 
 
 class Statistics(Answer, frozen=True):

@@ -188,6 +188,7 @@ def _series(name: str, total: Tally, values: Sequence[Tally], backlog: list[int 
         run_p95=[high for _, high in runs],
         cost_usd=[_usd(tally) for tally in values],
         tokens=[round(tally.tokens) for tally in values],
+        unpriced=[tally.unpriced for tally in values],
     )
 
 

@@ -71,13 +71,14 @@ class Tally(Struct, gc=False):
     def without(self, part: Tally) -> Tally:
         """Return these totals minus `part`.
 
-        Some counters are left at 0 in the result: `expired`, `jobs`, `unpriced`, `names` and `seen_at`.
+        Some counters are left at 0 in the result: `expired`, `jobs`, `names` and `seen_at`.
         """
         return Tally(
             done=max(0, self.done - part.done),
             failed=max(0, self.failed - part.failed),
             dead=max(0, self.dead - part.dead),
             opened=self.opened - part.opened,
+            unpriced=max(0, self.unpriced - part.unpriced),
             cost_usd=self.cost_usd - part.cost_usd,
             tokens=self.tokens - part.tokens,
             waits=histograms.without(self.waits, part.waits),

@@ -37,6 +37,7 @@ class Details(Struct, frozen=True):
     """
 
     cost_usd: float | None = None
+    unpriced: int = 0
     in_workflow: bool = False
     children: int = 0
     source: str = ""
@@ -52,6 +53,7 @@ def list_details(
     return {
         row.task_id: Details(
             row.cost_usd,
+            row.unpriced,
             row.parent_id is not None or row.children > 0,
             row.children,
             *_excerpt(texts.get(row.serial, []), request.words_by_task[row.task_id]),

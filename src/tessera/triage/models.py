@@ -447,6 +447,11 @@ class Costs(Answer, frozen=True):
     tokens: int = 0
     """The number of model input and output tokens."""
 
+    @property
+    def unpriced(self) -> int:
+        """The number of calls of unknown cost, which `total_usd` leaves out."""
+        return sum(each.unpriced for each in self.queues)
+
 
 class WorkflowRef(Model, frozen=True):
     """Identifies a workflow by its outermost task."""

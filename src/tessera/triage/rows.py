@@ -128,6 +128,7 @@ class TaskExtras(Row, frozen=True):
     park_reason: str | None
     cancel_reason: str | None
     cost_usd: float | None
+    unpriced: int
 
 
 class FailedInput(Row, frozen=True):

@@ -219,7 +219,8 @@ group by q.name;
 -- row: TaskExtras
 -- The own cost and the parent of each task whose id is in the JSON array `task_ids`.
 select t.serial, t.task_id, t.children, p.task_id as parent_id, t.last_error, t.park_reason, t.cancel_reason,
-  (select sum(cost_usd) from jobs where serial = t.serial) as cost_usd
+  (select sum(cost_usd) from jobs where serial = t.serial) as cost_usd,
+  (select count(*) - count(cost_usd) from jobs where serial = t.serial) as unpriced
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value left join tasks p on p.serial = t.parent;
 
 -- name: failed_inputs

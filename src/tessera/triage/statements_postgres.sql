@@ -162,7 +162,8 @@ order by c.day desc, c.queue, c.worker, c.model;
 -- row: TaskExtras
 -- The own cost and the parent of each task whose id is in the JSON array `task_ids`.
 select t.serial, t.task_id, t.children, p.task_id as parent_id, t.last_error, t.park_reason, t.cancel_reason,
-  (select sum(cost_usd) from jobs where serial = t.serial) as cost_usd
+  (select sum(cost_usd) from jobs where serial = t.serial) as cost_usd,
+  (select count(*) - count(cost_usd) from jobs where serial = t.serial) as unpriced
 from json_array_elements_text(cast(:task_ids as json)) j (value)
   join tasks t on t.task_id = j.value left join tasks p on p.serial = t.parent;
 

@@ -80,6 +80,7 @@ class Card(Struct, frozen=True):
     agent: str
     model: str
     cost_usd: float
+    unpriced: int
     sent_back: int
     issue: Issue | None
     pull_request: stored.Record | None
@@ -110,6 +111,7 @@ class Board(Struct, frozen=True):
     counts: dict[Stage, int]
     cards: dict[Stage, list[Card]]
     cost_usd: float
+    unpriced: int
     is_complete: bool
     newest: int  # the highest serial
     reviews_asked: int  # the tasks in review that wait for a person's verdict in Tessera
@@ -158,7 +160,17 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
         for stage, entries in columns.items()
         for chain, _ in entries
     )
-    return Board(loader.queues, counts, cards, maker.cost_usd, is_complete, newest, reviews_asked, states)
+    return Board(
+        loader.queues,
+        counts,
+        cards,
+        maker.cost_usd,
+        maker.unpriced,
+        is_complete,
+        newest,
+        reviews_asked,
+        states,
+    )
 
 
 class CardMaker:
@@ -169,6 +181,7 @@ class CardMaker:
         steps = (step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts)
         self._spending = by_serial(loader.tx, "spending_of_tasks", steps)
         self.cost_usd: float = sum(row.cost_usd for row in self._spending.values())
+        self.unpriced: int = sum(row.unpriced for row in self._spending.values())
         self._briefs: dict[int, bytes] = {}  # by serial
         self.checkpoints: dict[int, stored.Checkpoint] = {}  # of the cards' tasks and landings, by serial
 
@@ -218,6 +231,7 @@ class CardMaker:
             agent=agent,
             model="" if model == agent else model,
             cost_usd=sum(spent.cost_usd for spent in spending if spent),
+            unpriced=sum(spent.unpriced for spent in spending if spent),
             sent_back=max(0, rounds - len(resumed)),
             issue=self._brief(first).forge_issue,
             pull_request=self._pull_request(chain),

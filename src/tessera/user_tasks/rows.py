@@ -10,6 +10,7 @@ class Spending(Row, frozen=True):
 
     serial: int
     cost_usd: float
+    unpriced: int
     model: str
 
 

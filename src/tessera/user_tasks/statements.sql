@@ -1,9 +1,9 @@
 -- name: spending_of_tasks
 -- row: Spending
 -- The job costs and the latest model of each task in the JSON array `serials` that has jobs.
-select s.serial, s.cost_usd, m.model
+select s.serial, s.cost_usd, s.unpriced, m.model
 from (
-  select b.serial, coalesce(sum(b.cost_usd), 0.0) as cost_usd, max(b.job) as job
+  select b.serial, coalesce(sum(b.cost_usd), 0.0) as cost_usd, count(*) - count(b.cost_usd) as unpriced, max(b.job) as job
   from json_each(:serials) j cross join jobs b on b.serial = j.value group by b.serial) s
   cross join jobs m on m.job = s.job;
 

@@ -17,7 +17,7 @@ from tessera.queue.event_search import first_event_at
 from tessera.storage.port import Transaction
 from tessera.workflows.members import Member, state_of
 from tessera.workflows.phases import Phase, phases
-from tessera.workflows.rows import StepOutline
+from tessera.workflows.rows import LeaseCostRow, StepOutline
 
 EVENTS_SEARCHED_MAX: Final = 200_000
 TRANSITIONS_MAX: Final = 5_000
@@ -73,7 +73,7 @@ class History(Struct, frozen=True):
     phases: list[Phase]
     steps: list[StepOutline]
     has_more_steps: bool
-    costs: dict[int, float]
+    costs: dict[int, LeaseCostRow]
 
 
 def details(tx: Transaction, runtime: Runtime, caller: Caller, request: AskDetails) -> Details:
@@ -103,7 +103,7 @@ def history(tx: Transaction, runtime: Runtime, caller: Caller, request: AskHisto
         phases=_phases(tx, [member])[task.serial],
         steps=steps[:STEPS_MAX],
         has_more_steps=len(steps) > STEPS_MAX,
-        costs={row.fencing_token: row.cost_usd or 0.0 for row in tx.all("lease_costs", serial=task.serial)},
+        costs={row.fencing_token: row for row in tx.all("lease_costs", serial=task.serial)},
     )
 
 

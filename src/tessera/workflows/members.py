@@ -48,6 +48,7 @@ class Member(Struct, eq=False):
     updated_at: int
     first_created_at: int
     cost_usd: float = 0.0
+    unpriced: int = 0  # the calls that `cost_usd` leaves out
     question_id: str | None = None  # a running task with an open question counts as parked
     replaced: list[str] = []  # the ids of the tasks that it replaced
     parent: Member | None = None
@@ -157,6 +158,7 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
             row.updated_at,
             row.created_at,
             row.cost_usd or 0.0,
+            row.unpriced,
             row.question_id,
         )
         for row in rows
@@ -167,6 +169,7 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
         replaced, current = by_serial[serial], by_serial.get(lineages.current(serial))
         if current is not None and current is not replaced:
             current.cost_usd += replaced.cost_usd
+            current.unpriced += replaced.unpriced
             current.replaced.append(replaced.task_id)
             current.first_created_at = min(current.first_created_at, replaced.created_at)
             by_serial[serial] = current

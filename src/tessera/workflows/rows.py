@@ -20,6 +20,7 @@ class MemberRow(Row, frozen=True):
     created_at: int
     updated_at: int
     cost_usd: float | None
+    unpriced: int
     question_id: str | None  # an open question that the task asked while it keeps running
 
 
@@ -45,6 +46,7 @@ class LeaseCostRow(Row, frozen=True):
 
     fencing_token: int
     cost_usd: float | None
+    unpriced: int
 
 
 class StepOutline(Row, frozen=True):
@@ -57,4 +59,5 @@ class StepOutline(Row, frozen=True):
     recorded_at: int
     duration_seconds: float | None
     cost_usd: float | None
+    unpriced: int
     error: str | None

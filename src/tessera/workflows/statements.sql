@@ -14,6 +14,7 @@ with recursive found (serial) as (
 select t.serial, t.task_id, t.queue, l.kind, t.state, t.wait_reason, t.parent, t.requeued_from,
   t.children + t.dependencies as links, t.created_at, t.updated_at,
   (select sum(j.cost_usd) from jobs j where j.serial = t.serial) as cost_usd,
+  (select count(*) - count(j.cost_usd) from jobs j where j.serial = t.serial) as unpriced,
   case when t.state = 1 then (select q.question_id from questions q where q.serial = t.serial and q.is_withdrawn = 0
     and (q.park is null or q.wait_key is not null) and q.answered_at is null order by q.question limit 1) end as question_id
 from found f cross join tasks t on t.serial = f.serial cross join lanes l on l.lane = t.lane;
@@ -44,10 +45,13 @@ where type <> :heartbeat and task_id in (select value from json_each(:task_ids))
 -- name: lease_costs
 -- row: LeaseCostRow
 -- Add up the costs of a task's model jobs for each lease.
-select fencing_token, sum(cost_usd) as cost_usd from jobs where serial = :serial group by fencing_token;
+select fencing_token, sum(cost_usd) as cost_usd, count(*) - count(cost_usd) as unpriced
+from jobs where serial = :serial group by fencing_token;
 
 -- name: step_outlines
 -- row: StepOutline
 -- List up to `limit` steps of a task after a number, without outputs and internal steps.
-select number, name, kind, is_inherited, recorded_at, duration_seconds, cost_usd, substr(error, 1, 300) as error
+select number, name, kind, is_inherited, recorded_at, duration_seconds, cost_usd,
+  case when cost_usd is null and coalesce(input_tokens, output_tokens) is not null then 1 else 0 end as unpriced,
+  substr(error, 1, 300) as error
 from steps where serial = :serial and number > :after and kind <> 'internal' order by number limit :limit;

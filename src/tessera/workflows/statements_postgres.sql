@@ -14,6 +14,7 @@ with recursive found (serial) as (
 select t.serial, t.task_id, t.queue, l.kind, t.state, t.wait_reason, t.parent, t.requeued_from,
   t.children + t.dependencies as links, t.created_at, t.updated_at,
   (select sum(j.cost_usd) from jobs j where j.serial = t.serial) as cost_usd,
+  (select count(*) - count(j.cost_usd) from jobs j where j.serial = t.serial) as unpriced,
   case when t.state = 1 then (select q.question_id from questions q where q.serial = t.serial and q.is_withdrawn = 0
     and (q.park is null or q.wait_key is not null) and q.answered_at is null order by q.question limit 1) end as question_id
 from (select serial, row_number() over () as place from (select serial from found limit :limit) nearest) f

@@ -29,6 +29,7 @@ from tessera.cli.common.text_layout import (
 from tessera.cli.handover.views import answer_command
 from tessera.cli.queues.limit_views import timed_pause
 from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.money import total_text
 from tessera.core.safe_text import shortened, visible
 from tessera.core.timestamps import instant_us, rfc3339
 from tessera.reviews import questions as review_questions
@@ -80,6 +81,7 @@ class Status(Struct, frozen=True):
     workers: list[models.WorkerView]
     queues: dict[str, models.QueueCounts]
     cost_usd_24h: float
+    unpriced_calls_24h: int
 
 
 class Row(Struct, frozen=True):
@@ -193,7 +195,7 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
         headline=f"{_figures(totals, swarms, tasks)}, "
         f"{f'{blocked_count} blocked, ' if blocked_count else ''}"
         f"{len(questions)}{'+' if has_more else ''} to answer, "
-        f"{costs.total_usd:.2f} USD in 24 h, {time}"
+        f"{total_text(f'{costs.total_usd:.2f} USD', costs.unpriced)} in 24 h, {time}"
         + "".join(f"\n{name}: {task_status.tally(own)}" for name, own in swarms.items() if own),
         sections=(
             Section("Needs attention", ("", "what", "age", "worker", "queue"), problems, "Nothing."),
@@ -212,7 +214,7 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
             ),
         ),
         paused=paused,
-        status=Status(counts.as_of, attention, workers, totals, costs.total_usd),
+        status=Status(counts.as_of, attention, workers, totals, costs.total_usd, costs.unpriced),
     )
 
 
@@ -380,13 +382,13 @@ def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) 
         name = worker.worker
         for task in worker.tasks:
             percent = "" if task.fraction is None else f"{task.fraction:.0%} "
-            cost = sum(job.cost_usd or 0 for job in store.jobs(task.task_id, limit=PAGE_MAX).jobs)
+            costs = [job.cost_usd for job in store.jobs(task.task_id, limit=PAGE_MAX).jobs]
             cells = (
                 name,
                 _short(task.title or task.kind),
                 _age(task.claimed_at, now_us),
                 _short(percent + (task.progress or "")),
-                _dollars(cost),
+                _dollars(sum(filter(None, costs)), costs.count(None)),
                 task.queue,
             )
             yield Row(f"{task.task_id} {name}", cells, task.queue, task.task_id)
@@ -446,14 +448,14 @@ def _queues(
 
     Tessera's internal queue, which tracks the agents' budgets, always comes last.
     """
-    cost = {each.name: each.cost_usd for each in costs.queues}
+    cost = {each.name: _dollars(each.cost_usd, each.unpriced) for each in costs.queues}
     backlog = {name: counts.leased + counts.ready + counts.waiting for name, counts in totals.items()}
     rows = []
     for name in sorted(totals, key=lambda name: (name == approvals.QUEUE, -backlog[name], name)):
         counts = totals[name]
         numbers = map(str, (counts.leased, counts.ready, counts.waiting, counts.dead, counts.done))
         state = "paused" if name in paused else "stalled" if name in stalled else ""
-        rows.append(Row(f"queue {name}", (name, state, *numbers, _dollars(cost.get(name))), name))
+        rows.append(Row(f"queue {name}", (name, state, *numbers, cost.get(name, "")), name))
     return rows
 
 
@@ -465,8 +467,8 @@ def _short(text: str) -> str:
     return shortened(text, _TEXT_CHARS)
 
 
-def _dollars(amount: float | None) -> str:
-    return f"{amount:.2f}" if amount else ""
+def _dollars(amount: float, unpriced: int) -> str:
+    return total_text(f"{amount:.2f}", unpriced, short=True) if amount else ""
 
 
 @view

@@ -11,6 +11,7 @@ from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.durations import UNITS
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
+from tessera.core.money import total_text
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -112,7 +113,11 @@ def _statistics(answer: models.Statistics) -> Renderable:
         (
             name,
             *(_attempts(totals) if has_attempts else ()),
-            *((f"${totals.cost_usd:,.2f}", f"{totals.tokens:,}") if total.jobs else ()),
+            *(
+                (total_text(f"${totals.cost_usd:,.2f}", totals.unpriced, short=True), f"{totals.tokens:,}")
+                if total.jobs
+                else ()
+            ),
             totals.last_seen_at and text_layout.moment(totals.last_seen_at),
         )
         for name, totals in named
@@ -134,6 +139,7 @@ def _attempts(totals: models.Totals) -> tuple[object, ...]:
 def _by_time(answer: models.Statistics) -> Renderable:
     """Build a table with one row per time interval, omitting intervals without activity."""
     total = answer.total
+    unpriced = total.unpriced or [0] * len(answer.starts)  # an older service does not report them
     rows = [
         (
             text_layout.moment(start),
@@ -142,10 +148,10 @@ def _by_time(answer: models.Statistics) -> Renderable:
             total.dead[index],
             total.backlog[index],
             *(_duration(values[index]) for values in (total.run_p50, total.run_p95, total.wait_p50)),
-            f"${total.cost_usd[index]:,.2f}",
+            total_text(f"${total.cost_usd[index]:,.2f}", unpriced[index], short=True),
         )
         for index, start in enumerate(answer.starts)
-        if any(values[index] for values in (total.done, total.failed, total.dead, total.cost_usd))
+        if any(values[index] for values in (total.done, total.failed, total.dead, total.cost_usd, unpriced))
         or total.wait_p50[index] is not None
         or total.backlog[index] != total.backlog[max(0, index - 1)]
     ]

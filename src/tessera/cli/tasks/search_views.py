@@ -10,6 +10,7 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.views import ERROR_CHARS, TITLE_CHARS, shown_state
+from tessera.core.money import total_text
 from tessera.core.safe_text import shortened, visible
 from tessera.triage.causes import error_summary
 
@@ -139,10 +140,9 @@ def workers(answer: models.Workers) -> Renderable:
 @view
 def costs(answer: models.Costs) -> Renderable:
     """Render the total, then tables by queue, worker, model and day."""
-    calls = f"{answer.looked:,} LLM call{'' if answer.looked == 1 else 's'}"
-    parts: list[Renderable] = [
-        Text(f"{answer.total_usd:.2f} USD for {calls}, with {answer.tokens:,} tokens.")
-    ]
+    priced = answer.looked - answer.unpriced
+    total = f"{answer.total_usd:.2f} USD for {priced:,} LLM call{'' if priced == 1 else 's'}"
+    parts: list[Renderable] = [Text(f"{total_text(total, answer.unpriced)}, with {answer.tokens:,} tokens.")]
     if not answer.whole:
         parts.append(Text("Older calls are not included. Select a shorter period or one queue."))
     for name, entries in (

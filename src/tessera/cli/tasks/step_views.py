@@ -13,6 +13,7 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
+from tessera.core.money import total_text
 from tessera.core.safe_text import shortened, visible
 from tessera.core.terminal_text import reveal_controls
 from tessera.steps.models import Step, Steps
@@ -161,7 +162,11 @@ def _steps(answer: Steps) -> Renderable:
     if tokens := sum(map(_tokens, steps)):
         totals.append(f"{tokens:,} tokens")
     if cost := sum(step.cost_usd or 0 for step in steps):
-        totals.append(f"{_usd(cost)} USD")
+        unpriced = sum(
+            step.cost_usd is None and (step.input_tokens, step.output_tokens) != (None, None)
+            for step in steps
+        )
+        totals.append(total_text(f"{_usd(cost)} USD", unpriced))
     return Group(text_layout.table(columns, rows, none=""), Text(), Text(f"{', '.join(totals)}."))
 
 

@@ -192,6 +192,8 @@ def chart(name: str, found: Statistics, rows: list[Bucket], split: Split | None 
                 caption = f"{LINES_MAX} longest, {caption}"
                 columns = _longest_only(columns)
     caption += ", log scale" if unit == "seconds" else ""
+    if unit == "usd" and found.total.totals.unpriced:
+        caption += f", without {plural(found.total.totals.unpriced, 'unpriced call')}"
     summary = _summary(name, found.total)
     stacked = metric.stacked or (split is not None and name == "backlog")
     return Chart(name, metric.title, summary, caption, metric.empty, stacked, rows, columns)
@@ -238,4 +240,4 @@ def _summary(name: str, total: Series) -> str:
     if name in ("wait", "run"):
         return f"{figure(getattr(totals, f'{name}_p50'), 'seconds')} median"
     field = METRICS[name].field
-    return figure(getattr(totals, field), _unit(field))
+    return figure(getattr(totals, field), _unit(field), totals.unpriced)

@@ -53,6 +53,7 @@ class Overview(Handlers):
             charts=overview_charts(found, period),
             today=stamp(period.now)[:10],
             spent_today=sum(found.total.cost_usd[-hours_today:]),
+            unpriced_today=sum(found.total.unpriced[-hours_today:]),
             causes_max=CAUSES_SHOWN_MAX,
             running=sorted(running, key=lambda held: held[1].claimed_at),
             paused=sorted((attention.paused & attention.health.queues.keys()) - stalled),

@@ -15,6 +15,7 @@ from markupsafe import Markup, escape
 
 from tessera.core.durations import UNITS, format_duration
 from tessera.core.limits import SECOND_US, SHOWN_CHARS_MAX
+from tessera.core.money import total_text
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.timestamps import instant_us, rfc3339
@@ -136,17 +137,17 @@ def plural(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
-def money(dollars: float) -> str:
-    """Format US dollars with two decimals, or four if the amount is less than a cent."""
-    return f"${dollars:,.4f}" if 0 < dollars < _CENT else f"${dollars:,.2f}"
+def money(dollars: float, unpriced: int = 0, *, short: bool = False) -> str:
+    """Format US dollars with two decimals, or four below a cent, and mark a total that is partial."""
+    return total_text(f"${dollars:,.{4 if 0 < dollars < _CENT else 2}f}", unpriced, short=short)
 
 
-def figure(value: float | None, unit: str) -> str:
+def figure(value: float | None, unit: str, unpriced: int = 0) -> str:
     """Format a `count`, `usd`, `seconds` or `rate` value. A missing value becomes a dash."""
     if value is None:
         return "\u2013"
     if unit == "usd":
-        return money(value)
+        return money(value, unpriced, short=True)
     if unit == "rate":
         return "<0.1%" if 0 < value < 0.001 else f"{value:.1%}"
     if unit == "seconds":

@@ -18,7 +18,7 @@ from tessera.workflows.details import Details, History
 from tessera.workflows.folding import Node
 from tessera.workflows.members import FINISHED, Member
 from tessera.workflows.phases import Phase
-from tessera.workflows.rows import StepOutline
+from tessera.workflows.rows import LeaseCostRow, StepOutline
 
 PHASES_MAX: Final = 30  # if a task has more, each kind of phase gets one row
 STEP_ROWS_MAX: Final = 12  # for each attempt
@@ -82,6 +82,7 @@ class Row(Struct):
     bars: list[Bar]
     seconds: float | None
     cost_usd: float = 0.0
+    unpriced: int = 0
     note: str = ""
     error: str = ""
     href: str = ""
@@ -177,8 +178,8 @@ def of_nodes(nodes: Sequence[Node], details: Details, path: str, now: int) -> Ti
         start, end = period(node.members, now)
         marks = {(m.updated_at, m.state) for m in node.members if m.state in FINISHED}
         bars = [Bar(start, end, "fold", is_wait=True), *(Bar(at, at, state) for at, state in marks)]
-        cost, href = sum(member.cost_usd for member in node.members), fold_path(path, node)
-        row = Row(node.kinds, bars, (end - start) / SECOND_US, cost, plural(len(node.members), "task"))
+        cost, href = _cost(node.members), fold_path(path, node)
+        row = Row(node.kinds, bars, (end - start) / SECOND_US, *cost, plural(len(node.members), "task"))
         row.href, row.state, row.depth = href, node.state, node.depth
         rows.append(row)
     return Timeline(rows)
@@ -198,7 +199,7 @@ def member_row(member: Member, details: Details, now: int, depth: int = 0) -> Ro
         details.title(member),
         bars,
         None if start is None else (end - start) / SECOND_US,
-        member.cost_usd,
+        *_cost([member]),
         note="retried" if member.replaced else "",
         href=path_of("admin", "tasks", member.task_id),
         state=member.state,
@@ -212,7 +213,7 @@ def step_row(task_id: str, step: StepOutline, depth: int = 0) -> Row:
         step.name,
         [_step_bar(step)],
         step.duration_seconds or 0,
-        step.cost_usd or 0,
+        *_cost([step]),
         note="inherited" if step.is_inherited else "",
         error=step.error or "",
         href=path_of("admin", "tasks", task_id, "steps", str(step.number)),
@@ -252,13 +253,20 @@ def _bar(phase: Phase) -> Bar:
 def _phase_row(phases: Sequence[Phase], history: History, attempt_label: str) -> Row:
     first, is_wait = phases[0], phases[0].kind != "attempt"
     seconds = sum(phase.end - phase.start for phase in phases) / SECOND_US
-    cost = sum(history.costs.get(token, 0.0) for phase in phases for token in phase.tokens)
+    cost = _cost(
+        [history.costs[token] for phase in phases for token in phase.tokens if token in history.costs]
+    )
     label = _WAITS[first.kind][0] if is_wait else attempt_label
     if first.kind == "sleep" and not any(step.kind == "sleep" for step in history.steps):
         label = "Delayed"
     note = "" if is_wait else f"{_ENDS.get(first.ended_by, _ENDS[''])[0]} · {first.worker}"
     note = plural(len(phases), "time") if phases[1:] else note
-    return Row(label, [_bar(phase) for phase in phases], seconds, cost, note, is_wait=is_wait)
+    return Row(label, [_bar(phase) for phase in phases], seconds, *cost, note, is_wait=is_wait)
+
+
+def _cost(parts: Sequence[Member | StepOutline | LeaseCostRow]) -> tuple[float, int]:
+    """Return the known cost, and the number of calls that it leaves out."""
+    return sum(part.cost_usd or 0 for part in parts), sum(part.unpriced for part in parts)
 
 
 def _step_bar(step: StepOutline) -> Bar:
@@ -289,8 +297,8 @@ def _step_rows(task_id: str, steps: Sequence[StepOutline]) -> list[Row]:
         seconds = sum(step.duration_seconds or 0 for step in alike)
         notes = [plural(len(alike), "step"), f"{span(seconds / len(alike))} on average"]
         notes += [f"{len(failed):,} failed"] * bool(failed) + ["inherited"] * alike[0].is_inherited
-        cost = sum(step.cost_usd or 0 for step in alike)
-        row = Row(name or "Steps", [_step_bar(step) for step in alike], seconds, cost, " · ".join(notes))
+        cost = _cost(alike)
+        row = Row(name or "Steps", [_step_bar(step) for step in alike], seconds, *cost, " · ".join(notes))
         row.href = path_of("admin", "tasks", task_id, "steps", name=name, after=str(alike[0].number - 1))
         row.depth = 1
         rows += [row, *(step_row(task_id, step, 2) for step in failed[-FAILED_STEPS_MAX:])]

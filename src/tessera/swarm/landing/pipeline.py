@@ -11,6 +11,7 @@ import msgspec
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
+from tessera.core.money import total_text
 from tessera.queue.models import Lease, TaskView
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked
@@ -276,11 +277,9 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
     """Return a progress line such as "landed: Fix parser (3 files, $0.42)". Omit an unknown cost."""
     output = candidate.output
     files = landed.file_count or output.get("file_count") or len(output.get("files") or ())
-    usd = 0.0
+    costs: list[float | None] = []
     for task_id in {*task_ids, *map(tasks.landing_id, task_ids), candidate.context.lease.task_id}:
         with suppress(TesseraError):
-            usd += sum(
-                job.cost_usd or 0 for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs
-            )
-    cost = f", ${usd:,.2f}" if usd else ""
+            costs += [job.cost_usd for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs]
+    cost = total_text(f", ${sum(filter(None, costs)):,.2f}", costs.count(None)) if any(costs) else ""
     return f"landed: {candidate.title} ({files:,} file{'' if files == 1 else 's'}{cost})"

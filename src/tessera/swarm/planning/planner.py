@@ -79,7 +79,7 @@ class Planner:
                         await asyncio.shield(closing)
                 used = reduce(Used.plus, agent.runs, Used())
                 if used.usd or used.tokens:
-                    dollars = f"${used.usd:,.2f}, " if used.usd else ""
+                    dollars = f"{used.dollars}, " if used.usd else ""
                     self.say(f"cost: {dollars}{used.tokens:,} tokens")
 
     async def _converse(self, agent: Agent, goal: str) -> Path:

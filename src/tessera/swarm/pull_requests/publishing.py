@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import TesseraError
+from tessera.core.money import total_text
 from tessera.swarm.forges.model import PullRequest
 from tessera.swarm.git import provenance
 from tessera.swarm.landing.history import message_of
@@ -182,12 +183,14 @@ def _section(visit: Visit) -> str:
     message = message_of(candidate).rstrip()
     trailers = trailers_of(message)
     summary = (message.rpartition("\n\n")[0] if trailers else message).partition("\n")[2].strip()
-    usd = 0.0
+    costs = []
     for task in tasks.lineage_of(store, candidate.task):
         for task_id in (task.task_id, tasks.landing_id(task.task_id)):  # a landing pays for the reviewer
             with suppress(TesseraError):
-                usd += used_by(store, task_id).usd
-    facts = [f"{key}: {value}" for key, value in trailers] + ([f"Cost: ${usd:,.2f}"] if usd else [])
+                costs.append(used_by(store, task_id))
+    facts = [f"{key}: {value}" for key, value in trailers]
+    if usd := sum(each.usd for each in costs):
+        facts.append(total_text(f"Cost: ${usd:,.2f}", sum(each.unpriced for each in costs)))
     if approvers := approvals.of(candidate):
         facts.append(f"Approved in Tessera by {' and '.join(approvers)}")
     origin = origin_in(candidate.task.brief)

@@ -17,6 +17,7 @@ from msgspec import Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.limits import PAGE_MAX
+from tessera.core.money import total_text
 from tessera.library import Tessera
 from tessera.queue.token_counts import tokens_in
 from tessera.swarm.lifecycle import tasks as landing_tasks
@@ -32,10 +33,20 @@ class Used(Struct, frozen=True):
 
     usd: float = 0
     tokens: int = 0
+    unpriced: int = 0  # the calls that `usd` leaves out
+
+    @property
+    def dollars(self) -> str:
+        """The cost as text, marked if it is partial."""
+        return total_text(f"${self.usd:,.2f}", self.unpriced)
 
     def plus(self, run: AgentRun) -> Used:
         """Return these totals plus the cost and tokens of the agent run `run`."""
-        return Used(self.usd + (run.cost_usd or 0), self.tokens + tokens_in(json_text(run.usage)))
+        return Used(
+            self.usd + (run.cost_usd or 0),
+            self.tokens + tokens_in(json_text(run.usage)),
+            self.unpriced + (run.cost_usd is None),
+        )
 
 
 class TaskBudget(Struct, frozen=True):
@@ -108,7 +119,11 @@ def _list_price(run: AgentRun, *, has_ended: bool) -> float | None:
 def used_by(store: Tessera, task_id: str, session: str = "") -> Used:
     """Return the cost and tokens of all attempts at a task, or only those of the given `session`."""
     jobs = [job for job in store.jobs(task_id, limit=PAGE_MAX).jobs if job.job_id.startswith(session)]
-    return Used(sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(json_text(job.usage)) for job in jobs))
+    return Used(
+        sum(job.cost_usd or 0 for job in jobs),
+        sum(tokens_in(json_text(job.usage)) for job in jobs),
+        sum(job.cost_usd is None for job in jobs),
+    )
 
 
 def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
@@ -116,7 +131,11 @@ def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
     costs = [store.costs(queue, since)]
     with suppress(Forbidden, NotFound):  # nothing lands, or the key is only for the tasks
         costs.append(store.costs(landing_tasks.queue_for(queue), since))
-    return Used(sum(each.total_usd for each in costs), sum(each.tokens for each in costs))
+    return Used(
+        sum(each.total_usd for each in costs),
+        sum(each.tokens for each in costs),
+        sum(each.unpriced for each in costs),
+    )
 
 
 def format_amount(number: float, unit: str) -> str:

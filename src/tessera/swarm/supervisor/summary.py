@@ -69,9 +69,7 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
     for queue, queue_tasks in by_queue.items():
         used = spent_on(store, queue)
         spent = (
-            f"; ${used.usd:,.2f}, {used.tokens:,} tokens"
-            if used != Used() or store.costs(queue).looked
-            else ""
+            f"; {used.dollars}, {used.tokens:,} tokens" if used != Used() or store.costs(queue).looked else ""
         )
         yield f"{queue}: {tally(queue_tasks)}{spent}"
 
