@@ -23,9 +23,10 @@ from tessera.durable.ending import CLEANED_UP
 from tessera.durable.errors import ApprovalTimeout, MessageTimeout
 from tessera.durable.execution import Policy
 from tessera.durable.history.entries import RESULT
+from tessera.durable.history.log import History
 from tessera.durable.interception import interceptor
 from tessera.durable.journal import Journal
-from tessera.durable.pauses import Limit, leaves, release_for
+from tessera.durable.pauses import Limit, after_repeats, leaves, release_for
 from tessera.durable.run import run_async, run_sync
 from tessera.durable.signatures import Signature, UnfamiliarInput
 from tessera.durable.stored import results
@@ -85,12 +86,18 @@ class TaskHandler:
             context._execution.interrupt(UnfamiliarInput(ignored))
         return call(arguments, context)
 
+    def _run(self, histories: list[History], may_leave: bool, context: TaskContext | SyncTaskContext) -> Any:
+        """Call the task function, and add the history of this run to `histories`."""
+        histories.append(context._execution.history)
+        return self.call(context, may_leave=may_leave)
+
     async def _handle_async(self, lease: models.Lease, context: Context, may_leave: bool = True) -> Any:
         self._check_attempts(lease)
+        histories: list[History] = []
         try:
-            result = await run_async(partial(self.call, may_leave=may_leave), context, self.policy(lease))
+            result = await run_async(partial(self._run, histories, may_leave), context, self.policy(lease))
         except Exception as error:
-            result = self._after_error(context.lease, error)
+            result = self._after_error(context.lease, error, histories)
         if isinstance(result, UnfamiliarInput):
             release = await asyncio.to_thread(self._signature.release, lease, *result.args)
             return release or await self._handle_async(lease, context, may_leave=False)
@@ -101,10 +108,11 @@ class TaskHandler:
 
     def _handle_sync(self, lease: models.Lease, context: Context, may_leave: bool = True) -> Any:
         self._check_attempts(lease)
+        histories: list[History] = []
         try:
-            result = run_sync(partial(self.call, may_leave=may_leave), context, self.policy(lease))
+            result = run_sync(partial(self._run, histories, may_leave), context, self.policy(lease))
         except Exception as error:
-            result = self._after_error(context.lease, error)
+            result = self._after_error(context.lease, error, histories)
         if isinstance(result, UnfamiliarInput):
             release = self._signature.release(lease, *result.args)
             return release or self._handle_sync(lease, context, may_leave=False)
@@ -139,7 +147,9 @@ class TaskHandler:
     def _is_exhausted(self, lease: models.Lease, failures: int) -> bool:
         return lease.queue in self._attempts and failures >= self._attempts[lease.queue]
 
-    def _after_error(self, lease: models.Lease, error: Exception) -> Release | UnfamiliarInput:
+    def _after_error(
+        self, lease: models.Lease, error: Exception, histories: list[History]
+    ) -> Release | UnfamiliarInput:
         """Decide what happens to the task after its function raised `error`.
 
         For a rate limit error, return a `Release`, which puts the task back without counting a failure. Raise
@@ -151,7 +161,9 @@ class TaskHandler:
         if isinstance(error, Stopped | Unfit | StaleLease) or _is_final(error):
             raise error
         if (release := self._release_for(error)) is not None:
-            return release
+            if histories and histories[-1].entries:  # the lease's attempts also count sleeps and other waits
+                return after_repeats(release, histories[-1].fruitless_attempts)
+            return after_repeats(release, lease.attempts - lease.failures - lease.parks)
         final = self._final_causes(error)
         if not final and not self._is_exhausted(lease, lease.failures + 1):
             raise error

@@ -12,11 +12,20 @@ from msgspec import Struct
 
 from tessera.core.limits import DELAY_SECONDS_MAX, WORKER_PAUSE_SECONDS_MAX
 from tessera.durable.stored.exceptions import text_of
+from tessera.durable.usage_formats import find
 from tessera.worker.outcomes import Release
 
 PAUSE_SECONDS_MIN: Final = 0.1  # a provider that asks for no pause must not cause a busy loop
+PAUSES_PER_TASK_MAX: Final = 3  # in a row
+BACKOFF_SECONDS_MAX: Final = 600
 # These search an error's text, because LiteLLM passes on the provider's response only there.
-_NO_QUOTA: Final = re.compile(r"insufficient_quota|Quota exceeded for metric: \S+ limit: 0\b")
+_PERMANENT: Final = re.compile(
+    r"insufficient_quota|Request too large"  # OpenAI
+    r"|enforced_spend_limit_reached"  # Anthropic
+    r"|Quota exceeded for metric: \S+ limit: 0\b"  # Gemini
+)
+# Some AWS services, and errors in a stream, have no status 429.
+_AWS_THROTTLING: Final = ("throttling", "throttlingexception", "toomanyrequestsexception")
 _RETRY_DELAY: Final = re.compile(r"""retryDelay['"]: ?['"]([\d.]+)s""")
 
 ExceptionClasses = type[BaseException] | tuple[type[BaseException], ...]
@@ -51,29 +60,24 @@ def is_rate_limit(error: BaseException) -> bool:
         error: The exception.
 
     Returns:
-        True if its HTTP status is 429, unless the account has no quota left, which waiting does not fix.
+        True for HTTP status 429 and for throttling by AWS, unless waiting cannot help: the account has no
+        quota left, or the request alone exceeds the limit.
     """
-    return _status(error) == 429 and not _is_permanent(error)
-
-
-def _attribute(value: object, name: str) -> Any:
-    with suppress(Exception):  # a replayed exception raises an error for what was not recorded
-        return getattr(value, name)
-    return None
+    is_throttled = str(find(error, "response.Error.Code")).lower() in _AWS_THROTTLING
+    return (is_throttled or _status(error) == 429) and not _is_permanent(error)
 
 
 def _status(error: BaseException) -> int:
-    owners = (error, _attribute(error, "response"))
-    found = (_attribute(owner, name) for owner in owners for name in ("status_code", "status", "code"))
-    return next((status for status in found if isinstance(status, int)), 0)
+    names = ("status_code", "status", "code", "ResponseMetadata.HTTPStatusCode")
+    return find(error, *names, *(f"response.{name}" for name in names), kind=int) or 0
 
 
 def _is_permanent(error: BaseException) -> bool:
     """Return True for an error that shares its class with rate limits, but does not end by waiting."""
     if type(error).__module__.startswith("google.genai") and 400 <= _status(error) < 429:
         return True
-    body = _attribute(error, "body") or _attribute(_attribute(error, "response"), "text")
-    return bool(_NO_QUOTA.search(f"{text_of(error)} {body}"))
+    body = find(error, "body") or find(error, "response.text")
+    return bool(_PERMANENT.search(f"{text_of(error)} {body}"))
 
 
 def _pauses(limit: Limit, error: BaseException) -> bool:
@@ -129,20 +133,33 @@ def release_for(
     return Release(delay, pause, None if pauses_all else limit.resource, reason)
 
 
+def after_repeats(release: Release, attempts: int) -> Release:
+    """Adapt a rate limit's `release` to a task that has made `attempts` in a row without progress.
+
+    The provider may be rejecting only this task, so it stops pausing the others, and backs off alone. It does
+    not fail, because a long rate limit looks the same.
+    """
+    if (excess := attempts - PAUSES_PER_TASK_MAX) <= 0:
+        return release
+    delay = max(release.delay_seconds, min(release.delay_seconds * excess, BACKOFF_SECONDS_MAX))
+    return Release(delay, reason=f"{release.reason}, no progress in {attempts} attempts")
+
+
 def retry_after(error: BaseException, now_seconds: float) -> float | None:
     """Return the delay in seconds that an error's `retry_after`, headers or body ask for, or None."""
     places = (
-        (error, "litellm_response_headers"),
-        (error, "headers"),
-        (_attribute(error, "response"), "headers"),
+        "litellm_response_headers",
+        "headers",
+        "response.headers",
+        "response.ResponseMetadata.HTTPHeaders",
     )
     named = {
         str(name).lower(): value
         for place in places
-        for name, value in getattr(_attribute(*place), "items", tuple)()
+        for name, value in getattr(find(error, place), "items", tuple)()
     }
     sources = [
-        (_attribute(error, "retry_after"), 1),
+        (find(error, "retry_after"), 1),
         (named.get("retry-after-ms"), 1_000),
         (named.get("retry-after"), 1),
         *((seconds, 1) for seconds in _RETRY_DELAY.findall(text_of(error))),

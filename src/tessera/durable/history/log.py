@@ -48,6 +48,7 @@ class History:
         setbacks: The open setbacks.
         generation: How often the task has continued as new.
         has_progressed: True if a step or a child has succeeded since the last failed attempt.
+        fruitless_attempts: The number of attempts in a row that have failed without such a success.
         diverged_at: The position at which `rerun_changed` last left the recorded path.
         received: The number of the last message that was taken from each mailbox.
         streamed: The names of the steps whose chunks are in the stream and have not been reset, by key.
@@ -59,7 +60,7 @@ class History:
         self.entries: list[Entry] = []
         self.records: dict[str, Record] = {}
         self.former_ids: list[tuple[str, str]] = []
-        self.results = self.setbacks = self.generation = 0
+        self.results = self.setbacks = self.generation = self.fruitless_attempts = 0
         self.has_progressed = False
         self.diverged_at = -1
         self.received: dict[str, int] = {}
@@ -148,6 +149,7 @@ class History:
                 for withdrawn in self.members(self.bits(keys)):
                     self._remove(withdrawn)
             case events.AttemptFailed():
+                self.fruitless_attempts = 0 if self.has_progressed else self.fruitless_attempts + 1
                 self.has_progressed = False
             case events.Diverged():
                 self.diverged_at = entry.index
