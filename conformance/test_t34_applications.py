@@ -145,6 +145,33 @@ def test_a_shared_limit_counts_running_steps(bench: Bench) -> None:
     client.remove_shared_limit(resource)
 
 
+def test_a_late_charge_passes_its_permit_to_the_next_in_line(bench: Bench) -> None:
+    """A held permit outlasts its lease. The costs count once, and the suspended task gets its turn."""
+    client, queue, resource = bench.client, bench.queue(), bench.name("provider")
+    client.define_shared_limit(resource, at_once=1)
+    for _ in range(3):
+        bench.enqueue(queue)
+    first, second, third = ((each.task_id, each.fencing_token) for each in client.claim_batch(queue, "w", 3))
+
+    def start(task_id: str, token: int) -> bool:
+        return client.start_step(
+            task_id, token, uses=[resource], permit=task_id, join_line=True, hold=True
+        ).may_start
+
+    assert start(*first)
+    client.cancel(first[0], "no longer needed")
+    assert [start(*second), start(*third)] == [False, False]
+    client.update_waits(*second, suspend=True, await_limit=True)
+    assert [each.running for each in client.limits(queue).steps] == [1]
+
+    costs = [{"key": "a", "cost_usd": 2, "permit": first[0]}]
+    assert [client.record_costs(*first, costs).existing for _ in range(2)] == [[], ["a"]]
+    assert (client.workflow_cost(first[0]).usd, client.steps(first[0]).steps) == (2, [])
+    (woken,) = client.claim_batch(queue, "w", 3)
+    assert [start(woken.task_id, woken.fencing_token), start(*third)] == [True, False]
+    client.remove_shared_limit(resource)
+
+
 def test_a_rerun_reuses_the_steps_before_the_chosen_one(bench: Bench) -> None:
     """The new task also has the messages, and an unspent budget. The original does not change."""
     client, queue, new_id = bench.client, bench.queue(), bench.name()

@@ -2,7 +2,7 @@
 
 from tests.support.refusals import refused
 
-VERBS = ("start_step",)
+VERBS = ("start_step", "record_costs")
 
 
 def start(harness, permit, task_id="t"):
@@ -47,3 +47,44 @@ def test_rejections(harness, lease):
     refused(harness, "stale_lease", store.start_step, "t", 2)
     refused(harness, "forbidden", harness.key(queues=["other"]).start_step, "t", 1)
     refused(harness, "scope_denied", harness.key().start_step, "t", 1)
+    refused(harness, "not_found", store.record_costs, "none", 1)
+    refused(harness, "invalid_request", store.record_costs, "t", 2)
+    refused(harness, "forbidden", harness.key(queues=["other"]).record_costs, "t", 1)
+
+
+def test_both_operations_together_charge_a_key_once(harness, lease):
+    store, (a, b) = harness.store, ({"key": key, "cost_usd": 1} for key in "ab")
+    store.record_costs("t", 1, [a])
+    store.record_steps("t", 1, [each | {"name": "ask"} for each in (a, b)])
+    store.record_costs("t", 1, [b])
+
+    assert store.workflow_cost("t").usd == 2
+
+
+def test_a_task_that_misses_its_call_holds_up_its_line_only_briefly(harness, lease):
+    harness.store.define_shared_limit("llm", at_once=1)
+
+    def join(task_id):
+        return harness.store.start_step(task_id, 1, uses=["llm"], permit=task_id, join_line=True).may_start
+
+    for task_id in ("absent", "next"):
+        harness.leased(task_id=task_id)
+    assert [join(each) for each in ("t", "absent", "next")] == [True, False, False]
+    harness.store.record_costs("t", 1, [{"key": "a", "permit": "t"}])
+    assert not join("next")
+    harness.world.pass_seconds(6)
+    assert join("next")
+
+
+def test_a_task_that_another_limit_blocks_holds_up_no_one(harness, lease):
+    harness.store.define_shared_limit("llm", at_once=2)
+    harness.store.define_shared_limit("tenant:*", at_once=1)
+    started = []
+    for task_id in ("a1", "a2", "b1"):
+        harness.leased(task_id=task_id)
+        uses = ["llm", f"tenant:{task_id[0]}"]
+        started.append(
+            harness.store.start_step(task_id, 1, uses=uses, permit=task_id, join_line=True).may_start
+        )
+
+    assert started == [True, False, True]
