@@ -312,12 +312,13 @@ class StepCall(Call):
 
     def _rest(self) -> Callable[[], object]:
         """Return a function that suspends the task if it has nothing to do but wait for limits."""
-        calls, execution = self._calls, self._execution
-        if scheduler := calls.scheduler():
-            return partial(asyncio.get_running_loop().call_soon_threadsafe, scheduler.wake)
+        calls, execution, loop = self._calls, self._execution, asyncio._get_running_loop()
+        if loop and self in execution.running and (scheduler := calls.scheduler()):
+            return partial(loop.call_soon_threadsafe, scheduler.wake)
 
         def suspend() -> None:
-            if not (execution.interruption or any(loop.is_running() for loop in [*calls.schedulers])):
+            others = (each for each in [*calls.schedulers] if each is not loop)
+            if not (execution.interruption or any(each.is_running() for each in others)):
                 execution.awaits_limit, calls.waits.suspended = True, list(calls.waits.all)
                 execution.stalls.watch_exit()
                 execution.interruption = Suspended()

@@ -89,7 +89,7 @@ def blocking(context, customer: str):
 def declare(store):
     app = tessera.App(store)
     app.limit("provider", at_once=AT_ONCE)
-    return app, [app.task(each, budget_usd=BUDGET_USD) for each in (concurrent, impatient, blocking)]
+    return app, [app.task(each).options(budget_usd=BUDGET_USD) for each in (concurrent, impatient, blocking)]
 
 
 def create_worker(provider, node, parallel):

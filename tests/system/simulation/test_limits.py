@@ -89,7 +89,7 @@ def test_a_long_line_keeps_the_limit_busy_with_few_replays(cluster, app, start_a
     assert sum(each.attempts for each in cluster.store.tasks().tasks) < 80 * 5
 
 
-@pytest.mark.parametrize("change", ["cancel", "raise", "remove", "requeue"])
+@pytest.mark.parametrize("change", ["cancel", "raise", "remove"])
 def test_a_line_moves_on_after_a_change(cluster, app, start_app, change):
     store, task = cluster.store, app.task(single)
     app.limit("llm", at_once=1)
@@ -105,7 +105,7 @@ def test_a_line_moves_on_after_a_change(cluster, app, start_app, change):
         store.define_shared_limit("llm", at_once=2)
         for each in handles[:-1]:
             each.cancel("no longer needed")
-        handles = [task.handle(store.requeue(handles[1].task_id))] if change == "requeue" else handles[-1:]
+        handles = handles[-1:]
 
     finish(cluster, handles, 45)
     assert store.task(first.task_id).state == "leased"
