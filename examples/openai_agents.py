@@ -26,7 +26,7 @@ class RecordedModel(Model):
     async def get_response(self, system_instructions, input, *args, **kwargs):
         async def request(instructions, items):
             response = await self.model.get_response(instructions, items, *args, **kwargs)
-            record_cost(input_tokens=response.usage.input_tokens, output_tokens=response.usage.output_tokens)
+            record_cost(response, model=getattr(self.model, "model", None))  # the response names no model
             return RESPONSE.dump_json(response, exclude_unset=True, by_alias=True).decode()
 
         recorded = await current_context().step("model", request, system_instructions, input)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import cache
 from typing import Final
 
 from msgspec import Struct
@@ -11,7 +10,6 @@ from msgspec import Struct
 from tessera.core.limits import MODEL_CHARS_MAX
 from tessera.durable import prices
 from tessera.durable.usage_formats import amount, counts_in, find
-from tessera.worker import reports
 
 # LangChain keeps the provider's own usage, which has more detail than its summary, in `response_metadata`.
 _USAGE: Final = (
@@ -31,7 +29,6 @@ _MODEL: Final = (
 )
 _PROVIDER: Final = ("provider_name", "_hidden_params.custom_llm_provider", "response_metadata.model_provider")
 _PROVIDER_FIELDS: Final = {"x_groq": "groq", "usage.is_byok": "openrouter", "usage.inputTokens": "aws"}
-_RESPONSE_KINDS: Final = ("chat.completion", "text_completion", "response", "message", "ai", "AIMessageChunk")
 _UNCOUNTED_ITERATIONS: Final = ("compaction", "advisor_message")  # not in Anthropic's top-level counts
 _XAI_TICKS_PER_USD: Final = 10**10
 
@@ -47,6 +44,8 @@ class ModelCall(Struct, frozen=True):
 
 def calls_in(value: object, model: str | None = None, provider: str | None = None) -> list[ModelCall]:
     """Return the calls that a response describes, or an empty list for any other value. This never raises.
+
+    A response without readable usage gives a call whose tokens and cost are None.
 
     Args:
         value: An SDK's response or its JSON, an exception that carries one, or, with `model`, only its usage.
@@ -66,10 +65,7 @@ def calls_in(value: object, model: str | None = None, provider: str | None = Non
         for usage in [*usages, value] if model else usages:
             if calls := _calls(value, usage, name, provider):
                 return calls
-    if not name or not _should_have_usage(value):
-        return []
-    _warn_of_missing_usage()
-    return [ModelCall(name)]
+    return [ModelCall(name)] if name and _should_have_usage(value) else []
 
 
 def _responses_of_run(value: object) -> list[object]:
@@ -82,15 +78,16 @@ def _responses_of_run(value: object) -> list[object]:
 def _calls(response: object, usage: object, model: str | None, provider: str | None) -> list[ModelCall]:
     if requests := find(usage, "request_usage_entries", kind=list):
         return [call for request in requests for call in _calls(None, request, model, provider)]
-    if find(usage, "unmeasured_requests", kind=int) or not (counts := counts_in(usage, model)):
-        return []
+    counts = counts_in(usage, model)
+    if not (any(counts.values()) or (counts and amount(usage, "cost"))):  # frameworks default to zeros
+        return [ModelCall(model)] if counts else []
     provider = provider or _provider_of(response)
     tiers = {
         "service_tier": find(response, "service_tier", "response_metadata.service_tier", kind=str),
         "speed": find(usage, "speed", kind=str),
     }
     cost = reported = _reported_cost(response, usage)
-    if cost is None and model:
+    if cost is None and model and not find(usage, "unmeasured_requests"):
         cost = prices.usd(model, provider=provider, tiers=tiers, **counts)
     tokens = [int(amount(counts, name) or 0) for name in ("input_tokens", "output_tokens")]
     calls = [ModelCall(model, tokens[0], tokens[1], cost)]
@@ -130,16 +127,8 @@ def _should_have_usage(value: object) -> bool:
     if find(value, "status", kind=str) in ("queued", "in_progress"):
         return False
     return (
-        find(value, "object", "type", kind=str) in _RESPONSE_KINDS
+        find(value, "object", kind=str) in ("chat.completion", "text_completion", "response")
+        or find(value, "response_metadata", kind=dict) is not None
         or not isinstance(find(value, *_USAGE), str | int | float | list | None)
-        or any(find(each, "content.parts") for each in find(value, "candidates", kind=list) or ())
-    )
-
-
-@cache
-def _warn_of_missing_usage() -> None:
-    reports.log.warning(
-        "A model's response has no usage that Tessera can read, so costs, budgets and token limits do not "
-        'count it. For a streamed call, pass stream_options={"include_usage": True}. Otherwise, pass its '
-        "tokens or cost to tessera.durable.record_cost"
+        or any(find(each, "content.parts", kind=list) for each in find(value, "candidates", kind=list) or ())
     )

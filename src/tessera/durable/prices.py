@@ -45,6 +45,8 @@ def usd(
             [(name, None) for name in (model.rpartition("/")[2], model.partition(":")[2])],
         ]
     )
+    if provider == "openrouter":  # it passes on the price of the maker, whose name is the prefix
+        readings.append([(name, prefix) for name in rest])
     for candidates in readings:
         found = set()
         for name, seller in candidates:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Final, SupportsFloat
 
 from msgspec.structs import asdict, replace
@@ -21,6 +21,7 @@ from tessera.durable.history.log import History
 from tessera.durable.history.replay import Replay
 from tessera.durable.model_calls import ModelCall, calls_in
 from tessera.durable.usage_formats import find
+from tessera.worker import reports
 
 _AMOUNTS: Final = ("cost_usd", "input_tokens", "output_tokens")
 
@@ -40,6 +41,7 @@ class Usage:
         self._calls: deque[ModelCall] = deque()  # not charged yet
         self._counted: list[tuple[object, tuple[int, int]]] = []  # the id and tokens of each response
         self._given: ModelCall | None = None  # the last amounts that were reported as numbers
+        self._provider: str | None = None  # the provider that came with them
 
     def add(
         self,
@@ -57,9 +59,9 @@ class Usage:
                     raise ValueError(f"{name} must be a finite number of at least 0, not {amount}")
             model = model[:MODEL_CHARS_MAX] if model else self._given.model if self._given else None
             tokens = (None if each is None else int(each) for each in (input_tokens, output_tokens))
-            self._given = ModelCall(model, next(tokens), next(tokens), usd)
+            self._given, self._provider = ModelCall(model, next(tokens), next(tokens), usd), provider
             self._append([_priced(self._given, provider)])
-        elif calls := calls_in(cost, model, provider):
+        elif calls := calls_in(cost, model, provider) or calls_in({"usage": cost}):
             self._add_response(cost, calls)
         else:
             raise TypeError(
@@ -71,7 +73,7 @@ class Usage:
         if any(outcome is each for each in self.arguments):
             return
         given, is_error = self._given, isinstance(outcome, BaseException)
-        found = calls_in(outcome, given.model if given else None)
+        found = calls_in(outcome, given.model if given else None, self._provider)
         if not (calls := [call for call in found if not self._was_counted(outcome, call)]):
             return
         if given is None or (is_error and given.output_tokens not in (None, calls[0].output_tokens)):
@@ -81,8 +83,12 @@ class Usage:
             is_same = _tokens(replace(calls[0], **known)) == _tokens(calls[0])
             if is_same or self._calls[-1].cost_usd is None:
                 self._calls[-1] = _priced(
-                    replace(calls[0], **({} if is_same else {"cost_usd": None}) | known)
+                    replace(calls[0], **({} if is_same else {"cost_usd": None}) | known), self._provider
                 )
+            if given == ModelCall(
+                given.model
+            ):  # only a name, so the response's other calls are not counted yet
+                self._add_response(outcome, calls[1:])
 
     def exclude(self, outcome: object) -> None:
         """Do not count the outcome of a step inside this one again, if this step passes it on."""
@@ -112,6 +118,8 @@ class Usage:
 
     def _add_response(self, response: object, calls: list[ModelCall]) -> None:
         self._counted += [(find(response, "id"), _tokens(call)) for call in calls]
+        if any(call.model and call.input_tokens is None for call in calls):
+            _warn_of_missing_usage()
         # The store ignores a row without any amount.
         self._append([replace(call, input_tokens=call.input_tokens or 0) for call in calls])
 
@@ -119,6 +127,15 @@ class Usage:
         self._calls.extend(calls)
         if self.on_late_call is not None:
             self.on_late_call(self.take_rows())
+
+
+@cache
+def _warn_of_missing_usage() -> None:
+    reports.log.warning(
+        "A model's response has no usage that Tessera can read, so costs, budgets and token limits do not "
+        'count it. For a streamed call, pass stream_options={"include_usage": True}. Otherwise, pass its '
+        "tokens or cost to tessera.durable.record_cost"
+    )
 
 
 def _priced(call: ModelCall, provider: str | None = None) -> ModelCall:

@@ -48,6 +48,9 @@ _FRAMEWORK_COUNTS: Final = {
     "cache_creation_input_tokens": "cache_write_tokens",
     "input_token_details.cache_read": "cache_read_tokens",
     "input_token_details.cache_creation": "cache_write_tokens",
+    "input_token_details.ephemeral_5m_input_tokens": "cache_write_5m_tokens",
+    "input_token_details.ephemeral_1h_input_tokens": "cache_write_1h_tokens",
+    "cache_write_1h_tokens": "cache_write_1h_tokens",
     "cache_read_tokens": "cache_read_tokens",
     "cache_write_tokens": "cache_write_tokens",
 }
@@ -102,6 +105,8 @@ def counts_in(usage: object, model: str | None) -> dict[str, Any]:
     complete = ChainMap(fields, _DEFAULTS)
     body = {"usage": complete, "usageMetadata": complete, "response": {"usage": complete}}
     added = {name: count for path, name in _FRAMEWORK_COUNTS.items() if (count := amount(usage, path))}
+    if written := added.get("cache_write_5m_tokens", 0) + added.get("cache_write_1h_tokens", 0):
+        added.setdefault("cache_write_tokens", written)
     counts = {}
     for provider, flavor in map(_FORMATS.__getitem__, markers):
         if flavor == "chat" and _excludes_reasoning(complete, model):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from functools import partial
@@ -59,7 +58,9 @@ class StepBackend(JournalCallableOperationBackend[None]):
         async def handler(parameters: Any) -> Any:
             result = await operation.handler(parameters)
             if operation.config_role == "model":
-                _report_usage(getattr(result, "response", result))  # a streamed response may be wrapped
+                response = getattr(result, "response", result)  # a streamed response may be wrapped
+                if isinstance(response, ModelResponse):
+                    record_cost(response)
             return result
 
         identity = _WithParameters(operation.cache_identity)
@@ -146,18 +147,3 @@ class _WithParameters(CacheIdentity[Any]):
 
 async def _operation(identity: str) -> Any:
     return await _body.get()()
-
-
-def _report_usage(response: object) -> None:
-    if not isinstance(response, ModelResponse):
-        return
-    usage, usd = response.usage, response.usage.cost
-    if usd is None:
-        with suppress(LookupError, ValueError):  # the model has no known price
-            usd = response.cost().total_price
-    record_cost(
-        None if usd is None else float(usd),
-        model=response.model_name,
-        input_tokens=usage.input_tokens,
-        output_tokens=usage.output_tokens,
-    )
