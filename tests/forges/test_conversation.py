@@ -40,9 +40,9 @@ class Thread(Source):
         self.restart()
         return self.last_post()
 
-    def park(self, question, schema=None, queue=QUEUE):
+    def park(self, question, schema=None, queue=QUEUE, **meaning):
         lease = self.store.claim(queue, "agent")
-        self.store.park(lease.task_id, lease.fencing_token, question, input_schema=schema)
+        self.store.park(lease.task_id, lease.fencing_token, question, input_schema=schema, **meaning)
         return lease.task_id
 
     def answer(self, task_id):
@@ -92,8 +92,10 @@ def test_no_reply_gives_an_approval(thread, store):
         (asked,) = store.questions(task_id, open=True).questions
         return store.answer(asked.question_id, "allow")
 
-    assert is_refused(thread.park("May the agent run `cat private`?", ANSWER_SCHEMA))
-    assert is_refused(thread.park("May the agent spend 5 USD more on private?", ANSWER_SCHEMA))
+    assert is_refused(thread.park("May the agent run `cat private`?", ANSWER_SCHEMA, purpose="permission"))
+    assert is_refused(
+        thread.park("May the agent spend 5 USD more on private?", ANSWER_SCHEMA, purpose="budget")
+    )
     thread.finish(thread.number)
     assert is_refused(thread.park("May it land despite private findings?", ANSWER_SCHEMA, "tasks.landing"))
 
@@ -113,8 +115,10 @@ def test_a_failure_is_explained_and_can_be_retried_with_advice(thread, store):
 
 def test_a_task_without_changes_is_explained_and_accepted(thread):
     thread.finish(thread.number)
-    schema = acceptance.schema_for(thread.id(thread.number))
-    landing = thread.park("It changed nothing. The parser exists.", schema, "tasks.landing")
+    meaning = {"purpose": "acceptance", "subject": {"task": thread.id(thread.number)}}
+    landing = thread.park(
+        "It changed nothing. The parser exists.", acceptance.ANSWER_SCHEMA, "tasks.landing", **meaning
+    )
     assert "The parser exists." in thread.last_post()
     thread.reply("accept")
     assert thread.answer(landing)[0] == "accept"

@@ -209,8 +209,14 @@ def test_closing_the_issue_of_a_failure_starts_the_dependent(issues, store):
     issues.settle()
     issues.submit(store.claim(QUEUE, "agent"), ok=False, error="password=hunter2")
     lease = store.claim(QUEUE, "agent")
-    schema = source.blocked.answer_schema(issues.id(first))
-    store.park(lease.task_id, lease.fencing_token, "Run anyway?", input_schema=schema)
+    store.park(
+        lease.task_id,
+        lease.fencing_token,
+        "Run anyway?",
+        input_schema=blocked.ANSWER_SCHEMA,
+        purpose="dependency",
+        subject={"task": issues.id(first)},
+    )
     issues.settle()
     assert "tessera retry" in issues.status(first)
     assert "hunter2" not in issues.status(first)
@@ -278,7 +284,12 @@ def test_a_dependent_waits_until_an_issue_without_changes_is_closed(issues, stor
     issues.finish(first)
     lease = store.claim("tasks.landing", "lander")
     store.park(
-        lease.task_id, lease.fencing_token, "Private", input_schema=acceptance.schema_for(issues.id(first))
+        lease.task_id,
+        lease.fencing_token,
+        "Private",
+        input_schema=acceptance.ANSWER_SCHEMA,
+        purpose="acceptance",
+        subject={"task": issues.id(first)},
     )
     issues.settle()
     assert f"`tessera accept {issues.id(first)}`" in issues.status(first)
@@ -288,7 +299,12 @@ def test_a_dependent_waits_until_an_issue_without_changes_is_closed(issues, stor
     assert resolution.resolve(store, issues.id(first)).state is resolution.State.FAILED
     lease = store.claim(QUEUE, "agent")
     store.park(
-        lease.task_id, lease.fencing_token, "Run?", input_schema=blocked.answer_schema(issues.id(first))
+        lease.task_id,
+        lease.fencing_token,
+        "Run?",
+        input_schema=blocked.ANSWER_SCHEMA,
+        purpose="dependency",
+        subject={"task": issues.id(first)},
     )
     issues.settle()
     assert blocked.may_run_anyway(store.questions(lease.task_id).questions)

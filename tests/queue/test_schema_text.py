@@ -10,7 +10,6 @@ import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.mcp import held_tools
 from tessera.queue.models import Lease
-from tessera.swarm.dependencies.blocked import answer_schema
 
 QUESTIONS = [("ask", "answer_schema"), ("park", "input_schema")]
 SCHEMA = {
@@ -24,7 +23,7 @@ def test_a_definition_cannot_supply_a_workers_tag(
     store: tessera.Tessera, lease: Lease, operation: str, field: str
 ) -> None:
     """An agent may not set `$comment`, which marks reviews and blocked tasks."""
-    tagged = answer_schema("other")
+    tagged = {"$comment": "blocked:dependency other", "enum": ["run"]}
     fields = {field: {"$ref": "#/$defs/Answer", "$defs": {"Answer": tagged}}}
     held_tools.check(operation, fields)
     getattr(store, operation)("t", lease.fencing_token, "Continue?", **fields)

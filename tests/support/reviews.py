@@ -75,6 +75,11 @@ def park_for_review(
     )
     store.heartbeat(landing, lease.fencing_token, checkpoint={CHECKPOINT_KEY: msgspec.to_builtins(review)})
     store.park(
-        landing, lease.fencing_token, questions.text_for(review), input_schema=questions.schema_for(review)
+        landing,
+        lease.fencing_token,
+        questions.text_for(review),
+        input_schema=questions.schema_for(review),
+        purpose="review",
+        subject=questions.subject_for(review),
     )
     return store.questions(landing).questions[-1].question_id

@@ -11,7 +11,7 @@ import msgspec
 from tessera.library import Tessera
 from tessera.reviews import diffs, questions
 from tessera.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Verdict
-from tessera.swarm.dependencies.blocked import answer_schema
+from tessera.swarm.dependencies.blocked import ANSWER_SCHEMA
 from tessera.swarm.lifecycle import outcomes
 from tessera.swarm.lifecycle import pull_request_state as pull_requests
 from tessera.swarm.lifecycle import tasks as landing_tasks
@@ -90,9 +90,9 @@ class SampleSwarm:
         store.update_job(f"job-{task_id}", "completed", {"input_tokens": 31_250}, cost_usd=cost)
         return task_id
 
-    def ask(self, task_id: str, question: str, schema: dict[str, Any] | None = None) -> str:
+    def ask(self, task_id: str, question: str, schema: dict[str, Any] | None = None, **meaning: Any) -> str:
         """Park a leased task with a question."""
-        self.store.park(task_id, self._tokens[task_id], question, input_schema=schema)
+        self.store.park(task_id, self._tokens[task_id], question, input_schema=schema, **meaning)
         return task_id
 
     def fail(self, task_id: str, error: str) -> str:
@@ -103,7 +103,13 @@ class SampleSwarm:
     def block(self, task_id: str, failed_id: str) -> str:
         """Park a task whose dependency has failed."""
         self._claim(self.queue, task_id, "claude-1@build-host:/srv/billing")
-        return self.ask(task_id, "This task needs a task that failed.", answer_schema(failed_id))
+        return self.ask(
+            task_id,
+            "This task needs a task that failed.",
+            ANSWER_SCHEMA,
+            purpose="dependency",
+            subject={"task": failed_id},
+        )
 
     def finish(self, task_id: str, progress: str | None = None, diff: str = DIFF, **saved: Any) -> str:
         """Submit an agent's work, and claim its landing. Return the landing's id."""
@@ -155,11 +161,23 @@ class SampleSwarm:
         """Submit an agent's work, and park its landing for a person's review."""
         review = self.review(task_id, verdict=_APPROVAL, was_asked=True)
         landing = self.finish(task_id, None, DIFF, **{CHECKPOINT_KEY: review})
-        self.ask(landing, questions.text_for(review), questions.schema_for(review))
+        self.ask(
+            landing,
+            questions.text_for(review),
+            questions.schema_for(review),
+            purpose="review",
+            subject=questions.subject_for(review),
+        )
 
     def ask_for_acceptance(self, task_id: str) -> str:
         """Finish a task, and park its landing as if it had changed nothing. Return the landing's id."""
-        return self.ask(self.finish(task_id, diff=""), "It changed nothing.", acceptance.schema_for(task_id))
+        return self.ask(
+            self.finish(task_id, diff=""),
+            "It changed nothing.",
+            acceptance.ANSWER_SCHEMA,
+            purpose="acceptance",
+            subject={"task": task_id},
+        )
 
     def publish(self, task_id: str, awaited: pull_requests.Awaited, url: str = "") -> None:
         """Submit an agent's work, and leave its landing waiting for the forge."""

@@ -116,7 +116,14 @@ def test_the_question_of_a_killed_worker_is_not_repeated(project: Project) -> No
     project.task("a", COPY)
     lease, request = project.store.claim("fixes", "killed"), Request("execute", "cp README copy")
     assert lease is not None
-    asked = project.store.ask("a", lease.fencing_token, request.question, answer_schema=request.answer_schema)
+    asked = project.store.ask(
+        "a",
+        lease.fencing_token,
+        request.question,
+        answer_schema=request.answer_schema,
+        purpose=request.purpose,
+        subject=request.subject,
+    )
     project.store.release("a", lease.fencing_token)
     work_once(project, wait_seconds=0.01)
     (question,) = project.store.questions("a").questions

@@ -200,14 +200,25 @@ def test_only_a_persons_answer_approves_a_request(project: Project) -> None:
 def park_for_approval(project: Project, request: Request, answer: str | None = None) -> None:
     """Claim the next task and park it as a worker does."""
     lease = project.store.claim("fixes", "w")
-    project.store.park(lease.task_id, lease.fencing_token, request.question, input_schema=ANSWER_SCHEMA)
+    project.store.park(
+        lease.task_id,
+        lease.fencing_token,
+        request.question,
+        input_schema=ANSWER_SCHEMA,
+        purpose=request.purpose,
+        subject=request.subject,
+    )
     if answer is not None:
         project.store.resume(lease.task_id, answer)
 
 
 def test_a_requeued_task_keeps_only_its_permissions(project: Project) -> None:
     store = project.store
-    requests = [Request("execute", "make"), Request("execute", "rm"), Request("spend", "more than 2.00 USD")]
+    requests = [
+        Request("execute", "make"),
+        Request("execute", "rm"),
+        Request("spend", "more than 2.00 USD on this task"),
+    ]
     project.task("a")
     for request, answer in zip(requests, ("allow", "refuse", "allow"), strict=True):
         park_for_approval(project, request, answer)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.core.canonical_json import strict_json
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks
 from tests.swarm.cli_runner import InProcess
@@ -116,8 +117,10 @@ def test_questions_and_failed_pushes_of_an_earlier_release_are_closed(
     store.submit(lease.task_id, lease.fencing_token, None, "key", ok=False, error=error)
     finished(project, cli)
     lease = store.claim("fixes.landing", "old")
-    store.ask(
-        lease.task_id, lease.fencing_token, "It cannot land. Can you mend that? Then it lands by itself."
+    question = "It cannot land. Can you mend that? Then it lands by itself."
+    store.door.call(
+        "ask",
+        strict_json({"task_id": lease.task_id, "fencing_token": lease.fencing_token, "question": question}),
     )
     store.release(lease.task_id, lease.fencing_token)
 

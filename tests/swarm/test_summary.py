@@ -64,7 +64,7 @@ class Scenario:
     def block(self, task_id: str) -> None:
         lease = self.claim(task_id)
         question = f"blocked: {task_id}\nthe disk is full\nTessera keeps trying"
-        self.store.ask(*lease, question, answer_schema={"$comment": f"blocked:{blockers.Kind.SETUP}"})
+        self.store.ask(*lease, question, purpose="problem", subject={"kind": "setup"})
         self.store.release(*lease, delay_seconds=3_600)
 
 

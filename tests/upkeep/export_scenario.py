@@ -180,6 +180,11 @@ class Scenario:
         store.register_job("rich", lease.fencing_token, "job", "model")
         store.update_job("job", "completed", {"tokens": 7}, 0.1)
         store.note("Mind the gap.", "rich", worker="worker")
+        asked = store.ask(
+            "rich", lease.fencing_token, "Run it?", purpose="permission", subject={"what": "make"}
+        )
+        store.answer(asked.question_id, None, withdraw=True)
+        store.note("No longer.", "rich", kind="revocation", subject=asked.question_id)
         for answer in ("yes", None):
             question = store.ask("rich", lease.fencing_token, "Go on?", answer_schema={})
             store.answer(question.question_id, answer, worker="operator")

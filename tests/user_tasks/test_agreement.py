@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 from unittest import mock
 
 import pytest
@@ -19,7 +20,6 @@ from tessera.swarm.supervisor import reported, summary
 from tessera.swarm.supervisor.advice import Advice
 from tessera.user_tasks import cards
 from tessera.user_tasks.chains import Status
-from tessera.user_tasks.names import WITHDRAWN
 from tessera.user_tasks.stages import Stage
 from tessera.user_tasks.stored import Accepted, Awaited, Refused
 from tests.support.swarm_store import SampleSwarm, fill
@@ -27,19 +27,19 @@ from tests.user_tasks.test_board import read
 
 QUEUE = "shop-issue"  # so that the task's id is that of an issue
 TASK, LANDING = f"{QUEUE}-1", f"land:{QUEUE}-1"
-SETUP = {"$comment": blockers.tag(blockers.Kind.SETUP)}
+SETUP: dict[str, Any] = {"purpose": "problem", "subject": {"kind": "setup"}}
 EVENTS: dict[str, Callable[[SampleSwarm], object]] = {
     "start": lambda swarm: swarm.start(TASK),
     "ask": lambda swarm: swarm.ask(TASK, "Which one?"),
     "block": lambda swarm: (
-        swarm.store.ask(TASK, 1, "No disk", answer_schema=SETUP),
+        swarm.store.ask(TASK, 1, "No disk", **SETUP),
         swarm.store.release(TASK, 1),
     ),
     "fail": lambda swarm: swarm.fail(TASK, "It broke."),
     "cancel": lambda swarm: swarm.store.cancel(TASK, "No."),
     "dismiss": lambda swarm: swarm.store.dismiss_tasks([TASK]),
     "retry": lambda swarm: swarm.store.requeue(TASK),
-    "close-issue": lambda swarm: swarm.store.note(WITHDRAWN, TASK),
+    "close-issue": lambda swarm: swarm.store.note("Closed.", TASK, kind="issue_closed"),
     "change-nothing": lambda swarm: swarm.submit(TASK, {"answer": "", "branch": None}),
     "finish": lambda swarm: swarm.finish(TASK),
     "land": lambda swarm: swarm.land(TASK),
@@ -150,8 +150,8 @@ def test_a_person_may_answer_with_the_words_that_tessera_uses(store: Tessera) ->
     def context() -> mock.Mock:
         return mock.Mock(store=store, handover=store.handover(TASK))
 
-    store.ask(TASK, 1, "No disk", answer_schema=SETUP)
+    store.ask(TASK, 1, "No disk", **SETUP)
     blockers.resolve(context())
     assert not blockers.was_answered(context(), blockers.Kind.SETUP)
-    store.answer(store.ask(TASK, 1, "No memory", answer_schema=SETUP).question_id, "Resolved.")
+    store.answer(store.ask(TASK, 1, "No memory", **SETUP).question_id, "Resolved.")
     assert blockers.was_answered(context(), blockers.Kind.SETUP)

@@ -12,7 +12,7 @@ from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
 from tessera.swarm.dependencies import task_status
 from tessera.testing import World
-from tessera.user_tasks import cards, details, loading, problems
+from tessera.user_tasks import cards, details, loading
 from tessera.user_tasks.names import JOIN_KIND
 from tests.alerts.rules import poll_once
 from tests.support.swarm_store import SampleSwarm, fill
@@ -81,7 +81,7 @@ def test_a_task_that_another_blocks_asks_no_question(store: Tessera, world: Worl
 def test_landings_of_earlier_releases_and_of_other_workers_are_understood(store: Tessera) -> None:
     swarm = SampleSwarm(store, "tasks")
     landing = swarm.finish(swarm.start(swarm.add("In the way")))
-    store.ask(landing, 1, f"a.txt has changes. {problems.RELEASED_ENDING}")
+    store.ask(landing, 1, "a.txt has changes.", purpose="problem", subject={"kind": "checkout"})
     landing = swarm.finish(swarm.start(swarm.add("Refused")))
     swarm.submit(landing, {"landed": None, "branch": "refused", "why": "a person has refused it"})
     swarm.finish(swarm.start(swarm.add("Odd")), review=["unknown"])

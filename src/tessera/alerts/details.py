@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
+from tessera.core import old_markers
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
 from tessera.core.names import API_KEY_PATTERN
 from tessera.queue.input_schema import template
@@ -123,7 +124,9 @@ def question_details(row: UnalertedQuestion, title: str = "") -> Question:
         is_parked=is_parked and row.wait_key is None,
         due=row.due if is_parked else None,
         template=without_secrets(template(row.answer_schema))[:ALERT_CHARS_MAX],
-        review_of=review_questions.task_of(msgspec.json.decode(row.answer_schema or "null")),
+        review_of=review_questions.task_of(
+            *old_markers.meaning(row.purpose, row.subject, row.text, row.answer_schema)
+        ),
         title=title,
     )
 

@@ -174,9 +174,9 @@ def _closed_questions(tx: Transaction) -> dict[str, str]:
 
 
 def _outcome(row: ClosedQuestion) -> str:
-    if row.answered_at is not None:
+    if row.answered_at is not None and row.closed_as != "withdrawn":
         return f"answered by {row.answered_by or 'the owner of the store'}"
-    if row.is_withdrawn:
+    if row.is_withdrawn or row.closed_as == "withdrawn":
         return _WITHDRAWN
     return f"the task is {STATES[row.state]}" if row.state in ENDED else "not answered in time"
 

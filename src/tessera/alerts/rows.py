@@ -81,6 +81,8 @@ class UnalertedQuestion(Row, frozen=True):
     due: int | None
     answer_schema: str | None
     wait_key: str | None = None
+    purpose: str | None = None
+    subject: str | None = None
 
 
 class ClosedQuestion(Row, frozen=True):
@@ -94,6 +96,7 @@ class ClosedQuestion(Row, frozen=True):
     answered_by: str | None
     state: int
     is_withdrawn: int
+    closed_as: str | None
 
 
 class TaskDied(Row, frozen=True):

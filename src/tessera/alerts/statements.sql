@@ -79,7 +79,7 @@ select a.* from alerts a where a.alert_id = :alert_id;
 -- Open questions without an alert in the given queues (a JSON array of numbers), oldest first. A swarm's task that
 -- is only blocked by another task asks nothing.
 select q.question_id, q.serial, t.task_id, u.name as queue, q.park, q.worker, substr(q.text, 1, :chars) as text, q.asked_at,
-  case when q.wait_key is null then t.due else q.expires_at end as due, q.answer_schema, q.wait_key
+  case when q.wait_key is null then t.due else q.expires_at end as due, q.answer_schema, q.wait_key, q.purpose, q.subject
 from json_each(:queues) j cross join questions q on q.queue = j.value and q.answered_at is null and q.is_withdrawn = 0
   cross join tasks t on t.serial = q.serial cross join queues u on u.queue = q.queue
 where t.state < 3 and not exists (select 1 from task_inputs i where i.serial = q.serial and i.park = q.park)
@@ -87,14 +87,14 @@ where t.state < 3 and not exists (select 1 from task_inputs i where i.serial = q
   and not exists (
     select 1 from alerts a where a.subject = 'question ' || q.question_id
       and (a.closed_at is null or (a.opened_at >= t.created_at and a.outcome <> :withdrawn)))
-  and coalesce(q.answer_schema, '') not like '{"$comment":"blocked_dependency %'
+  and coalesce(q.purpose, '') <> 'dependency'
 order by q.question limit :limit;
 
 -- name: questions_over
 -- row: ClosedQuestion
 -- Open alerts whose question was answered, was withdrawn or has expired, or whose park or task has ended.
 select a.alert_id, q.answered_at, coalesce(q.answered_by, k.name, q.answer_key) as answered_by, t.state,
-  case when q.expires_at <= :now then 0 else q.is_withdrawn end as is_withdrawn
+  case when q.expires_at <= :now then 0 else q.is_withdrawn end as is_withdrawn, q.closed_as
 from alerts a cross join questions q on q.question_id = substr(a.subject, 10)
   cross join tasks t on t.serial = q.serial left join keys k on k.key_id = q.answer_key
 where a.about = 'question' and a.closed_at is null and (q.answered_at is not null or t.state >= 3

@@ -13,7 +13,7 @@ group by q.name, e.type;
 -- Open questions without an alert in the given queues (a JSON array of numbers), oldest first. A swarm's task that
 -- is only blocked by another task asks nothing.
 select q.question_id, q.serial, t.task_id, u.name as queue, q.park, q.worker, substr(q.text, 1, :chars) as text, q.asked_at,
-  case when q.wait_key is null then t.due else q.expires_at end as due, q.answer_schema, q.wait_key
+  case when q.wait_key is null then t.due else q.expires_at end as due, q.answer_schema, q.wait_key, q.purpose, q.subject
 from questions q join tasks t on t.serial = q.serial join queues u on u.queue = q.queue
 where q.queue = any (array(select json_array_elements_text(cast(:queues as json))::bigint)) and q.answered_at is null and q.is_withdrawn = 0
   and t.state < 3 and not exists (select 1 from task_inputs i where i.serial = q.serial and i.park = q.park)
@@ -21,7 +21,7 @@ where q.queue = any (array(select json_array_elements_text(cast(:queues as json)
   and not exists (
     select 1 from alerts a where a.subject = 'question ' || q.question_id
       and (a.closed_at is null or (a.opened_at >= t.created_at and a.outcome <> :withdrawn)))
-  and coalesce(q.answer_schema, '') not like '{"$comment":"blocked_dependency %'
+  and coalesce(q.purpose, '') <> 'dependency'
 order by q.question limit :limit;
 
 -- name: alert_states

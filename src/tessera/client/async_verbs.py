@@ -9,11 +9,12 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import asdict
 
 from tessera import models
-from tessera.core import limits
+from tessera.core import limits, old_markers
 from tessera.core.canonical_json import ordered_json, request_json, strict_json
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.loggers import logger
 from tessera.core.names import DEFAULT_MAILBOX, OCTETS
+from tessera.core.purposes import NoteKind, Purpose, Subject
 from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES
 from tessera.library.blobs import _joined, _range
@@ -876,6 +877,8 @@ class AsyncVerbs:
         resume_within: float | None = None,
         *,
         input_schema: Mapping[str, Any] | None = None,
+        purpose: Purpose | None = None,
+        subject: Subject | None = None,
     ) -> models.TaskView:
         """End a lease and let the task wait for input, without counting a failure.
 
@@ -889,6 +892,8 @@ class AsyncVerbs:
             resume_within: Resume automatically after this many seconds, with the input `{"timed_out": true}`.
                 By default the task waits indefinitely.
             input_schema: A JSON Schema that the input must satisfy.
+            purpose: What the answer decides. Applications omit it: it marks Tessera's own questions.
+            subject: What a question with a `purpose` is about.
 
         Returns:
             The parked task.
@@ -904,6 +909,8 @@ class AsyncVerbs:
             reason=reason,
             resume_within=resume_within,
             input_schema=input_schema,
+            purpose=purpose,
+            subject=subject,
         )
 
     async def resume(self, task_id: str, input: Any, park: int | None = None) -> models.TaskView:
@@ -1441,7 +1448,14 @@ class AsyncVerbs:
         return await self._call("handover", task_id=task_id)
 
     async def note(
-        self, text: str, task_id: str | None = None, *, queue: str | None = None, worker: str | None = None
+        self,
+        text: str,
+        task_id: str | None = None,
+        *,
+        queue: str | None = None,
+        worker: str | None = None,
+        kind: NoteKind | None = None,
+        subject: str | None = None,
     ) -> models.Note:
         """Add a note to a task or a queue. The task may already have ended.
 
@@ -1453,6 +1467,8 @@ class AsyncVerbs:
             task_id: The task to add the note to. Pass either this or `queue`.
             queue: The queue to add the note to.
             worker: The author's name. The task's lease holder can omit it.
+            kind: What the note means to Tessera, such as a person's `message` to a coding agent.
+            subject: For a `revocation`, the id of the question whose answer is revoked.
 
         Returns:
             The stored note.
@@ -1460,7 +1476,10 @@ class AsyncVerbs:
         Raises:
             NotFound: The task or queue does not exist.
         """
-        return await self._call("note", text=text, task_id=task_id, queue=queue, worker=worker)
+        kind = kind or ("message" if old_markers.is_person(worker) else None)
+        return await self._call(
+            "note", text=text, task_id=task_id, queue=queue, worker=worker, kind=kind, subject=subject
+        )
 
     async def notes(
         self,
@@ -1493,6 +1512,8 @@ class AsyncVerbs:
         question: str,
         *,
         answer_schema: Mapping[str, Any] | None = None,
+        purpose: Purpose | None = None,
+        subject: Subject | None = None,
     ) -> models.Question:
         """Ask a person or another agent about a leased task, without giving up the lease.
 
@@ -1504,6 +1525,8 @@ class AsyncVerbs:
             fencing_token: The lease's `fencing_token`.
             question: The question, up to 8 KiB.
             answer_schema: A JSON Schema that the answer must satisfy.
+            purpose: What the answer decides. Applications omit it: it marks Tessera's own questions.
+            subject: What a question with a `purpose` is about.
 
         Returns:
             The open question, with its `question_id`.
@@ -1518,6 +1541,8 @@ class AsyncVerbs:
             fencing_token=fencing_token,
             question=question,
             answer_schema=answer_schema,
+            purpose=purpose,
+            subject=subject,
         )
 
     async def question(self, question_id: str) -> models.Question:
@@ -1564,7 +1589,9 @@ class AsyncVerbs:
             "questions", task_id=task_id, queue=queue, open=open, limit=limit, after=after
         )
 
-    async def answer(self, question_id: str, answer: Any, *, worker: str | None = None) -> models.Question:
+    async def answer(
+        self, question_id: str, answer: Any, *, worker: str | None = None, withdraw: bool = False
+    ) -> models.Question:
         """Answer a question. If a parked task is waiting for this answer, the task resumes.
 
         A question cannot be answered with the API key that asked it, unless that key is an admin key.
@@ -1573,6 +1600,7 @@ class AsyncVerbs:
             question_id: The question's id.
             answer: Any JSON value of up to 1 MiB.
             worker: The respondent's name. Defaults to the API key's name.
+            withdraw: Close one of Tessera's own questions without a decision. `answer` is ignored.
 
         Returns:
             The answered question.
@@ -1582,7 +1610,9 @@ class AsyncVerbs:
             InvalidState: The question has already been answered.
             InvalidRequest: The answer does not satisfy the question's schema.
         """
-        return await self._call("answer", question_id=question_id, answer=answer, worker=worker)
+        return await self._call(
+            "answer", question_id=question_id, answer=answer, worker=worker, withdraw=withdraw
+        )
 
     async def set_instructions(
         self, queue: str, text: str, *, kind: str | None = None
@@ -3494,7 +3524,7 @@ class AsyncVerbs:
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 5 includes all data. Earlier formats leave out
+            format: The version of the export format. Format 6 includes all data. Earlier formats leave out
                 some data, so that older programs can read the export.
 
         Returns:

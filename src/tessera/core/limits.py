@@ -12,6 +12,7 @@ INPUT_BYTES_MAX: Final = 1 << 20
 ERROR_BYTES_MAX: Final = 8 << 10
 REASON_BYTES_MAX: Final = 8 << 10
 INPUT_SCHEMA_BYTES_MAX: Final = 8 << 10
+SUBJECT_BYTES_MAX: Final = 32 << 10
 NOTE_BYTES_MAX: Final = 8 << 10
 INSTRUCTIONS_BYTES_MAX: Final = 32 << 10  # instructions for a queue or a task kind
 PROGRESS_BYTES_MAX: Final = 1_000  # the progress message in a heartbeat

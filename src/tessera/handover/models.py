@@ -20,6 +20,7 @@ from tessera.core.models import (
     Token,
     Worker,
 )
+from tessera.core.purposes import NoteKind, Purpose, Subject
 from tessera.queue.models import Instructions, ListTasks, Note, Progress, Question
 
 NoteText = Annotated[str, Meta(min_length=1, max_length=limits.NOTE_BYTES_MAX)]
@@ -33,6 +34,10 @@ class AddNote(Model, frozen=True):
     task_id: KnownId | None = None
     queue: Name | None = None
     worker: Worker | None = None  # the author; default: the worker, if the caller holds the task's lease
+    kind: NoteKind | None = None
+    """What the note means to Tessera, such as a person's `message` to a coding agent."""
+    subject: KnownId | None = None
+    """For a `revocation`: the id of the question whose answer is revoked."""
 
 
 class ListNotes(Model, frozen=True):
@@ -58,6 +63,10 @@ class AskQuestion(Model, frozen=True):
     fencing_token: Token
     question: Reason
     answer_schema: Document = NULL  # a JSON Schema that the answer must match
+    purpose: Purpose | None = None
+    """What the answer decides. Applications omit it or use `general`; the others are Tessera's own."""
+    subject: Subject = {}
+    """What a question with a `purpose` is about, such as a task or a command."""
 
 
 class QuestionRef(Model, frozen=True):
@@ -90,6 +99,8 @@ class AnswerQuestion(Model, frozen=True):
     question_id: KnownId
     answer: Document
     worker: Worker | None = None  # the author of the answer; default: the API key's name
+    withdraw: bool | None = None
+    """Close one of Tessera's own questions without a decision. `answer` and `worker` are ignored."""
 
 
 class SetInstructions(Model, frozen=True):

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core import text_sizes
+from tessera.core import old_markers, text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import NOTE_BYTES_MAX, NOTES_SHOWN_MAX
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
-from tessera.core.timestamps import rfc3339
 from tessera.handover.models import AddNote, AskInstructions, ListNotes, Notes
 from tessera.queue import handover, tasks
 from tessera.queue.models import Note
+from tessera.queue.rows import NoteRow
 from tessera.storage.port import Transaction
 
 
@@ -38,15 +38,35 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
     else:
         assert request.queue is not None
         queue = tasks.accessible_queue(tx, caller, request.queue)
+    kind = request.kind
+    if kind == "message":
+        worker = old_markers.person(request.worker or caller.name or "somebody")
+    elif kind is None and old_markers.note_in(request.text, worker) != old_markers.note_in(
+        request.text, request.worker
+    ):
+        kind = "general"  # the lease holder's name only resembles a marker
     note_id = runtime.new_id("n_")
     runtime.reach("note.read")
 
     values = dict(queue=queue.queue, serial=serial, worker=worker, key_id=caller.key_id, text=request.text)
-    tx.write("insert_note", note_id=note_id, now=tx.now, **values)
+    tx.write("insert_note", note_id=note_id, now=tx.now, kind=kind, subject=request.subject, **values)
     data = json_text({"note_id": note_id})
     tx.event("noted", queue.queue, request.task_id, worker, key_id=caller.key_id, data=data)
     runtime.reach("note.written")
-    return Note(note_id, queue.name, request.task_id, worker, caller.key_id, request.text, rfc3339(tx.now))
+    return handover.note(
+        NoteRow(
+            0,
+            note_id,
+            queue.name,
+            request.task_id,
+            worker,
+            caller.key_id,
+            request.text,
+            tx.now,
+            kind,
+            request.subject,
+        )
+    )
 
 
 def notes_on_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: AskInstructions) -> list[Note]:

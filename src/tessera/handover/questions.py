@@ -6,7 +6,7 @@ from msgspec import UNSET, structs
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core import text_sizes
+from tessera.core import old_markers, text_sizes
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.limits import (
@@ -21,7 +21,7 @@ from tessera.core.states import INPUT, WAITING
 from tessera.core.timestamps import rfc3339
 from tessera.handover.models import AnswerQuestion, AskQuestion, ListQuestions, QuestionRef, Questions
 from tessera.limits import budgets
-from tessera.queue import handover, input_schema, leases, schema_text, stored_questions, tasks
+from tessera.queue import handover, input_schema, leases, stored_questions, tasks
 from tessera.queue.models import Question
 from tessera.queue.overdue import TIMED_OUT
 from tessera.queue.rows import QuestionRow, TaskRow
@@ -35,24 +35,27 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
     Repeating an unanswered question under the same lease returns the original question.
     """
     text_sizes.check_text_size(request.question, "question", REASON_BYTES_MAX)
-    schema = schema_text.stored(request.answer_schema, "answer_schema")
-    if schema is not None:
-        input_schema.validate_schema(schema, "answer_schema")
+    schema = stored_questions.checked_schema(
+        request.answer_schema, "answer_schema", request.purpose, request.subject
+    )
+    purpose, subject = old_markers.meaning(
+        request.purpose, json_text(request.subject), request.question, schema
+    )
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
     newest = tx.all(
         "question_numbers_of_task", serials=json_text([task.serial]), limit=QUESTIONS_WITH_LEASE_MAX
     )
     for known in handover.question_rows(tx, [row.value for row in newest]):
-        if known.wait_key is None and (known.text, known.fencing_token, known.answered_at) == (
-            request.question,
-            request.fencing_token,
-            None,
-        ):
-            return handover.question(known, tx.now)
+        if (known.wait_key, known.fencing_token, known.answered_at) == (None, request.fencing_token, None):
+            asked = handover.question(known, tx.now)
+            if (asked.question, asked.purpose, asked.subject) == (request.question, purpose, subject):
+                return asked
     question_id = runtime.new_id("q_")
     runtime.reach("ask.read")
 
-    values = stored_questions.question_values(task, caller.key_id, request.question, schema, park=None)
+    values = stored_questions.question_values(
+        task, caller.key_id, request.question, schema, None, request.purpose, request.subject
+    )
     tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     data = json_text({"question_id": question_id})
     tx.event("asked", task.queue, task.task_id, task.worker, task.fencing_token, caller.key_id, data)
@@ -72,6 +75,8 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
         answer=NULL,
         answered_by=None,
         answered_at=None,
+        purpose=purpose,
+        subject=subject,
     )
 
 
@@ -86,10 +91,20 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     grants.require_task_access(caller, row.queue, task.kind)
     grants.may_start(caller, task.effect)
     question = handover.question(row, tx.now)
+    worker, withdraws = request.worker, request.withdraw
+    if withdraws is None:
+        withdraws = old_markers.is_withdrawal(question.purpose, worker, row.worker)
+    if withdraws:
+        if question.purpose == "general":
+            raise InvalidState(
+                "only Tessera's own questions can be withdrawn: answer this one, or cancel its task"
+            )
+        document, worker = "null", old_markers.withdrawer(question.purpose)
     if question.answered_at is not None:
-        if bytes(question.answer).decode() == document:
+        if (bytes(question.answer).decode(), bool(question.withdrawn_at)) == (document, withdraws):
             return question
-        raise InvalidState(f"the question was already answered at {question.answered_at}")
+        closed_as = "withdrawn" if question.withdrawn_at else "answered"
+        raise InvalidState(f"the question was already {closed_as} at {question.answered_at}")
     grants.may_answer(caller, row.key_id)
     if question.awaited is False:
         cause = "its deadline has passed" if question.timed_out else "the task no longer waits for it"
@@ -102,25 +117,27 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         and task.parks == row.park
     ):
         resumption = stored_questions.resumption(
-            tx, runtime, caller, task, document, "answer", request.worker
+            tx, runtime, caller, task, document, "answer", worker, withdraws
         )
-    elif row.answer_schema is not None:
+    elif row.answer_schema is not None and not withdraws:
         input_schema.validate_input(document, row.answer_schema, "answer")
     approval = budgets.Approval(tx, task, request.question_id)
-    author = request.worker or _name_of(tx, caller)
+    author = worker or _name_of(tx, caller)
     runtime.reach("answer.read")
 
     if resumption is not None:
-        stored_questions.write_resumption(tx, caller, resumption, request.worker)
+        stored_questions.write_resumption(tx, caller, resumption, worker, withdraws)
     else:
-        write_answer(tx, caller, task, after, row, document, request.worker)
-    approval.write(tx, caller.key_id)
+        write_answer(tx, caller, task, after, row, document, worker, withdraws)
+    if not withdraws:
+        approval.write(tx, caller.key_id)
     runtime.reach("answer.written")
     return structs.replace(
         question,
         answer=raw(document),
         answered_by=author,
         answered_at=rfc3339(tx.now),
+        withdrawn_at=rfc3339(tx.now) if withdraws else None,
         timed_out=False,
         awaited=UNSET if row.wait_key is None else False,
     )

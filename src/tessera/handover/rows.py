@@ -14,6 +14,7 @@ class OverviewRow(Row, frozen=True):
     fraction: float | None
     told_at: int | None
     note: str | None
+    note_kind: str | None
     question: str | None
     question_id: str | None
     last_worker: str | None

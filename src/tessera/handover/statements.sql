@@ -1,7 +1,7 @@
 -- name: insert_note
 -- Insert a note on a task, or on a queue if `serial` is null.
-insert into notes (note_id, queue, serial, worker, key_id, text, created_at)
-values (:note_id, :queue, :serial, :worker, :key_id, :text, :now);
+insert into notes (note_id, queue, serial, worker, key_id, text, created_at, kind, subject)
+values (:note_id, :queue, :serial, :worker, :key_id, :text, :now, :kind, :subject);
 
 -- name: note_numbered
 -- row: Scalar
@@ -12,21 +12,21 @@ where note_id = :note_id and (cast(:queues as text) is null or queue in (select 
 -- name: notes_of_task
 -- row: NoteRow
 -- List a task's notes, oldest first.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
+select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from notes n cross join queues q on q.queue = n.queue cross join tasks t on t.serial = n.serial
 where n.serial = :serial and n.note > :after order by n.note limit :limit;
 
 -- name: notes_page
 -- row: NoteRow
 -- List all notes on tasks and queues, oldest first.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
+select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from notes n cross join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
 where n.note > :after order by n.note limit :limit;
 
 -- name: notes_page_of
 -- row: NoteRow
 -- List the notes in `queues` (a JSON array), oldest first, reading at most one page per queue.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
+select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from notes n cross join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
 where n.note in (
   select i.value from json_each(:queues) u cross join json_each((
@@ -92,6 +92,7 @@ values (:queue, :kind, :version, :text, :key_id, :now);
 -- Get the progress, last note, open question and last worker of each task in `serials` (a JSON array).
 select t.serial, p.fencing_token, p.line, p.fraction, p.told_at,
   (select n.text from notes n where n.serial = t.serial order by n.note desc limit 1) as note,
+  (select n.kind from notes n where n.serial = t.serial order by n.note desc limit 1) as note_kind,
   q.text as question, q.question_id,
   (select r.worker from results r where r.serial = t.serial order by r.result desc limit 1) as last_worker
 from json_each(:serials) j cross join tasks t on t.serial = j.value

@@ -8,7 +8,7 @@ where note_id = :note_id and (cast(:queues as text) is null
 -- name: notes_page_of
 -- row: NoteRow
 -- List the notes in `queues` (a JSON array), oldest first, reading at most one page per queue.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
+select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from json_array_elements_text(cast(:queues as json)) u (value)
   join lateral (select * from notes where queue = u.value::bigint and note > :after order by note limit :limit) n on true
   join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
@@ -42,6 +42,7 @@ order by o.question limit :limit;
 -- Get the progress, last note, open question and last worker of each task in `serials` (a JSON array).
 select t.serial, p.fencing_token, p.line, p.fraction, p.told_at,
   (select n.text from notes n where n.serial = t.serial order by n.note desc limit 1) as note,
+  (select n.kind from notes n where n.serial = t.serial order by n.note desc limit 1) as note_kind,
   q.text as question, q.question_id,
   (select r.worker from results r where r.serial = t.serial order by r.result desc limit 1) as last_worker
 from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.serial = j.value::bigint

@@ -6,6 +6,8 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from tessera import models
+from tessera.core import old_markers
+from tessera.core.purposes import NoteKind, Purpose, Subject
 
 
 class HandoverMethods:
@@ -61,7 +63,14 @@ class HandoverMethods:
         return self._call("handover", task_id=task_id)
 
     def note(
-        self, text: str, task_id: str | None = None, *, queue: str | None = None, worker: str | None = None
+        self,
+        text: str,
+        task_id: str | None = None,
+        *,
+        queue: str | None = None,
+        worker: str | None = None,
+        kind: NoteKind | None = None,
+        subject: str | None = None,
     ) -> models.Note:
         """Add a note to a task or a queue. The task may already have ended.
 
@@ -73,6 +82,8 @@ class HandoverMethods:
             task_id: The task to add the note to. Pass either this or `queue`.
             queue: The queue to add the note to.
             worker: The author's name. The task's lease holder can omit it.
+            kind: What the note means to Tessera, such as a person's `message` to a coding agent.
+            subject: For a `revocation`, the id of the question whose answer is revoked.
 
         Returns:
             The stored note.
@@ -80,7 +91,10 @@ class HandoverMethods:
         Raises:
             NotFound: The task or queue does not exist.
         """
-        return self._call("note", text=text, task_id=task_id, queue=queue, worker=worker)
+        kind = kind or ("message" if old_markers.is_person(worker) else None)  # as earlier guides described
+        return self._call(
+            "note", text=text, task_id=task_id, queue=queue, worker=worker, kind=kind, subject=subject
+        )
 
     def notes(
         self,
@@ -113,6 +127,8 @@ class HandoverMethods:
         question: str,
         *,
         answer_schema: Mapping[str, Any] | None = None,
+        purpose: Purpose | None = None,
+        subject: Subject | None = None,
     ) -> models.Question:
         """Ask a person or another agent about a leased task, without giving up the lease.
 
@@ -124,6 +140,8 @@ class HandoverMethods:
             fencing_token: The lease's `fencing_token`.
             question: The question, up to 8 KiB.
             answer_schema: A JSON Schema that the answer must satisfy.
+            purpose: What the answer decides. Applications omit it: it marks Tessera's own questions.
+            subject: What a question with a `purpose` is about.
 
         Returns:
             The open question, with its `question_id`.
@@ -138,6 +156,8 @@ class HandoverMethods:
             fencing_token=fencing_token,
             question=question,
             answer_schema=answer_schema,
+            purpose=purpose,
+            subject=subject,
         )
 
     def question(self, question_id: str) -> models.Question:
@@ -182,7 +202,9 @@ class HandoverMethods:
         """
         return self._call("questions", task_id=task_id, queue=queue, open=open, limit=limit, after=after)
 
-    def answer(self, question_id: str, answer: Any, *, worker: str | None = None) -> models.Question:
+    def answer(
+        self, question_id: str, answer: Any, *, worker: str | None = None, withdraw: bool = False
+    ) -> models.Question:
         """Answer a question. If a parked task is waiting for this answer, the task resumes.
 
         A question cannot be answered with the API key that asked it, unless that key is an admin key.
@@ -191,6 +213,7 @@ class HandoverMethods:
             question_id: The question's id.
             answer: Any JSON value of up to 1 MiB.
             worker: The respondent's name. Defaults to the API key's name.
+            withdraw: Close one of Tessera's own questions without a decision. `answer` is ignored.
 
         Returns:
             The answered question.
@@ -200,7 +223,7 @@ class HandoverMethods:
             InvalidState: The question has already been answered.
             InvalidRequest: The answer does not satisfy the question's schema.
         """
-        return self._call("answer", question_id=question_id, answer=answer, worker=worker)
+        return self._call("answer", question_id=question_id, answer=answer, worker=worker, withdraw=withdraw)
 
     def set_instructions(self, queue: str, text: str, *, kind: str | None = None) -> models.Instructions:
         """Set standing instructions for a queue's workers. Requires admin permission.

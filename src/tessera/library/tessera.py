@@ -13,11 +13,12 @@ from typing import Any, BinaryIO, NoReturn, Protocol, Unpack
 from msgspec.structs import asdict
 
 from tessera import models
-from tessera.core import limits
+from tessera.core import limits, old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import TaskFailed, TesseraError, from_problem
 from tessera.core.loggers import logger
 from tessera.core.model_documents import encode_with_models
+from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES
 from tessera.library.applications import ApplicationMethods
@@ -981,6 +982,8 @@ class Tessera(
         resume_within: float | None = None,
         *,
         input_schema: Mapping[str, Any] | None = None,
+        purpose: Purpose | None = None,
+        subject: Subject | None = None,
     ) -> models.TaskView:
         """End a lease and let the task wait for input, without counting a failure.
 
@@ -994,6 +997,8 @@ class Tessera(
             resume_within: Resume automatically after this many seconds, with the input `{"timed_out": true}`.
                 By default the task waits indefinitely.
             input_schema: A JSON Schema that the input must satisfy.
+            purpose: What the answer decides. Applications omit it: it marks Tessera's own questions.
+            subject: What a question with a `purpose` is about.
 
         Returns:
             The parked task.
@@ -1009,6 +1014,8 @@ class Tessera(
             reason=reason,
             resume_within=resume_within,
             input_schema=input_schema,
+            purpose=purpose,
+            subject=subject,
         )
 
     def resume(self, task_id: str, input: Any, park: int | None = None) -> models.TaskView:
@@ -1248,6 +1255,7 @@ class Tessera(
 
 def _encoded(operation: str, fields: dict[str, Any]) -> bytes:
     """Encode a request as JSON. Task inputs and outputs may contain dataclasses, models and dates."""
+    fields = old_markers.declared(operation, fields)
     takes_models = operation.startswith(("enqueue", "submit", "split", "fan_out"))
     return encode_with_models(fields) if takes_models else request_json(operation, fields)
 

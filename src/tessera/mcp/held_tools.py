@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from tessera.core.errors import Forbidden
+from tessera.core.old_markers import APPROVAL_PREFIX, PROBLEM_ENDING
 
 # The worker claims and submits, and only people answer.
 HIDDEN_TOOLS: Final = frozenset(("queues", "claim", "claim_next", "submit", "release", "resume", "answer"))
-APPROVAL_PREFIX: Final = "May the agent"  # begins every question about a permission or a budget
 _QUESTION_FIELDS: Final = {"ask": ("question", "answer_schema"), "park": ("reason", "input_schema")}
 
 
@@ -23,8 +23,7 @@ def check(operation: str, fields: Mapping[str, Any]) -> None:
     The agent may not:
 
     - Save a checkpoint.
-    - Ask a question that could pass for the worker's approval requests, by starting with "May the agent".
-    - Use `$comment` in a question's schema. Tessera reserves that keyword for its own questions.
+    - Ask a question that a person or an older worker could mistake for one of Tessera's own.
     """
     if operation == "heartbeat" and fields.get("checkpoint") is not None:
         raise Forbidden(
@@ -38,6 +37,11 @@ def check(operation: str, fields: Mapping[str, Any]) -> None:
             f"questions that start with {APPROVAL_PREFIX!r} are reserved for approvals",
             next="Reword the question. You do not need to request approvals: "
             "Tessera asks a person automatically when one of your actions needs approval.",
+        )
+    if text.endswith(PROBLEM_ENDING):
+        raise Forbidden(
+            "the question's last two sentences copy a message that only Tessera may send",
+            next="Reword the last sentence and ask again.",
         )
     if isinstance(schema, dict) and "$comment" in schema:
         raise Forbidden(

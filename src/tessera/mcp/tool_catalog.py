@@ -12,10 +12,12 @@ from typing import Any, Final, get_args
 import msgspec
 from msgspec import UNSET, Struct, UnsetType, structs
 
+from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.models import Model, decode
+from tessera.core.purposes import RESERVED_FIELDS
 from tessera.lite.models import ClaimAnswer
 from tessera.mcp import tool_results, tool_texts
 from tessera.mcp.protocol import Result
@@ -60,9 +62,9 @@ class Tool(Struct, frozen=True):
         Raise `InvalidRequest` for unknown or invalid arguments. The error message names the arguments but
         never includes their values.
         """
-        if newer := self.hidden & arguments.keys():
+        if newer := self.hidden.union(RESERVED_FIELDS.get(self.row.name, ())) & arguments.keys():
             raise InvalidRequest(f"Unknown field '{min(newer)}'")
-        document = request_json(self.row.name, arguments)
+        document = request_json(self.row.name, old_markers.declared(self.row.name, arguments))
         for name in waitable.FIELDS:  # checked first, because the operation's own limit is higher
             if isinstance(wait := arguments.get(name), int | float) and wait > TOOL_WAIT_SECONDS_MAX:
                 raise InvalidRequest(f"{name}: an MCP call can wait at most {TOOL_WAIT_SECONDS_MAX} seconds")

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from msgspec import UNSET, structs
 
+from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import ANSWERS_WITH_LEASE_BYTES_MAX, NOTES_WITH_LEASE_MAX, QUESTIONS_WITH_LEASE_MAX
 from tessera.core.models import NULL, raw
@@ -108,6 +109,7 @@ def instructions(queue: QueueRow, row: InstructionsRow) -> Instructions:
 
 def note(row: NoteRow) -> Note:
     """Convert a note row to its API model."""
+    kind, subject = (row.kind, row.subject) if row.kind else old_markers.note_in(row.text, row.worker)
     return Note(
         note_id=row.note_id,
         queue=row.queue,
@@ -116,6 +118,8 @@ def note(row: NoteRow) -> Note:
         key_id=row.key_id,
         text=row.text,
         created_at=rfc3339(row.created_at),
+        kind=kind,
+        subject=subject,
     )
 
 
@@ -165,6 +169,12 @@ def question(row: QuestionRow, now: int) -> Question:
         timed_out = at is None and row.park_input == TIMED_OUT
         if not timed_out:
             answer, author, at = row.park_input, author or row.park_answered_by, at or row.park_ended_at
+    purpose, subject = old_markers.meaning(row.purpose, row.subject, row.text, row.answer_schema)
+    is_withdrawn = (
+        row.closed_as == "withdrawn"
+        if row.closed_as
+        else old_markers.is_withdrawal(purpose, author, row.worker)
+    )
     return Question(
         question_id=row.question_id,
         task_id=row.task_id,
@@ -177,10 +187,13 @@ def question(row: QuestionRow, now: int) -> Question:
         asked_key=row.key_id,
         asked_at=rfc3339(row.asked_at),
         timed_out=timed_out,
-        answer=raw(answer),
+        answer=NULL if is_withdrawn else raw(answer),
         answered_by=author,
         answered_at=rfc3339_or_none(at),
         awaited=UNSET if row.wait_key is None else at is None and not (timed_out or row.is_withdrawn),
+        purpose=purpose,
+        subject=subject,
+        withdrawn_at=rfc3339_or_none(at) if is_withdrawn else None,
     )
 
 

@@ -36,6 +36,7 @@ from tessera.core.models import (
     Wait,
     Worker,
 )
+from tessera.core.purposes import Purpose, Subject
 
 # Fields added to each operation after its MCP tool was released. Released tools omit them, because clients
 # validate responses against the schema they already have. The short-form tools include them.
@@ -50,7 +51,8 @@ NEWER: Final[dict[str, frozenset[str]]] = {
     "submit": frozenset({"retry"}),
     "split": frozenset({"children.title", "children.uses", "children.alone"}),
     "task": frozenset({"cancel_at", "follow", "original"}),
-    **dict.fromkeys(("park", "resume", "cancel"), frozenset({"cancel_at"})),
+    "park": frozenset({"cancel_at", "purpose", "subject"}),
+    **dict.fromkeys(("resume", "cancel"), frozenset({"cancel_at"})),
     "release": frozenset({"cancel_at", "pause_seconds", "resource"}),
 }
 Line = Annotated[str, Meta(max_length=limits.PROGRESS_BYTES_MAX)]
@@ -577,6 +579,10 @@ class Note(Answer, frozen=True):
     key_id: str | None
     text: str
     created_at: str
+    kind: str = "general"
+    """What the note means to Tessera, such as a person's `message`. Ordinary notes are `general`."""
+    subject: str | None = None
+    """For a `revocation`: the id of the question whose answer is revoked."""
 
 
 class Question(Answer, frozen=True):
@@ -612,6 +618,12 @@ class Question(Answer, frozen=True):
     answered_at: str | None
     awaited: bool | UnsetType = UNSET
     """For a question of `update_waits`: true while it can be answered."""
+    purpose: str = "general"
+    """What the answer decides, such as a `permission`. An application's or agent's question is `general`."""
+    subject: Subject = {}
+    """What the question is about, such as a task or a command. The keys depend on `purpose`."""
+    withdrawn_at: str | None = None
+    """When the question was closed without a decision. `answered_at` is then set, and `answer` is null."""
 
 
 class Instructions(Answer, frozen=True):
@@ -985,6 +997,10 @@ class Park(Model, frozen=True):
     """Seconds after which the task resumes even without an answer."""
     input_schema: Document = NULL
     """A JSON Schema that the answer must match."""
+    purpose: Purpose | None = None
+    """What the answer decides. Applications omit it or use `general`; the others are Tessera's own."""
+    subject: Subject = {}
+    """What a question with a `purpose` is about, such as a task or a command."""
 
 
 class Resume(Model, frozen=True):

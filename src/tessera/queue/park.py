@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from tessera.access.grants import Caller
-from tessera.core import text_sizes
+from tessera.core import old_markers, text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import QUESTIONS_WITH_LEASE_MAX, REASON_BYTES_MAX
 from tessera.core.runtime import Runtime
 from tessera.queue import (
     cancelled_jobs,
     handover,
-    input_schema,
     leases,
     schema_text,
     stored_questions,
@@ -32,14 +31,14 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     identical question that is still open, no duplicate is created.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
-    schema = schema_text.stored(request.input_schema, "input_schema")
-    if schema is not None:
-        input_schema.validate_schema(schema)
+    schema = stored_questions.checked_schema(
+        request.input_schema, "input_schema", request.purpose, request.subject
+    )
     task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
     parked = transitions.parked(task, tx.now, request.reason, caller.key_id, request.resume_within)
     view = tasks.view(tx, caller, parked)
     running = cancelled_jobs.running(tx, [task.serial])
-    asked = None if schema is None else _open_question(tx, caller, task, request.reason, schema)
+    asked = None if schema is None else _open_question(tx, caller, task, request, schema)
     question_id = asked or runtime.new_id("q_")
     runtime.reach("park.read")
 
@@ -48,7 +47,9 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     if asked:
         tx.write("park_question", question_id=question_id, park=parked.parks)
     else:
-        values = stored_questions.question_values(task, caller.key_id, request.reason, schema, parked.parks)
+        values = stored_questions.question_values(
+            task, caller.key_id, request.reason, schema, parked.parks, request.purpose, request.subject
+        )
         tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     tasks.move(tx, task, parked, "parked", caller.key_id, park=parked.parks)
     cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
@@ -56,15 +57,19 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     return view
 
 
-def _open_question(tx: Transaction, caller: Caller, task: TaskRow, text: str, schema: str) -> str | None:
+def _open_question(tx: Transaction, caller: Caller, task: TaskRow, request: Park, schema: str) -> str | None:
     """Return the id of an identical, unanswered question from the same caller, or None.
 
     Only questions that were asked without pausing the task can match.
     """
     serials = json_text([task.serial])
     newest = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)
+    meaning = old_markers.meaning(request.purpose, json_text(request.subject), request.reason, schema)
     for row in handover.question_rows(tx, [number.value for number in newest]):
-        is_same = (row.text, row.key_id, row.park, row.answered_at) == (text, caller.key_id, None, None)
-        if is_same and schema_text.are_equal(row.answer_schema or "{}", schema):
+        if (
+            (row.text, row.key_id, row.park, row.answered_at) == (request.reason, caller.key_id, None, None)
+            and schema_text.are_equal(row.answer_schema or "{}", schema)
+            and old_markers.meaning(row.purpose, row.subject, row.text, row.answer_schema) == meaning
+        ):
             return row.question_id
     return None

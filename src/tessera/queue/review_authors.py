@@ -3,16 +3,14 @@
 A code change is the result of one or more tasks. Its authors are the API keys and workers that submitted
 those results.
 
-To request a review, a task asks a question and tags it with the ids of the tasks under review (see `tag`).
-Every answer to a tagged question is checked here, whichever interface it comes from.
+The subject of a review question has the ids of the tasks under review.
+Every answer to such a question is checked here, whichever interface it comes from.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any, Final
-
-import msgspec
 
 from tessera.access.grants import Caller
 from tessera.core.errors import Forbidden
@@ -24,37 +22,17 @@ from tessera.queue.rows import EventRow, TaskRow
 from tessera.storage.port import Transaction
 
 EVENTS_SCANNED_MAX: Final = 10_000  # from the time at which a task was submitted
-_TAG: Final = "review-of "
 
 
-def tag(task_ids: Iterable[str]) -> str:
-    """Return a tag that marks a question as a request to review the code from `task_ids`.
-
-    Each question can have a JSON Schema for its answer. Put the tag in that schema's `$comment`.
-    """
-    return _TAG + " ".join(task_ids)
-
-
-def named_in(schema: Any) -> list[str]:
-    """Return the ids of the tasks under code review, given the JSON Schema for the reviewer's answer.
-
-    The ids are stored in the schema's `$comment`. Return an empty list for any other schema.
-    """
-    comment = schema.get("$comment") if isinstance(schema, dict) else None
-    return comment.split()[1:] if isinstance(comment, str) and comment.startswith(_TAG) else []
-
-
-def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow, schema: str) -> None:
+def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow, task_ids: list[str]) -> None:
     """Raise `Forbidden` if an agent or the code's own author tries to answer a code review.
 
     The author is recognized by API key or by `worker` name.
 
     Args:
         parked: The task that is waiting for the answer.
-        schema: The JSON Schema for the answer. Only schemas tagged as code reviews are checked.
+        task_ids: The tasks under review.
     """
-    if _TAG not in schema or not (task_ids := named_in(msgspec.json.decode(schema))):
-        return
     if caller.is_agent:
         raise _from_agent()
     if caller.key_id is None and worker is None:

@@ -420,6 +420,8 @@ class NoteRow(Row, frozen=True):
     key_id: str | None
     text: str
     created_at: int
+    kind: str | None
+    subject: str | None
 
 
 class QuestionRow(Row, frozen=True):
@@ -451,6 +453,17 @@ class QuestionRow(Row, frozen=True):
     wait_key: str | None
     expires_at: int | None
     is_withdrawn: int
+    purpose: str | None
+    subject: str | None
+    closed_as: str | None
+
+
+class ParkQuestion(Row, frozen=True):
+    """The question that a task was parked with."""
+
+    question_id: str
+    purpose: str | None
+    subject: str | None
 
 
 class ProgressRow(Row, frozen=True):

@@ -161,8 +161,7 @@ where (:kinds is null or l.kind in (select value from json_each(:kinds)))
   and (:effects is null or l.effect in (select value from json_each(:effects)))
   and (:not_by is null or t.parked_by is not :not_by) and (t.due is null or t.due > :now)
   and not exists (
-    select 1 from questions b where b.serial = t.serial and b.park = t.parks
-      and b.answer_schema like '{"$comment":"blocked_dependency %')
+    select 1 from questions b where b.serial = t.serial and b.park = t.parks and b.purpose = 'dependency')
 order by t.updated_at, t.serial limit :limit;
 
 -- name: event_from
@@ -775,7 +774,7 @@ from json_each(:keys) j cross join removed_tasks r
 -- name: newest_notes
 -- row: NoteRow
 -- List the latest notes on the tasks in `serials` (a JSON array) and on a queue, oldest first.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
+select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from (
   select note from (
     select note from notes where serial in (select value from json_each(:serials))
@@ -787,8 +786,10 @@ order by n.note;
 
 -- name: insert_question
 -- Insert a question. `park` is the park's number if the question parked its task.
-insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at)
-values (:question_id, :serial, :queue, :park, :fencing_token, :worker, :key_id, :text, :answer_schema, :now);
+insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at,
+                       purpose, subject)
+values (:question_id, :serial, :queue, :park, :fencing_token, :worker, :key_id, :text, :answer_schema, :now,
+        :purpose, :subject);
 
 -- name: question_numbers_of_task
 -- row: Scalar
@@ -802,7 +803,7 @@ select question as value from questions where serial in (select value from json_
 select q.question, q.question_id, q.serial, t.task_id, u.name as queue, l.kind, q.park, q.fencing_token, q.worker,
   q.key_id, q.text, q.answer_schema, q.asked_at, q.answer, coalesce(q.answered_by, k.name, q.answer_key) as answered_by,
   q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at,
-  q.wait_key, q.expires_at, q.is_withdrawn
+  q.wait_key, q.expires_at, q.is_withdrawn, q.purpose, q.subject, q.closed_as
 from json_each(:questions) j cross join questions q on q.question = j.value
   cross join tasks t on t.serial = q.serial cross join queues u on u.queue = q.queue
   cross join lanes l on l.lane = t.lane left join keys k on k.key_id = q.answer_key
@@ -810,9 +811,9 @@ from json_each(:questions) j cross join questions q on q.question = j.value
 order by q.question;
 
 -- name: question_of_park
--- row: Text
--- Get the id of the question that a task was parked with.
-select question_id as value from questions where serial = :serial and is_withdrawn = 0 and park = :park;
+-- row: ParkQuestion
+-- Get the question that a task was parked with.
+select question_id, purpose, subject from questions where serial = :serial and is_withdrawn = 0 and park = :park;
 
 -- name: park_question
 -- Make an open question the question of a park.
@@ -821,7 +822,8 @@ update questions set park = :park where question_id = :question_id;
 -- name: answer_question
 -- Answer an unanswered question. `answer` is null if the answer is stored as a park's input. `coalesce` is used
 -- because `is null` would let the planner scan the index of open questions.
-update questions set answer = :answer, answered_by = :answered_by, answer_key = :answer_key, answered_at = :now
+update questions set answer = :answer, answered_by = :answered_by, answer_key = :answer_key, answered_at = :now,
+  closed_as = case when purpose = 'general' then null else cast(:closed_as as text) end
 where question_id = :question_id and coalesce(answered_at, 0) = 0;
 
 -- name: progress_of

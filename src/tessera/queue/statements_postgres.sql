@@ -191,8 +191,7 @@ where t.queue = any (array(select json_array_elements_text(cast(:queues as json)
        or l.effect in (select json_array_elements_text(cast(:effects as json))::bigint))
   and (cast(:not_by as text) is null or t.parked_by is distinct from :not_by) and (t.due is null or t.due > :now)
   and not exists (
-    select 1 from questions b where b.serial = t.serial and b.park = t.parks
-      and b.answer_schema like '{"$comment":"blocked_dependency %')
+    select 1 from questions b where b.serial = t.serial and b.park = t.parks and b.purpose = 'dependency')
 order by t.updated_at, t.serial limit :limit;
 
 -- name: define_queue
@@ -567,7 +566,7 @@ from json_array_elements(cast(:keys as json)) j (value) join removed_tasks r
 -- name: newest_notes
 -- row: NoteRow
 -- List the latest notes on the tasks in `serials` (a JSON array) and on a queue, oldest first.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
+select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from (
   select note from (
     select note from notes where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
@@ -591,7 +590,7 @@ order by q.question desc limit :limit;
 select q.question, q.question_id, q.serial, t.task_id, u.name as queue, l.kind, q.park, q.fencing_token, q.worker,
   q.key_id, q.text, q.answer_schema, q.asked_at, q.answer, coalesce(q.answered_by, k.name, q.answer_key) as answered_by,
   q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at,
-  q.wait_key, q.expires_at, q.is_withdrawn
+  q.wait_key, q.expires_at, q.is_withdrawn, q.purpose, q.subject, q.closed_as
 from json_array_elements_text(cast(:questions as json)) j (value) join questions q on q.question = j.value::bigint
   join tasks t on t.serial = q.serial join queues u on u.queue = q.queue
   join lanes l on l.lane = t.lane left join keys k on k.key_id = q.answer_key

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.queue import review_authors
+from tessera.core.purposes import Subject
 from tessera.reviews.display import one_line
 from tessera.reviews.verdicts import (
     APPROVE,
@@ -31,18 +31,20 @@ def text_for(review: Review) -> str:
     return f"{PREFIX}{one_line(review.title)} ({review.diff.size}, commit {review.short_commit})"
 
 
+def subject_for(review: Review) -> Subject:
+    """Return the subject of the question about `review`. A question with another subject is outdated."""
+    return {"tasks": " ".join(review.authors), "commit": review.commit, "diff": review.digest}
+
+
 def schema_for(review: Review) -> dict[str, Any]:
     """Return the JSON Schema for a person's answer to `review`.
 
-    The schema requires the id of the reviewed commit, so an answer about another commit is rejected. It also
-    contains the diff's hash, so callers can compare schemas to detect an outdated question.
+    The schema requires the id of the reviewed commit, so an answer about another commit is rejected.
     """
     text = {"type": "string", "maxLength": COMMENT_CHARS_MAX}
     fields = {"file": text, "line": {"type": "integer", "minimum": -(2**31), "maximum": 2**31}, "text": text}
     comment = {"type": "object", "properties": fields, "required": [*fields], "additionalProperties": False}
     return {
-        "$comment": review_authors.tag(review.authors),
-        "description": f"A verdict on the diff {review.digest}",
         "type": "object",
         "properties": {
             "commit": {"const": review.commit},
@@ -73,20 +75,9 @@ def verdict_in(answer: Any) -> Verdict:
     return msgspec.convert(answer, Verdict, strict=False)
 
 
-def task_of(schema: Any) -> str | None:
-    """Return the id of the task under review, given the answer schema of a review question.
-
-    Return None if `schema` belongs to another kind of question.
-    """
-    return next(iter(review_authors.named_in(schema)), None)
-
-
-def commit_of(schema: Any) -> str:
-    """Return the id of the commit that a review question is about.
-
-    `schema` is the question's answer schema, which accepts only answers that name this commit.
-    """
-    return str(schema.get("properties", {}).get("commit", {}).get("const"))
+def task_of(purpose: str, subject: Subject) -> str | None:
+    """Return the id of the task that a question asks to review, or None if it has another purpose."""
+    return subject.get("tasks", "").partition(" ")[0] if purpose == "review" else None
 
 
 def command_for(task_id: str) -> str:

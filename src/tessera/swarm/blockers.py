@@ -1,8 +1,8 @@
 """Problems that are not a task's fault and that only a person can fix, such as an unreachable remote.
 
 A blocked task returns to its queue without counting a failure and is retried shortly. To get the user's
-attention, Tessera posts the problem as a question on the task, just as an agent would ask one. A tag in the
-question's JSON Schema identifies the kind of problem.
+attention, Tessera posts the problem as a question on the task, just as an agent would ask one. The question's
+subject identifies the kind of problem.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from tessera.queue.models import Question
 from tessera.swarm.transcript import recording
 from tessera.user_tasks import problems
 from tessera.user_tasks.problems import Kind as Kind
+from tessera.user_tasks.problems import kind_of as kind_of
 from tessera.worker import Context, Release
 
 RETRY_SECONDS: Final = 5.0
@@ -27,7 +28,6 @@ RETRY_SECONDS: Final = 5.0
 BACKOFF_SHARE: Final = 0.1
 BACKOFF_SECONDS_MAX: Final = 60.0
 QUESTION_CHARS_MAX: Final = 2_000
-_RESOLVER: Final = "Tessera (no longer blocked)"  # the author of the answer that closes a problem
 NEEDS_ANSWER: Final = "needs an answer (`tessera questions list --open`)"  # introduces any other question
 
 
@@ -61,7 +61,7 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     text = f"{summary}\n{message}{problems.ENDING}"
     resolve(context)
     with suppress(TesseraError):  # the next retry asks again
-        context.ask(text, answer_schema={"$comment": tag(blocked.kind)})
+        context.ask(text, purpose="problem", subject={"kind": blocked.kind.value})
     say(text)
     return Release(blocked.retry_seconds)
 
@@ -73,19 +73,19 @@ def resolve(context: Context, *, keep: Kind | None = None) -> None:
     """
     for asked in context.handover.questions:
         if asked.answered_at is None and kind_of(asked) not in (None, Kind.DEPENDENCY, keep):
-            with suppress(TesseraError):  # a person answered first, or this key may not answer
-                context.store.answer(asked.question_id, "Resolved.", worker=_RESOLVER)
+            withdraw(context.store, asked)
+
+
+def withdraw(store: Tessera, question: Question) -> None:
+    """Close a question without a decision, unless a person has answered it or this API key may not."""
+    with suppress(TesseraError):
+        store.answer(question.question_id, None, withdraw=True)
 
 
 def was_answered(context: Context, kind: Kind) -> bool:
-    """Return True if a person answered a question about a `kind` problem on the current task.
-
-    Tessera's own answer does not count. Earlier releases gave it in the name of the worker that asked.
-    """
+    """Return True if a person answered a question about a `kind` problem on the current task."""
     return any(
-        kind_of(asked) is kind
-        and asked.answered_at is not None
-        and asked.answered_by not in (_RESOLVER, asked.asked_by)
+        kind_of(asked) is kind and asked.answered_at is not None and not asked.withdrawn_at
         for asked in context.handover.questions
     )
 
@@ -108,34 +108,6 @@ def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:
         yield from page.questions
 
 
-def tag(kind: Kind, subject: str = "") -> str:
-    """Return the tag that identifies a question as Tessera's request to unblock a task.
-
-    `kind` is the type of problem, and `subject` is an optional detail, such as a failed dependency's id.
-    Callers store the tag in the `$comment` field of the question's JSON Schema.
-    """
-    return f"{problems.TAG}{kind} {subject}".rstrip()
-
-
-def subject_of(question: Question) -> str:
-    """Return what is blocking the task that asked `question`, such as the id of a failed dependency."""
-    return problems.subject_in(question.answer_schema)
-
-
 def description(question: Question) -> tuple[str, str]:
     """Split the text of a question about a blocked task into `(summary, message)`."""
     return problems.description_in(question.question)
-
-
-def is_reserved(text: str) -> bool:
-    """Return True if the question `text` ends with a phrase that is reserved for Tessera.
-
-    Older releases ended their requests to unblock a task with this phrase. Tessera still treats any question
-    that ends this way as its own, so agents must not use the phrase.
-    """
-    return text.endswith(problems.RELEASED_ENDING)
-
-
-def kind_of(question: Question) -> Kind | None:
-    """Return the kind of problem that `question` reports, or None for an ordinary question."""
-    return problems.kind_in(question.question, question.answer_schema)

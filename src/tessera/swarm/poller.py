@@ -14,6 +14,7 @@ import signal
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -21,6 +22,7 @@ from msgspec import Struct
 
 from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.queue.models import Counts, Lease
@@ -42,8 +44,6 @@ KIND: Final = "poll"
 SOON_SECONDS: Final = 5.0  # between polls that have steps left, and between offers to take over
 FAILURES_MAX: Final = 5  # in a row, after which `--drain` gives up
 TICK_SECONDS: Final = 1.0
-WITHDRAWAL_SCHEMA: Final = {"$comment": "withdrawal", "enum": [CANCEL]}
-_WITHDRAWN: Final = "Tessera (no longer needed)"  # the author of an answer that decides nothing
 
 
 class Progress(Struct, frozen=True):
@@ -152,9 +152,14 @@ class Mirror:
 class _Question:
     """A question of the polling task, which stays open for as long as its cause lasts."""
 
-    def __init__(self, context: Context, schema: dict[str, Any], say: Callable[[str], object]) -> None:
-        self._context, self._schema, self._say = context, schema, say
-        earlier = (each for each in context.handover.questions if each.answer_schema == schema)
+    def __init__(
+        self, context: Context, purpose: Purpose, subject: Subject, schema: Any, say: Callable[[str], object]
+    ) -> None:
+        self._context, self._say = context, say
+        self._post = partial(context.ask, answer_schema=schema, purpose=purpose, subject=subject)
+        earlier = (
+            each for each in context.handover.questions if (each.purpose, each.subject) == (purpose, subject)
+        )
         self._asked = next((each for each in earlier if not each.answered_at), None)
 
     @property
@@ -167,10 +172,9 @@ class _Question:
             return answered.answer if (answered := self._context.answer_to(self._asked)) else None
         if asked := self._asked:
             self._asked = None
-            with suppress(TesseraError):  # it has an answer already, or this key may not answer
-                self._context.store.answer(asked.question_id, CANCEL, worker=_WITHDRAWN)
+            blockers.withdraw(self._context.store, asked)
         if text:
-            self._asked = self._context.ask(text, answer_schema=self._schema)
+            self._asked = self._post(text)
             self._say(f"{blockers.NEEDS_ANSWER}: {text}")
         return None
 
@@ -189,8 +193,8 @@ class _Poller:
         self._say = say
         self._runtime = runtime
         self._mirror = Mirror(forge, context.store, spec, say, runtime)
-        self._withdrawal = _Question(context, WITHDRAWAL_SCHEMA, say)
-        self._problem = _Question(context, {"$comment": blockers.tag(Kind.REMOTE)}, lambda _: None)
+        self._withdrawal = _Question(context, "closed_issues", {}, {"enum": [CANCEL]}, say)
+        self._problem = _Question(context, "problem", {"kind": Kind.REMOTE.value}, None, lambda _: None)
         self._failures = 0
 
     def run(self) -> None:

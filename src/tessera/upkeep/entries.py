@@ -36,6 +36,7 @@ from tessera.core.models import (
     decode,
 )
 from tessera.core.names import SHA256_PATTERN
+from tessera.core.purposes import Subject
 from tessera.files.models import MediaType
 from tessera.schedules.models import Cron, Every, Missed, Overlap, Zone
 from tessera.steps.models import (
@@ -50,7 +51,8 @@ from tessera.steps.models import (
 )
 from tessera.transcripts.models import EntryText, ExitCode, Label, StoredKind
 
-FORMAT: Final = 5
+FORMAT: Final = 6
+MEANINGS_FORMAT: Final = 6  # added the purposes of questions and the kinds of notes
 # An export has the lowest format that holds its data, so that earlier releases can read it if possible.
 FORMAT_MIN: Final = 2
 # The later parts are listed with the format that added each.
@@ -190,6 +192,9 @@ class QuestionEntry(Model, frozen=True, tag="question"):
     wait_key: StepKey | UnsetType = UNSET  # this field and the next two are for questions of `update_waits`
     expires_at: str | UnsetType = UNSET
     withdrawn: bool | UnsetType = UNSET
+    purpose: Name | UnsetType = UNSET
+    subject: Subject | UnsetType = UNSET
+    closed_as: Literal["answered", "withdrawn"] | UnsetType = UNSET
 
 
 class NoteEntry(Model, frozen=True, tag="note"):
@@ -202,6 +207,8 @@ class NoteEntry(Model, frozen=True, tag="note"):
     key_id: str | None
     text: str
     created_at: str
+    kind: Name | UnsetType = UNSET
+    subject: KnownId | UnsetType = UNSET
 
 
 class JobEntry(Model, frozen=True, tag="job"):

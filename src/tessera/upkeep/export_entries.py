@@ -7,7 +7,7 @@ from itertools import groupby
 from typing import Final, cast
 
 import msgspec
-from msgspec import UNSET, Raw, to_builtins
+from msgspec import UNSET, Raw, UnsetType, to_builtins
 from msgspec.structs import asdict
 
 from tessera.access import grants
@@ -28,17 +28,17 @@ from tessera.storage.port import Transaction
 from tessera.upkeep import export_files, export_steps, export_tasks, task_extras
 from tessera.upkeep.entries import (
     LATER_PARTS,
+    MEANINGS_FORMAT,
     CostEntry,
     GroupMember,
     GroupsEntry,
-    NoteEntry,
     PauseEntry,
     RecordEntry,
     ScheduleEntry,
     TranscriptLine,
 )
 from tessera.upkeep.export_files import Pages, cursor_number
-from tessera.upkeep.export_tasks import TaskPage
+from tessera.upkeep.export_tasks import TaskPage, note_entry
 from tessera.upkeep.import_plan import HELD
 from tessera.upkeep.models import Exported, ExportEntries
 
@@ -60,7 +60,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
     page ends after about 4 MiB. Tasks that belong to a workspace (a separate tenant) are never exported.
 
-    `format` is the version of the export format. Use the latest, 5, for a complete export. Use an earlier
+    `format` is the version of the export format. Use the latest, 6, for a complete export. Use an earlier
     version only if an older Tessera must import the data.
     """
     grants.require_admin(caller)
@@ -78,7 +78,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
         if size >= PAGE_BYTES_MAX or len(entries) >= request.limit or cursors >= _CURSORS_MAX:
             after = cursor
             break
-    return Exported(entries, after, reader.left_out, reader.not_exported)
+    return Exported(entries, after, reader.left_out, reader.not_exported, reader.format_needed)
 
 
 class _Reader:
@@ -96,6 +96,8 @@ class _Reader:
         self._numbers = json_text(list(self._names))
         self.left_out: dict[str, str] = {}
         self.not_exported: dict[str, int] = {}
+        has_meanings = request.what == "notes" and tx.one("has_declared_meanings", queues=self._numbers)
+        self.format_needed: int | UnsetType = MEANINGS_FORMAT if has_meanings else UNSET
 
     def pages(self) -> Pages:
         """Yield `(paging cursor, entries)` pairs for the type of data requested, such as tasks or feeds.
@@ -221,16 +223,7 @@ class _Reader:
         after, limit = cursor_number(self._request.after), self._request.limit
         while rows := self._tx.all("exported_queue_notes", queues=self._numbers, after=after, limit=limit):
             for row in rows:
-                note = NoteEntry(
-                    row.note_id,
-                    self._names[row.queue],
-                    None,
-                    row.worker,
-                    row.key_id,
-                    row.text,
-                    rfc3339(row.created_at),
-                )
-                yield str(row.note), [note]
+                yield str(row.note), [note_entry(row, self._names[row.queue], None, self._request.format)]
             after = rows[-1].note
 
     def transcripts(self) -> Pages:

@@ -50,7 +50,8 @@ def exported(
                 "exporting records needs an API key with the `store` scope: use such a key, or export "
                 "the queues by name with `tessera export QUEUE`, which omits records"
             ) from error
-    format = max([FORMAT_MIN, *(needed for what, needed in LATER_PARTS.items() if _has(store, what, names))])
+    lowest = store.export_entries("notes", names, limit=1).format_needed or FORMAT_MIN
+    format = max([lowest, *(needed for what, needed in LATER_PARTS.items() if _has(store, what, names))])
     yield {
         "type": HEADER,
         "format": format,

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Final
 
+import msgspec
 from msgspec import UNSET, Raw
 from msgspec.structs import replace
 
@@ -21,6 +22,7 @@ from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.upkeep.entries import (
     LATER_PARTS,
+    MEANINGS_FORMAT,
     EditEntry,
     Entry,
     InputEntry,
@@ -35,7 +37,7 @@ from tessera.upkeep.entries import (
     TaskWaits,
     Tombstone,
 )
-from tessera.upkeep.rows import ExportedLeaf, ExportedLink, ExportedResult, TaskDetails
+from tessera.upkeep.rows import ExportedLeaf, ExportedLink, ExportedNote, ExportedResult, TaskDetails
 from tessera.waits import suspensions
 
 _DEPENDENCY, _INHERITED, _OUTSIDE = range(3)  # the roles of an ExportedLink
@@ -169,6 +171,7 @@ class TaskPage:
         for part in self._inputs.get(row.serial, ()):
             yield InputEntry(task_id, part.park, raw(part.input), part.key_id, rfc3339(part.resumed_at))
         for part in self._questions.get(row.serial, ()):
+            has_meanings = self._format >= MEANINGS_FORMAT
             yield QuestionEntry(
                 task_id,
                 part.question_id,
@@ -186,11 +189,12 @@ class TaskPage:
                 part.wait_key or UNSET,
                 rfc3339_or_none(part.expires_at) or UNSET,
                 bool(part.is_withdrawn) or UNSET,
+                part.purpose if has_meanings and part.subject else UNSET,
+                msgspec.json.decode(part.subject) if has_meanings and part.subject else UNSET,
+                part.closed_as if has_meanings and part.closed_as else UNSET,
             )
         for part in self._notes.get(row.serial, ()):
-            yield NoteEntry(
-                part.note_id, queue, task_id, part.worker, part.key_id, part.text, rfc3339(part.created_at)
-            )
+            yield note_entry(part, queue, task_id, self._format)
         for part in self._jobs.get(row.serial, ()):
             yield JobEntry(
                 task_id,
@@ -249,6 +253,22 @@ class TaskPage:
                 return replace(entry, removed_on=day) if self._format > 1 else None
         self._left_out[result.idempotency_key] = f"this result of task {task_id} {_DAMAGED}"
         return None
+
+
+def note_entry(row: ExportedNote, queue: str, task_id: str | None, format: int) -> NoteEntry:
+    """Return the entry for a note on a task, or on a queue if `task_id` is None."""
+    kind, subject = (row.kind, row.subject) if format >= MEANINGS_FORMAT else (None, None)
+    return NoteEntry(
+        row.note_id,
+        queue,
+        task_id,
+        row.worker,
+        row.key_id,
+        row.text,
+        rfc3339(row.created_at),
+        kind or UNSET,
+        subject or UNSET,
+    )
 
 
 def removed(

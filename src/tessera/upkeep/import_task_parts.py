@@ -13,6 +13,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from tessera.access import grants
+from tessera.core import old_markers
 from tessera.core.canonical_json import canonical, json_text, receipt_hash
 from tessera.core.limits import (
     BRIEF_BYTES_MAX,
@@ -272,6 +273,8 @@ class TaskParts:
             known = self._wait_keys.setdefault((entry.task_id, entry.wait_key), entry.question_id)
             if known != entry.question_id or entry.park is None:
                 raise LeftOut(_DIVERGED)
+        schema = schema_text.stored(entry.answer_schema, "answer_schema")
+        undeclared = "general" if entry.wait_key else old_markers.meaning(None, None, entry.text, schema)[0]
         return self._add_named(
             "question",
             "import_question",
@@ -279,12 +282,15 @@ class TaskParts:
             entry,
             queue=queue,
             asked_at=instant(entry.asked_at, "asked_at"),
-            answer_schema=schema_text.stored(entry.answer_schema, "answer_schema"),
+            answer_schema=schema,
             answer=_answer(entry),
             answered_at=instant_or_none(entry.answered_at, "answered_at"),
             wait_key=entry.wait_key or None,
             expires_at=instant_or_none(entry.expires_at or None, "expires_at"),
             is_withdrawn=int(bool(entry.withdrawn)),
+            purpose=entry.purpose or undeclared,
+            subject=json_text(entry.subject or {}) if entry.purpose else None,
+            closed_as=entry.closed_as or None,
         )
 
     def _note(self, entry: NoteEntry, queue: int) -> bool:
@@ -293,6 +299,8 @@ class TaskParts:
             "import_note",
             entry.note_id,
             entry,
+            kind=entry.kind or None,
+            subject=entry.subject or None,
             queue=queue,
             created_at=instant(entry.created_at, "created_at"),
         )
@@ -322,7 +330,7 @@ class TaskParts:
         self._transcript_ends[entry.task_id] = entry.cursor, entry.attempt
         return True
 
-    def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, **row: Any) -> bool:
+    def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, /, **row: Any) -> bool:
         """Prepare to import a question, note or LLM call record with the id `name`.
 
         Returns False if the store already has it. An import never overwrites data, so this raises `LeftOut`

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 
 from tessera.core import limits
 from tessera.core.models import Answer, Document, Limit, Model, Name
@@ -162,6 +162,7 @@ class ExportEntries(Model, frozen=True):
     - 3: `transcripts`.
     - 4: `steps` and `shared_limits`.
     - 5: `groups`, `messages`, `budgets` and `step_inputs`.
+    - 6: none. Questions get their purpose, and notes their kind.
 
     Notes on a task come with `tasks`, so `notes` covers only notes on queues. `removed` and `costs` describe
     deleted tasks. `blobs` returns only hashes; use `get_blob` for the content.
@@ -192,8 +193,8 @@ class ExportEntries(Model, frozen=True):
     """Comma-separated queue names. Default: all queues."""
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None
-    format: Annotated[int, Meta(ge=1, le=5)] = 1
-    """5 for a complete export. Earlier formats omit what their readers would reject."""
+    format: Annotated[int, Meta(ge=1, le=6)] = 1
+    """6 for a complete export. Earlier formats omit what their readers would reject."""
 
 
 class Exported(Answer, frozen=True):
@@ -209,6 +210,8 @@ class Exported(Answer, frozen=True):
     next: str | None
     left_out: dict[str, str] = {}
     not_exported: dict[str, int] = {}
+    format_needed: int | UnsetType = UNSET
+    """With `notes`: the format that the queues' questions and notes need, if it is 6 or higher."""
 
 
 class ImportEntries(Model, frozen=True):

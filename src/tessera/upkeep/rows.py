@@ -156,6 +156,9 @@ class ExportedQuestion(Row, frozen=True):
     wait_key: str | None
     expires_at: int | None
     is_withdrawn: int
+    purpose: str | None
+    subject: str | None
+    closed_as: str | None
 
 
 class ExportedMember(Row, frozen=True):
@@ -180,6 +183,8 @@ class ExportedNote(Row, frozen=True):
     key_id: str | None
     text: str
     created_at: int
+    kind: str | None
+    subject: str | None
 
 
 class ExportedJob(Row, frozen=True):

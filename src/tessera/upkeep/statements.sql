@@ -437,13 +437,22 @@ from json_each(:serials) j cross join task_inputs i on i.serial = j.value order 
 -- row: ExportedQuestion
 -- The questions and answers of the given tasks (a JSON array of serials).
 select q.serial, q.question_id, q.park, q.fencing_token, q.worker, q.key_id, q.text, q.answer_schema, q.asked_at, q.answer,
-  q.answered_by, q.answer_key, q.answered_at, q.wait_key, q.expires_at, q.is_withdrawn
+  q.answered_by, q.answer_key, q.answered_at, q.wait_key, q.expires_at, q.is_withdrawn, q.purpose, q.subject, q.closed_as
 from json_each(:serials) j cross join questions q on q.serial = j.value order by q.serial, q.question;
+
+-- name: has_declared_meanings
+-- row: Scalar
+-- A row if a question or note in the given queues (a JSON array of numbers) has a declared meaning.
+select 1 as value from questions
+where coalesce(subject, closed_as) is not null and queue in (select value from json_each(:queues))
+union all
+select 1 from notes where kind is not null and queue in (select value from json_each(:queues))
+limit 1;
 
 -- name: exported_notes
 -- row: ExportedNote
 -- The notes on the given tasks (a JSON array of serials).
-select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at
+select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from json_each(:serials) j cross join notes n on n.serial = j.value order by n.serial, n.note;
 
 -- name: exported_jobs
@@ -456,7 +465,7 @@ from json_each(:serials) j cross join jobs m on m.serial = j.value order by m.se
 -- name: exported_queue_notes
 -- row: ExportedNote
 -- A page of the queue-level notes of the given queues (a JSON array of numbers).
-select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at
+select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from notes n where n.serial is null and n.note > :after and n.queue in (select value from json_each(:queues))
 order by n.note limit :limit;
 
@@ -507,15 +516,17 @@ values ((select serial from tasks where task_id = :task_id), :park, :input, :key
 -- name: import_question
 -- Insert a question with its answer.
 insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at,
-                       answer, answered_by, answer_key, answered_at, wait_key, expires_at, is_withdrawn)
+                       answer, answered_by, answer_key, answered_at, wait_key, expires_at, is_withdrawn,
+                       purpose, subject, closed_as)
 values (:question_id, (select serial from tasks where task_id = :task_id), :queue, :park, :fencing_token, :worker,
         :key_id, :text, :answer_schema, :asked_at, :answer, :answered_by, :answer_key, :answered_at, :wait_key,
-        :expires_at, :is_withdrawn);
+        :expires_at, :is_withdrawn, :purpose, :subject, :closed_as);
 
 -- name: import_note
 -- Insert a note on a task, or on a queue if `task_id` is null.
-insert into notes (note_id, queue, serial, worker, key_id, text, created_at)
-values (:note_id, :queue, (select serial from tasks where task_id = :task_id), :worker, :key_id, :text, :created_at);
+insert into notes (note_id, queue, serial, worker, key_id, text, created_at, kind, subject)
+values (:note_id, :queue, (select serial from tasks where task_id = :task_id), :worker, :key_id, :text, :created_at,
+        :kind, :subject);
 
 -- name: import_job
 -- Insert a model job.

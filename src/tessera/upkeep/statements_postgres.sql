@@ -268,13 +268,22 @@ from json_array_elements_text(cast(:serials as json)) j (value) join task_inputs
 -- row: ExportedQuestion
 -- The questions and answers of the given tasks (a JSON array of serials).
 select q.serial, q.question_id, q.park, q.fencing_token, q.worker, q.key_id, q.text, q.answer_schema, q.asked_at, q.answer,
-  q.answered_by, q.answer_key, q.answered_at, q.wait_key, q.expires_at, q.is_withdrawn
+  q.answered_by, q.answer_key, q.answered_at, q.wait_key, q.expires_at, q.is_withdrawn, q.purpose, q.subject, q.closed_as
 from json_array_elements_text(cast(:serials as json)) j (value) join questions q on q.serial = j.value::bigint order by q.serial, q.question;
+
+-- name: has_declared_meanings
+-- row: Scalar
+-- A row if a question or note in the given queues (a JSON array of numbers) has a declared meaning.
+select 1 as value from questions
+where coalesce(subject, closed_as) is not null and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
+union all
+select 1 from notes where kind is not null and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
+limit 1;
 
 -- name: exported_notes
 -- row: ExportedNote
 -- The notes on the given tasks (a JSON array of serials).
-select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at
+select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from json_array_elements_text(cast(:serials as json)) j (value) join notes n on n.serial = j.value::bigint order by n.serial, n.note;
 
 -- name: exported_jobs
@@ -287,7 +296,7 @@ from json_array_elements_text(cast(:serials as json)) j (value) join jobs m on m
 -- name: exported_queue_notes
 -- row: ExportedNote
 -- A page of the queue-level notes of the given queues (a JSON array of numbers).
-select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at
+select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from notes n where n.serial is null and n.note > :after and n.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 order by n.note limit :limit;
 

@@ -3,23 +3,19 @@
 from __future__ import annotations
 
 import shlex
-from typing import Any, Final
+from typing import Final
+
+from tessera.core.purposes import Subject
 
 REPORT: Final = "report"  # a key in a brief; if it is true, the task only asks for an answer
 ACCEPT: Final = "accept"
 REFUSE: Final = "refuse"
-_TAG: Final = "acceptance:"
+ANSWER_SCHEMA: Final = {"enum": [ACCEPT, REFUSE]}
 
 
-def schema_for(task_id: str) -> dict[str, Any]:
-    """Return the answer schema of the question about `task_id`."""
-    return {"$comment": _TAG + task_id, "enum": [ACCEPT, REFUSE]}
-
-
-def task_of(schema: Any) -> str | None:
-    """Return the id of the task that a question asks to accept, or None for any other question's schema."""
-    comment = str(schema.get("$comment")) if isinstance(schema, dict) else ""
-    return comment.removeprefix(_TAG) if comment.startswith(_TAG) else None
+def task_of(purpose: str, subject: Subject) -> str | None:
+    """Return the id of the task that a question asks to accept, or None if it has another purpose."""
+    return subject.get("task") if purpose == "acceptance" else None
 
 
 def command_for(task_id: str) -> str:

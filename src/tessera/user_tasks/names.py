@@ -8,6 +8,7 @@ from collections.abc import Collection
 from enum import StrEnum
 from typing import Any, Final
 
+from tessera.core import old_markers
 from tessera.core.names import LANDING_KIND as LANDING_KIND
 
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
@@ -19,7 +20,7 @@ JOIN_KIND: Final = "tessera.join"
 REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation
 CLOSED_IN_PLAN: Final = "Its item in the plan is no longer open"
 LEFT_PLAN: Final = (REPLACED, CLOSED_IN_PLAN)  # tasks that were cancelled for these reasons are not reported
-WITHDRAWN: Final = "The issue was closed or lost its label."  # a note on the issue's task
+WITHDRAWN: Final = old_markers.NOTE_TEXTS["issue_closed"]  # why an issue's task was cancelled
 TASK_ID_CHARS_MAX: Final = 128
 _REWORK: Final = re.compile(r"again(\d{1,9}):(.+)")
 _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")

@@ -1,21 +1,20 @@
 """Recognize problem reports among the questions that a swarm's tasks ask.
 
 A task that is blocked, for example by a failing setup command, tells the user by asking a question. Such a
-question has a tag like "blocked:setup" in the `$comment` of its answer schema.
+question has the purpose `problem` or `dependency`.
 """
 
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Any, Final
+from typing import Final
 
+from tessera.core import old_markers
 from tessera.core.limits import SECOND_US
+from tessera.core.timestamps import instant_us
+from tessera.queue.models import Question
 
-TAG: Final = "blocked:"
 ENDING: Final = "\nTessera keeps trying, and continues as soon as this is fixed."
-# Earlier releases identified these questions only by their text.
-RELEASED_ENDING: Final = "Can you mend that? Then it lands by itself."
-_RELEASED_TARGET_FAILS: Final = "fails without the branch too"
 
 
 class Kind(StrEnum):
@@ -30,41 +29,22 @@ class Kind(StrEnum):
     TARGET_FAILS = "target-fails"  # the check fails on the target branch too
 
 
-_KINDS: Final = {TAG + kind: kind for kind in Kind}
+def kind_of(question: Question) -> Kind | None:
+    """Return the kind of problem that `question` reports, or None if it reports none."""
+    if question.purpose == "problem":
+        return next((kind for kind in Kind if kind == question.subject.get("kind")), Kind.SETUP)
+    return Kind.DEPENDENCY if question.purpose == "dependency" else None
 
 
-def kind_in(text: str, schema: Any) -> Kind | None:
-    """Return the kind of problem that a task's question reports, or None for an ordinary question.
-
-    Questions double as problem reports, such as "the setup command failed". `text` is the question, and
-    `schema` is the JSON Schema of its answer.
-    """
-    comment = schema.get("$comment") if isinstance(schema, dict) else None
-    if isinstance(comment, str) and comment.startswith(TAG):
-        return _KINDS.get(comment.partition(" ")[0], Kind.SETUP)
-    if text.endswith(RELEASED_ENDING):
-        return Kind.TARGET_FAILS if _RELEASED_TARGET_FAILS in text else Kind.CHECKOUT
-    return None
-
-
-def subject_in(schema: Any) -> str:
-    """Return what a blocked task's question is about, such as the id of a failed dependency.
-
-    The value comes from the `$comment` of the question's answer `schema`. The comment "blocked:dependency
-    t_123" gives "t_123".
-    """
-    return str(schema["$comment"]).partition(" ")[2]
-
-
-def idle_since(schema: Any, asked_us: int) -> int:
-    """Return when an idle agent was last active, given its question's answer `schema` and time."""
-    seconds = subject_in(schema)[:9]
-    return asked_us - (int(seconds) * SECOND_US if seconds.isdecimal() else 0)
+def idle_since(question: Question) -> int:
+    """Return when the agent that `question` reports as idle was last active."""
+    seconds = question.subject.get("seconds", "")[:9]
+    return instant_us(question.asked_at) - (int(seconds) * SECOND_US if seconds.isdecimal() else 0)
 
 
 def description_in(text: str) -> tuple[str, str]:
     """Split the text of a blocked task's question into `(summary, message)`. The summary may be empty."""
     if not text.endswith(ENDING):
-        return "", text.removesuffix(RELEASED_ENDING).strip()
+        return "", text.removesuffix(old_markers.PROBLEM_ENDING).strip()
     summary, _, message = text.removesuffix(ENDING).partition("\n")
     return summary, message

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import StrEnum
-from typing import Any, Final
+from typing import Final
 
 from msgspec import Struct
 
+from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.states import CHILDREN, ENDED, INPUT
 from tessera.queue import handover, tasks
 from tessera.queue.rows import ProgressRow, QuestionRow
-from tessera.reviews import questions as review_questions
-from tessera.user_tasks import acceptance, problems, stored
+from tessera.user_tasks import problems, stored
 from tessera.user_tasks.chains import Chain, Status
 from tessera.user_tasks.loading import TASKS_MAX, CardTask, Loader, by_serial
 from tessera.user_tasks.names import JOIN_KIND, WITHDRAWN
@@ -98,7 +98,9 @@ class Stages:
         )
         failed = [chain.tasks[-1] for chain in self.chains if chain.status is Status.FAILED]
         self._withdrawn = {
-            serial for serial, row in by_serial(tx, "overview_of", failed).items() if row.note == WITHDRAWN
+            serial
+            for serial, row in by_serial(tx, "overview_of", failed).items()
+            if (row.note_kind or old_markers.note_in(row.note or "", None)[0]) == "issue_closed"
         }
         queues = json_text(sorted({step.row.queue for step in unfinished}))
         numbers = tx.all(
@@ -148,9 +150,8 @@ class Stages:
         return Position(Stage.QUEUED, row.created_at, note)
 
     def _asked(self, step: CardTask, question: QuestionRow) -> Position:
-        schema: Any = stored.decode(question.answer_schema, object)
-        problem = problems.kind_in(question.text, schema)
-        is_review = review_questions.task_of(schema) is not None
+        asked = handover.question(question, self._tx.now)
+        problem, is_review = problems.kind_of(asked), asked.purpose == "review"
         text = problems.description_in(question.text)[1] if problem else question.text
         ask = Ask(
             question.question_id,
@@ -159,15 +160,15 @@ class Stages:
             question.park is not None,
             is_review,
             problem,
-            acceptance.task_of(schema) is not None,
+            asked.purpose == "acceptance",
         )
         if is_review:
             return Position(Stage.IN_REVIEW, question.asked_at, "waiting for your review", ask=ask)
         if problem is problems.Kind.IDLE:
-            since = problems.idle_since(schema, question.asked_at)
+            since = problems.idle_since(asked)
             return Position(Stage.NEEDS_YOU, since, "Idle: no output from its agent", ask=ask)
         if problem is problems.Kind.DEPENDENCY:
-            failed = self._chain_of.get(problems.subject_in(schema))
+            failed = self._chain_of.get(asked.subject.get("task", ""))
             note = "" if failed else "Needs a task that has failed"
             return Position(Stage.BLOCKED, question.asked_at, note, None, ask, (failed,) if failed else ())
         return Position(Stage.BLOCKED if problem else Stage.NEEDS_YOU, question.asked_at, text, ask=ask)

@@ -1,35 +1,21 @@
 """Send a message to a task's agent, or have a finished task done again.
 
-A message is a note whose author ends in `PERSON`. An agent's tools always record its worker as the author, so
-an agent cannot write one.
+A message is a note of the kind `message`. An agent's tools cannot set a note's kind.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from tessera.core import text_sizes
 from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
-from tessera.core.limits import NOTE_BYTES_MAX, WORKER_CHARS_MAX
+from tessera.core.limits import NOTE_BYTES_MAX
 from tessera.user_tasks.names import Cause
 from tessera.user_tasks.rounds import UNFINISHED, Round
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.queue.models import Note
-
-PERSON: Final = " (person)"
-
-
-def is_message(note: Note) -> bool:
-    """Return True if a person wrote `note` to the task's agent."""
-    return (note.worker or "").endswith(PERSON)
-
-
-def author(name: str) -> str:
-    """Return the author of the messages from the person called `name`."""
-    return name[: WORKER_CHARS_MAX - len(PERSON)] + PERSON
 
 
 def is_coding_task(store: Tessera, task_id: str) -> bool:
@@ -46,7 +32,7 @@ def tell(store: Tessera, task_id: str, text: str, name: str) -> str:
     """
     current = Round.newest(store, task_id)
     delivery(current)
-    store.note(_checked(text), current.task.task_id, worker=author(name))
+    store.note(_checked(text), current.task.task_id, worker=name, kind="message")
     # A worker saves its result and then checks for messages. With the opposite order here, one of the two
     # always notices the other.
     return delivery(Round.newest(store, task_id))
@@ -78,7 +64,7 @@ def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:
         raise InvalidState(
             f'{task_id} has not finished. To steer its agent: tessera tell {task_id} "MESSAGE"'
         )
-    store.note(comment, current.task.task_id, worker=author(name))
+    store.note(comment, current.task.task_id, worker=name, kind="message")
     result = store.requeue_tasks([current.task.task_id])  # keeps its dependencies, subtasks and locks
     if not result.requeued:
         raise InvalidState(result.passed_over[current.task.task_id])

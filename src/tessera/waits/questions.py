@@ -102,9 +102,10 @@ def write_answer(
     question: KeyedQuestion | QuestionRow,
     document: str,
     worker: str | None,
+    withdraws: bool = False,
 ) -> None:
     """Store an answer with its question, and wake the task if `after` is in another state."""
-    stored_questions.write_answer(tx, caller, question.question_id, document, worker)
+    stored_questions.write_answer(tx, caller, question.question_id, document, worker, withdraws)
     if after.state != task.state:
         tasks.move(tx, task, after, "resumed", caller.key_id, park=question.park)
     else:

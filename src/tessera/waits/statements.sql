@@ -97,9 +97,9 @@ where question in (select value from json_each(:questions));
 -- rows: as arrays
 -- Insert a question of `update_waits`.
 insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at,
-                       wait_key, expires_at)
+                       wait_key, expires_at, purpose)
 select :question_id, t.serial, t.queue, :park, t.fencing_token, :worker, :key_id, :text, :answer_schema, :now,
-  :wait_key, :expires_at
+  :wait_key, :expires_at, 'general'
 from given_rows j cross join tasks t where t.serial = :serial;
 
 -- name: needing_cleanup

@@ -95,9 +95,9 @@ where not exists (select 1 from steps c where c.serial = t.serial and c.key = 'c
 -- name: insert_keyed_question
 -- Insert a question of `update_waits`.
 insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at,
-                       wait_key, expires_at)
+                       wait_key, expires_at, purpose)
 select :question_id, t.serial, t.queue, :park, t.fencing_token, :worker, :key_id, :text, :answer_schema, :now,
-  :wait_key, :expires_at
+  :wait_key, :expires_at, 'general'
 from tasks t where t.serial = :serial;
 
 -- name: insert_cancelled_step

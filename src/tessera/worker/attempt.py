@@ -288,8 +288,10 @@ class Attempt:
                 return self._submit_failure(_SPLIT_TWICE, retry=False)
             case Split(specs):
                 return self._transition(self.held.split(specs), reports.SPLIT)
-            case Park(reason, resume_within, input_schema):
-                parking = self.held.park(reason, resume_within, input_schema)
+            case Park(reason, resume_within, input_schema, purpose, subject):
+                parking = self.held.park(
+                    reason, resume_within, input_schema, purpose=purpose, subject=subject
+                )
                 return self._transition(parking, reports.PARKED)
             case Suspend(fields, word, reason):
                 sleep = Release(fields["wake_in"] or 0, reason=reason) if word == reports.RELEASED else None

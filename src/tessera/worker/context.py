@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar
 
 from tessera import models
 from tessera.core.errors import StaleLease
+from tessera.core.purposes import Purpose, Subject
 from tessera.library import Tessera
 from tessera.worker.activity import Activity
 from tessera.worker.held_lease import HeldLease
@@ -130,12 +131,21 @@ class Context:
         task_id, batch = self.lease.task_id, list(entries)
         self._with_token(lambda token: self._store.append_transcript(task_id, token, first_number, batch))
 
-    def ask(self, question: str, *, answer_schema: Mapping[str, Any] | None = None) -> models.Question:
+    def ask(
+        self,
+        question: str,
+        *,
+        answer_schema: Mapping[str, Any] | None = None,
+        purpose: Purpose | None = None,
+        subject: Subject | None = None,
+    ) -> models.Question:
         """Ask a person or another agent a question without giving up the lease.
 
         Args:
             question: The question, up to 8 KiB.
             answer_schema: A JSON Schema that the answer must satisfy.
+            purpose: What the answer decides. Applications omit it: it marks Tessera's own questions.
+            subject: What a question with a `purpose` is about.
 
         Returns:
             The open question. Pass it to `answer_to` to get the answer.
@@ -145,7 +155,9 @@ class Context:
         """
         task_id = self.lease.task_id
         return self._with_token(
-            lambda token: self._store.ask(task_id, token, question, answer_schema=answer_schema)
+            lambda token: self._store.ask(
+                task_id, token, question, answer_schema=answer_schema, purpose=purpose, subject=subject
+            )
         )
 
     def answer_to(self, question: models.Question, wait_seconds: float = 0) -> models.Question | None:

@@ -389,11 +389,13 @@ class HeldLease:
                 raise
             return await self._store.split(self.lease.task_id, token, specs)
 
-    async def park(self, reason: str, resume_within: float | None, input_schema: Any) -> models.TaskView:
-        """End the lease and make the task wait for input."""
+    async def park(
+        self, reason: str, resume_within: float | None, input_schema: Any, **meaning: Any
+    ) -> models.TaskView:
+        """End the lease and make the task wait for input. `meaning` is the question's purpose and subject."""
         return await self._end_lease(
             lambda token: self._store.park(
-                self.lease.task_id, token, reason, resume_within, input_schema=input_schema
+                self.lease.task_id, token, reason, resume_within, input_schema=input_schema, **meaning
             )
         )
 

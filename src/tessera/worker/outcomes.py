@@ -7,6 +7,8 @@ from typing import Any
 
 from msgspec import Struct, structs
 
+from tessera.core.purposes import Purpose, Subject
+
 
 class Split(Struct, frozen=True):
     """Return this from a handler to split the task into child tasks.
@@ -44,6 +46,8 @@ class Park(Struct, frozen=True):
         resume_within: Resume automatically after this many seconds, with the input `{"timed_out": true}`. By
             default the task waits indefinitely.
         input_schema: A JSON Schema that the input must satisfy.
+        purpose: What the answer decides. Applications omit it: it marks Tessera's own questions.
+        subject: What a question with a `purpose` is about.
 
     Example:
         if not lease.inputs:
@@ -53,6 +57,8 @@ class Park(Struct, frozen=True):
     reason: str
     resume_within: float | None = None
     input_schema: Mapping[str, Any] | None = None
+    purpose: Purpose | None = None
+    subject: Subject | None = None
 
 
 class Release(Struct, frozen=True):

@@ -141,11 +141,10 @@ def test_the_questions_of_the_forge_poller_need_attention(
         task_id,
         token,
         f"cannot poll\nToken rejected{problems.ENDING}",
-        answer_schema={"$comment": "blocked:remote"},
+        purpose="problem",
+        subject={"kind": "remote"},
     )
-    store.ask(
-        task_id, token, "Cancel 20 tasks?", answer_schema={"$comment": "withdrawal", "enum": ["cancel"]}
-    )
+    store.ask(task_id, token, "Cancel 20 tasks?", purpose="closed_issues", answer_schema={"enum": ["cancel"]})
     paths = [f"/work/questions/{each.question_id}" for each in store.questions(task_id).questions]
     ui = ui_client(service.key(queues=[queue, f"{queue}.landing", f"{queue}.forge"]), "/admin")
 
@@ -236,7 +235,7 @@ def test_an_agent_gets_a_message_and_a_landed_task_is_redone(
     task_id = swarm.start(swarm.add("Indent it"))
     path, task_page = f"{ADD}/{task_id}", f"/admin/tasks/{task_id}"
     token = store.task(task_id).fencing_token
-    store.ask(task_id, token, "No output", answer_schema={"$comment": "blocked:idle 600"})
+    store.ask(task_id, token, "No output", purpose="problem", subject={"kind": "idle", "seconds": "600"})
     assert "10 min" in columns(ui, queue)["needs-you"][0]
     form = ui.get(path).form(f"{path}/tell") | {"text": "Use <tabs>."}
     ui.post(f"{path}/tell", form)

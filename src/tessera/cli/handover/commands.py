@@ -64,8 +64,8 @@ def add(store: Tessera, emit: Any, text: str, task_id: str, queue: str | None, w
       tessera notes add "Skip the vendored files." --queue review --worker ann
     """
     is_message = task_id and "TESSERA_TASK_ID" not in os.environ and steering.is_coding_task(store, task_id)
-    author = steering.author(worker or user_name()) if is_message else worker
-    emit(store.note(text, task_id, queue=queue, worker=author))
+    author = (worker or user_name()) if is_message else worker
+    emit(store.note(text, task_id, queue=queue, worker=author, kind="message" if is_message else None))
     try:
         if is_message:
             options.hint(steering.delivery(Round.newest(store, task_id)))

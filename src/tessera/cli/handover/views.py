@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
 from tessera import models
 from tessera.cli.common import text_layout
@@ -37,7 +39,7 @@ def _question(answer: models.Question) -> Renderable:
         waits = "not answered, and the task no longer waits for it"
     facts = {
         "question": answer.question,
-        "answer": text_layout.pretty(answer.answer) if answer.answered_at else waits,
+        "answer": _outcome(answer, text_layout.pretty) or waits,
         "answered": _by(answer.answered_by, answer.answered_at),
         "asked": _by(answer.asked_by, answer.asked_at),
         "task": answer.task_id,
@@ -49,9 +51,9 @@ def _question(answer: models.Question) -> Renderable:
 
 def answer_command(question: models.Question) -> str:
     """Return the command that answers a question, with a template for the answer."""
-    if task_id := review_questions.task_of(question.answer_schema):
+    if task_id := review_questions.task_of(question.purpose, question.subject):
         return review_questions.command_for(task_id)
-    if task_id := acceptance.task_of(question.answer_schema):
+    if task_id := acceptance.task_of(question.purpose, question.subject):
         return acceptance.command_for(task_id)
     schema = None if question.answer_schema is None else json_text(question.answer_schema)
     shape = template(schema)
@@ -59,6 +61,10 @@ def answer_command(question: models.Question) -> str:
     if question.park is not None and not question.timed_out:
         return f"tessera resume {shlex.quote(question.task_id)} {answer} --park {question.park}{remark}"
     return f"tessera questions answer {question.question_id} {answer}{remark}"
+
+
+def _outcome(question: models.Question, show: Callable[[Any], str] = text_layout.short) -> str | None:
+    return "withdrawn" if question.withdrawn_at else question.answered_at and show(question.answer)
 
 
 def _by(who: str | None, at: str | None) -> str | None:
@@ -74,11 +80,7 @@ def _questions(answer: models.Questions) -> Renderable:
             text_layout.moment(question.asked_at),
             question.asked_by or question.asked_key,
             question.question,
-            text_layout.short(question.answer)
-            if question.answered_at
-            else "closed"
-            if question.awaited is False
-            else "open",
+            _outcome(question) or ("closed" if question.awaited is False else "open"),
             question.answered_by,
         )
         for question in answer.questions
@@ -135,8 +137,7 @@ def facts(answer: models.Handover) -> dict[str, str | None]:
             for note in answer.notes
         ),
         "questions": "\n".join(
-            f"{entry.question} -> {text_layout.short(entry.answer) if entry.answered_at else 'not answered'}"
-            for entry in answer.questions
+            f"{entry.question} -> {_outcome(entry) or 'not answered'}" for entry in answer.questions
         ),
         "last attempt": None
         if progress is None

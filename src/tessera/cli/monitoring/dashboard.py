@@ -32,7 +32,6 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.money import total_text
 from tessera.core.safe_text import shortened, visible
 from tessera.core.timestamps import instant_us, rfc3339
-from tessera.reviews import questions as review_questions
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
@@ -259,7 +258,7 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> R
 def _idle(flag: models.Question, now_us: int) -> Row:
     """Return the row of an agent that its worker has flagged as idle."""
     text, task_id = _short(flag.question), flag.task_id
-    age = _age(rfc3339(idle_since(flag.answer_schema, instant_us(flag.asked_at))), now_us)
+    age = _age(rfc3339(idle_since(flag)), now_us)
     problem = Problem("idle", f"{text} (for {age})", f"tessera logs {task_id}", flag.queue, task_id)
     cells = ("idle", text, age, flag.asked_by or "", flag.queue)
     return Row(flag.question_id, cells, flag.queue, task_id, problem=problem)
@@ -292,7 +291,7 @@ def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]
 def _questions(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
     for asked in questions:
         text, queue, task_id = _short(asked.question), asked.queue, asked.task_id
-        is_review = review_questions.task_of(asked.answer_schema) is not None
+        is_review = asked.purpose == "review"
         cells = (
             "review" if is_review else "asks",
             text,

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
+from tessera.core.purposes import Subject
 from tessera.reviews import questions
 from tessera.reviews.verdicts import Review, Verdict, review_in
 from tessera.swarm import blockers
@@ -107,11 +108,11 @@ def waiting(store: Tessera, queue: str | None = None) -> Entries:
                 asked.question_id,
                 asked.queue.removesuffix(landing_tasks.QUEUE_SUFFIX),
                 asked.question.removeprefix(questions.PREFIX),
-                questions.commit_of(asked.answer_schema),
+                asked.subject.get("commit", ""),
                 asked.asked_at,
             )
             for asked in blockers.all_open_questions(store, queue)
-            if (task_id := questions.task_of(asked.answer_schema))
+            if (task_id := questions.task_of(asked.purpose, asked.subject))
         ]
     )
 
@@ -134,14 +135,16 @@ def acceptance_of(store: Tessera, task_id: str) -> Question:
     raise NotFound(f"{task_id} is not waiting to be accepted. To see the tasks that are: tessera status")
 
 
-def _question_about(store: Tessera, task_id: str, task_of: Callable[[object], str | None]) -> Question | None:
+def _question_about(
+    store: Tessera, task_id: str, task_of: Callable[[str, Subject], str | None]
+) -> Question | None:
     ids = {task_id, landing_tasks.original_id(task_id)}
     for given in list(ids):
         with suppress(Forbidden, NotFound):  # the key may cover only the landings
             task = store.task(given, follow=True)
             ids |= {task.task_id, landing_tasks.attempts_of(task)[0]}
     for asked in blockers.all_open_questions(store, None):
-        if (own := task_of(asked.answer_schema)) and ids & {own, asked.task_id}:
+        if (own := task_of(asked.purpose, asked.subject)) and ids & {own, asked.task_id}:
             return asked
     return None
 
@@ -152,6 +155,6 @@ def of_question(store: Tessera, asked: Question) -> Pending:
     Raise `NotFound` if the review is out of date because the branch has changed since.
     """
     review = review_in(store.handover(asked.task_id).checkpoint)
-    if review is None or questions.schema_for(review) != asked.answer_schema:
+    if review is None or questions.subject_for(review) != asked.subject:
         raise NotFound("this review no longer exists. To list the current ones: tessera review list")
     return Pending(asked, review)

@@ -135,7 +135,9 @@ class HistoryReader:
             yield Entry(note.created_at, task_id, "note", note.worker, note.text)
         for asked in questions.questions:
             yield Entry(asked.asked_at, task_id, "question", asked.asked_by, asked.question)
-            if asked.answered_at:
+            if asked.withdrawn_at:
+                yield Entry(asked.withdrawn_at, task_id, "answer", None, "(the question was withdrawn)")
+            elif asked.answered_at:
                 yield Entry(asked.answered_at, task_id, "answer", asked.answered_by, json_text(asked.answer))
         if task.state == "cancelled":
             yield Entry(task.updated_at, task_id, "cancelled", None, task.cancel_reason)

@@ -193,7 +193,7 @@ class Console:
 
     def _answer(self, store: Tessera, asked: Question) -> None:
         name = "you" if self._is_interactive else "the scripted user"
-        if questions.task_of(asked.answer_schema):
+        if asked.purpose == "review":
             pending = lookup.of_question(store, asked)
             click.secho("\nThe agent and its reviewer disagree, so a person decides.", fg="yellow", bold=True)
             parts = [part for row in views.rows(pending.review) for part in (*row.parts, ("\n", ""))]

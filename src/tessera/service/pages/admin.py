@@ -9,6 +9,7 @@ import re
 
 from tessera import models
 from tessera.access.models import KeyRef
+from tessera.core import old_markers
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidState
 from tessera.core.limits import KEYS_SHOWN_MAX
@@ -19,7 +20,7 @@ from tessera.service.pages.page_request import PageRequest, check_query, redirec
 from tessera.service.pages.page_store import with_store
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
-from tessera.user_tasks.steering import author, is_coding_task
+from tessera.user_tasks.steering import is_coding_task
 
 
 class Admin(Handlers):
@@ -31,9 +32,10 @@ class Admin(Handlers):
         worker = await with_store(
             self._actions,
             request,
-            lambda store, name: author(name) if is_coding_task(store, task_id) else None,
+            lambda store, name: name if is_coding_task(store, task_id) else None,
         )
-        params = models.AddNote(text=text, task_id=task_id, worker=worker)
+        fields = dict(text=text, task_id=task_id, worker=worker, kind="message" if worker else None)
+        params = models.AddNote(**old_markers.declared("note", fields))
         await self._actions.write(request, "note", params)
         return redirect(path_of("admin", "tasks", params.task_id or ""))
 

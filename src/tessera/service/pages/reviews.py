@@ -78,7 +78,7 @@ class ReviewPage(Handlers):
         task = models.TaskRef(task_id=question.task_id)
         handover: models.Handover = await self._actions.read(request, "handover", task)
         review = review_in(_decoded(handover.checkpoint))
-        if review is None or questions.schema_for(review) != _decoded(question.answer_schema):
+        if review is None or questions.subject_for(review) != question.subject:
             raise NotFound("this review no longer exists: see the /work page for pending reviews")
         return question, review
 
@@ -97,7 +97,11 @@ class ReviewPage(Handlers):
     ) -> Response:
         wanted = request.form_value("show") or request.form_value("diff") or request.fields.get("diff")
         revision, paths = None if wanted == "whole" else review.revision, _paths(review)
-        own = questions.verdict_in(_decoded(question.answer)) if question.answered_at else None
+        own = (
+            questions.verdict_in(_decoded(question.answer))
+            if question.answered_at and not question.withdrawn_at
+            else None
+        )
         notes: dict[tuple[str, int], list[tuple[str, str]]] = {}
         for name, verdict in ((review.reviewer, review.verdict), (question.answered_by or "the owner", own)):
             for comment in verdict.comments if verdict else ():
@@ -125,8 +129,7 @@ class ReviewPage(Handlers):
 
 def path_for(question: models.Question) -> str | None:
     """Return the path of a question's review page, or None if the question is not about a review."""
-    is_review = questions.task_of(_decoded(question.answer_schema)) is not None
-    return path_of("work", "reviews", question.question_id) if is_review else None
+    return path_of("work", "reviews", question.question_id) if question.purpose == "review" else None
 
 
 async def path_for_task(actions: PageActions, request: PageRequest, task: models.TaskView) -> str | None:
@@ -144,7 +147,7 @@ async def path_for_task(actions: PageActions, request: PageRequest, task: models
         found: models.Questions = await actions.read(request, "questions", params)
         for question in found.questions:
             ids = (question.task_id, question.task_id.removeprefix("land:"))
-            if task.task_id in (*ids, questions.task_of(_decoded(question.answer_schema))) and (
+            if task.task_id in (*ids, questions.task_of(question.purpose, question.subject)) and (
                 path := path_for(question)
             ):
                 return path

@@ -84,7 +84,7 @@ class SwarmPages(Handlers):
             params = models.ListQuestions(queue=queue, open=True)
             found += (await self._actions.read(request, "questions", params)).questions
         return [
-            (each.question_id, text := each.question.removesuffix(problems.ENDING), text != each.question)
+            (each.question_id, each.question.removesuffix(problems.ENDING), each.purpose == "problem")
             for each in found
         ]
 
@@ -105,7 +105,7 @@ class SwarmPages(Handlers):
         return await self._attention.page(
             request,
             "swarm_task.html",
-            messages={each.note_id: each for each in notes if steering.is_message(each)},
+            messages={each.note_id: each for each in notes if each.kind == "message"},
             details=found,
             card=found.card,
             work=work_in(found.output),

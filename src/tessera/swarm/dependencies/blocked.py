@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
@@ -18,13 +18,13 @@ from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
 from tessera.queue.models import Question, QueueCounts
 from tessera.swarm import blockers
-from tessera.swarm.blockers import Kind
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.listing import read_title, tasks_in
 from tessera.swarm.lifecycle.resolution import Dependency, State
 
 RUN: Final = "run"
 RECHECK: Final = "recheck"
+ANSWER_SCHEMA: Final = {"enum": [RUN, RECHECK]}
 RESUME_INTERVAL_US: Final = SECOND_US
 RESUME_IDLE_FACTOR: Final = 20  # the pause after a search, as a multiple of its duration
 RESUME_PAUSE_US_MAX: Final = 10 * SECOND_US
@@ -51,17 +51,12 @@ class Blockage:
         return ("retry", retry_id) if retry_id else self.run_anyway
 
 
-def answer_schema(dependency_id: str) -> dict[str, Any]:
-    """Return the answer schema for the question that asks what to do about a failed dependency."""
-    return {"$comment": blockers.tag(Kind.DEPENDENCY, dependency_id), "enum": [RUN, RECHECK]}
-
-
 def may_run_anyway(questions: Iterable[Question]) -> bool:
     """Return True if a person chose to run a task despite its failed dependency.
 
     That choice is the answer "run" to one of the task's `questions`.
     """
-    return any(blockers.kind_of(asked) is Kind.DEPENDENCY and asked.answer == RUN for asked in questions)
+    return any(asked.purpose == "dependency" and asked.answer == RUN for asked in questions)
 
 
 def describe(store: Tessera, failed: Dependency) -> str:
@@ -169,8 +164,8 @@ def _parked(
     by_dependency: dict[str, list[Question]] = {}
     for queue in queues or (None,):
         for question in blockers.all_open_questions(store, queue):
-            if blockers.kind_of(question) is Kind.DEPENDENCY and not question.timed_out:
-                by_dependency.setdefault(blockers.subject_of(question), []).append(question)
+            if question.purpose == "dependency" and not question.timed_out:
+                by_dependency.setdefault(question.subject.get("task", ""), []).append(question)
     for task_id, questions in by_dependency.items():
         dependency = resolution.resolve(store, task_id) or Dependency(task_id, State.FAILED, failure="failed")
         yield dependency if dependency.state is State.FAILED else None, questions

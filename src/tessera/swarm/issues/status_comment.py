@@ -107,7 +107,7 @@ def describe(store: Tessera, task: UserTask) -> str:
             return f"The task is blocked:\n\n{texts.quotation(problems.description_in(task.reason)[1])}"
     if last.wait_reason == "input":
         for asked in store.questions(last.task_id, open=True).questions:
-            if task_id := acceptance.task_of(asked.answer_schema):
+            if task_id := acceptance.task_of(asked.purpose, asked.subject):
                 return (
                     f"The agent changed nothing. {logs} shows its answer. Issues that depend on this one wait"
                     f" until it is closed, or accepted with `{acceptance.command_for(task_id)}`."

@@ -8,7 +8,9 @@ from contextlib import suppress
 
 import msgspec
 
+from tessera.core import old_markers
 from tessera.core.errors import InvalidState, NotFound
+from tessera.core.purposes import NoteKind
 from tessera.library import Tessera
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.task_status import UNFINISHED, UserTask
@@ -16,7 +18,7 @@ from tessera.swarm.forges.model import Issue
 from tessera.swarm.issues.text import TaskText
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.lifecycle.origin import ORIGIN, RESTORED, Origin, generation_of, withdrawn_at
+from tessera.swarm.lifecycle.origin import ORIGIN, Origin, generation_of, withdrawn_at
 from tessera.swarm.lifecycle.resolution import State
 from tessera.user_tasks.names import WITHDRAWN
 
@@ -88,8 +90,9 @@ class IssueTasks:
 
     def mark(self, task: UserTask, *, has_ended: bool) -> None:
         """Record whether later polls should stop tracking `task` and updating its issue."""
+        kind: NoteKind = "issue_closed" if has_ended else "issue_reopened"
         with suppress(NotFound):
-            self._store.note(WITHDRAWN if has_ended else RESTORED, latest_id(task), worker=self._worker)
+            self._store.note(old_markers.NOTE_TEXTS[kind], latest_id(task), worker=self._worker, kind=kind)
         self._withdrawn_at.pop(id_of(task), None)
 
     def cancel(self, task_id: str) -> None:

@@ -16,22 +16,19 @@ from typing import Any, Final
 import msgspec
 
 from tessera.library import Tessera
-from tessera.mcp.held_tools import APPROVAL_PREFIX
 from tessera.queue.models import Question
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Kind
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.pull_requests import rounds, texts
+from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.addressing import PREFIX, RETRY, has_prefix, without_prefix, word_in
-from tessera.swarm.runners.ending import OPEN_SESSION
 from tessera.triage.models import FoundTask
-from tessera.user_tasks import acceptance, steering
+from tessera.user_tasks import steering
 
 QUESTION_CHARS_MAX: Final = 4_000
 _APPROVAL: Final = "This task needs an approval that can only be given in Tessera: `tessera status` shows it."
 _RETRY: Final = f"`{PREFIX} {RETRY}` to try again, with advice for the agent after it if you have any"
-_TAKE_OVER: Final = {"enum": ["land"]}
 _QUOTATION: Final = re.compile(r"^ {0,3}>.*\n?", re.MULTILINE)
 _BOOLEANS: Final = {"yes": True, "no": False}
 
@@ -57,14 +54,14 @@ def of_question(store: Tessera, asked: Question) -> Topic | None:
     """Return the topic of an open question, or None if the forge should not show it."""
     schema, kind = asked.answer_schema or {}, blockers.kind_of(asked)
     topic = partial(Topic, asked.question_id, asked.task_id)
-    if kind is Kind.IDLE or schema in (rounds.ANSWER_SCHEMA, _TAKE_OVER):  # a merge task posts its own
+    if kind is Kind.IDLE or asked.purpose in ("pull_request", "take_over"):  # a merge task posts its own
         return None
     if kind not in (None, Kind.DEPENDENCY):
         text = f"This task is blocked:\n\n{texts.quotation(blockers.description(asked)[1])}"
         hint = "Tessera keeps trying, and continues as soon as the problem is fixed."
         return topic(f"{text}\n\n{hint}", hint, is_problem=True)
-    is_acceptance = asked.kind == landing_tasks.KIND and acceptance.task_of(schema) is not None
-    is_approval = asked.question.startswith(APPROVAL_PREFIX) or OPEN_SESSION in asked.question
+    is_acceptance = asked.kind == landing_tasks.KIND and asked.purpose == "acceptance"
+    is_approval = asked.purpose not in ("general", "acceptance", "dependency", "empty_dependency")
     if is_approval or (asked.kind == landing_tasks.KIND and not is_acceptance):
         return topic(_APPROVAL, _APPROVAL)
     choices = [blocked.RUN] if kind else schema.get("enum") if isinstance(schema, dict) else None

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from tessera.core.errors import TesseraError
-from tessera.reviews import questions
-from tessera.reviews.verdicts import APPROVE
 from tessera.swarm import blockers
 
 if TYPE_CHECKING:
     from tessera.swarm.landing.pipeline import Candidate
-
-WITHDRAWN: Final = "Tessera (landed with another task)"  # the author of an answer that approves nothing
 
 
 def withdraw_reviews(landed: Candidate) -> None:
@@ -25,6 +21,5 @@ def withdraw_reviews(landed: Candidate) -> None:
     store = landed.context.store
     with suppress(TesseraError):  # this key may not answer, so they end after a person's verdict
         for asked in list(blockers.all_open_questions(store, landed.context.lease.queue)):
-            schema = asked.answer_schema
-            if questions.task_of(schema) and (commit := questions.commit_of(schema)) in landed.work.includes:
-                store.answer(asked.question_id, {"commit": commit, "decision": APPROVE}, worker=WITHDRAWN)
+            if asked.purpose == "review" and asked.subject.get("commit") in landed.work.includes:
+                blockers.withdraw(store, asked)

@@ -182,9 +182,11 @@ class Pipeline:
             self._attest(candidate, outcome)
         blockers.resolve(candidate.context)
         match outcome:
-            case NeedsApproval(question, answer_schema, notice):
+            case NeedsApproval(question, purpose, subject, answer_schema, notice):
                 self._say(notice or f"{blockers.NEEDS_ANSWER}: {candidate.title}: {question}")
-                return Park(question[:QUESTION_CHARS_MAX], input_schema=answer_schema or ANSWER_SCHEMA)
+                return Park(
+                    question[:QUESTION_CHARS_MAX], None, answer_schema or ANSWER_SCHEMA, purpose, subject
+                )
             case NeedsChanges():
                 return self._send_back(candidate, outcome)
             case Accepted():

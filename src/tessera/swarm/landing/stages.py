@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import hashlib
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from tessera.core.errors import NotFound
+from tessera.core.purposes import Subject
 from tessera.core.safe_text import shortened
 from tessera.swarm import config
 from tessera.swarm.blockers import Blocked, Kind
@@ -30,6 +32,12 @@ from tessera.swarm.transcript import recording
 
 FINDINGS_CHARS_MAX: Final = 1_000  # in a question; an agent gets ten times as many
 _SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads them from the checkout
+_REASONS: Final = {
+    "commits": "It started from commits that would land with it:\n{commits}",
+    "cancelled": "It includes work whose landing was cancelled: {cancelled}",
+    "removed": "It includes work that is no longer in {target}: {removed}",
+    "settings": "It changes files that decide what the sandbox allows: {settings}",
+}
 
 
 @dataclass(frozen=True)
@@ -68,18 +76,19 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     """
     git, target, work = repository.clone.git, repository.target, candidate.work
     log = ("log", "--format=%h %s", "--max-count=5", *work.bases, f"^{base}", "--")
-    reasons = []
-    if {*work.bases} - {base} and (foreign := git.text(*log)):
-        reasons.append(f"It started from commits that would land with it:\n{foreign}")
-    if cancelled := _cancelled_work(git, candidate, base):
-        reasons.append(f"It includes work whose landing was cancelled: {', '.join(cancelled)}")
-    if removed := dropped.included_in(candidate.context.store, repository, candidate.task, work, base):
-        reasons.append(f"It includes work that is no longer in {target}: {', '.join(removed)}")
-    if repository.clone.is_sandboxed and (files := _changed_settings(repository, base, work.commit)):
-        reasons.append(f"It changes files that decide what the sandbox allows: {', '.join(files)}")
-    if not reasons:
-        return None
-    return _ask(candidate, f"May {work.branch} land in {target}? " + "\n".join(reasons))
+    settings = _changed_settings(repository, base, work.commit) if repository.clone.is_sandboxed else ()
+    subject = {
+        "branch": work.branch,
+        "target": target,
+        "commits": git.text(*log) if {*work.bases} - {base} else "",
+        "cancelled": ", ".join(_cancelled_work(git, candidate, base)),
+        "removed": ", ".join(
+            dropped.included_in(candidate.context.store, repository, candidate.task, work, base)
+        ),
+        "settings": ", ".join(settings),
+    }
+    reasons = "\n".join(text.format_map(subject) for name, text in _REASONS.items() if subject[name])
+    return _ask(candidate, f"May {work.branch} land in {target}? {reasons}", subject) if reasons else None
 
 
 def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, merged: str) -> Outcome | None:
@@ -93,10 +102,12 @@ def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, me
     clone, work = repository.clone, candidate.work
     if not clone.is_sandboxed or not (names := clone.used_by_git(clone.git.changed_files(tip, merged))):
         return None
+    programs = ", ".join(map(ascii, names))
     return _ask(
         candidate,
         f"May {work.branch} at {work.commit} land in {repository.target}? It changes files that your git"
-        f" executes or takes settings from, outside the sandbox: {', '.join(map(ascii, names))}",
+        f" executes or takes settings from, outside the sandbox: {programs}",
+        {"branch": work.branch, "commit": work.commit, "target": repository.target, "programs": programs},
     )
 
 
@@ -125,7 +136,8 @@ def hold_at_gates(
         f'May "{shortened(candidate.title, 60)}" land in {repository.target} despite these findings'
         f" ({fingerprint(found)})?\n" + describe(found, FINDINGS_CHARS_MAX, redactor)
     )
-    if _was_allowed(candidate, question):
+    subject = {"target": repository.target, "findings": fingerprint(found)}
+    if _was_allowed(candidate, subject):
         return None
     # Even a person's secret goes back, because that round also removes it from the history.
     by_hand = () if any(each.rule is Rule.SECRET for each in found) else (Cause.TAKE_OVER, Cause.HAND_BACK)
@@ -134,7 +146,7 @@ def hold_at_gates(
             redactor.redact(str(candidate.output.get("answer") or "(none)")), QUESTION_CHARS_MAX
         )
         diff = f"git diff {repository.target}...{candidate.work.branch}"
-        return _ask(candidate, f"{question}\nSee: {diff}\nThe task's summary: {summary}")
+        return _ask(candidate, f"{question}\nSee: {diff}\nThe task's summary: {summary}", subject)
     return NeedsChanges(
         f"The gates held back this change. {describe(found, 10 * FINDINGS_CHARS_MAX, redactor)}\n\n"
         "Undo these changes in the files. Your earlier commits will be squashed. If the task needs one of"
@@ -143,30 +155,39 @@ def hold_at_gates(
     )
 
 
-def _was_allowed(candidate: Candidate, start: str) -> bool:
-    """Return True if a person has allowed a request that begins with `start`, in any round of this work."""
+def _was_allowed(candidate: Candidate, subject: Subject) -> bool:
+    """Return True if a person has allowed a landing with this `subject`, in any round of this work."""
     for task in tasks.lineage_of(store := candidate.context.store, candidate.task):
         with suppress(NotFound):
             landing = store.task(tasks.landing_id(task.task_id), follow=True).task_id
             for asked in store.handover(landing).questions:
-                if (asked.task_id, asked.answer) == (landing, ALLOW) and asked.question.startswith(start):
+                if asked.answer == ALLOW and (asked.task_id, asked.purpose, asked.subject) == (
+                    landing,
+                    "landing",
+                    subject,
+                ):
                     return True
     return False
 
 
-def _ask(candidate: Candidate, question: str) -> Outcome | None:
-    """Look up a person's answer to the approval request `question`.
+def _ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
+    """Look up a person's answer to the request to land despite `facts`, which `question` describes.
 
     Return None if it was approved, `Refused` if it was refused, and `NeedsApproval` if it has no answer yet.
     """
-    own = (candidate.context.lease.task_id, question[:QUESTION_CHARS_MAX])
+    subject = {
+        name: fact if len(fact) <= QUESTION_CHARS_MAX else hashlib.sha256(ascii(fact).encode()).hexdigest()
+        for name, fact in facts.items()
+        if fact
+    }
+    own = (candidate.context.lease.task_id, "landing", subject)
     answers = [
         asked.answer
         for asked in candidate.context.handover.questions
-        if (asked.task_id, asked.question) == own and asked.answered_at is not None
+        if (asked.task_id, asked.purpose, asked.subject) == own and asked.answer is not None
     ]
     if not answers:
-        return NeedsApproval(question)
+        return NeedsApproval(question, "landing", subject)
     return None if answers[-1] == ALLOW else Refused(candidate.work.branch, "a person has refused it")
 
 

@@ -44,14 +44,14 @@ def decide(context: Context, task: TaskView, title: str, output: Any) -> Accepte
     if is_exempt(context.store, task):
         return Accepted(None)
     for asked in context.handover.questions:
-        is_own = asked.task_id == context.lease.task_id and acceptance.task_of(asked.answer_schema)
+        is_own = asked.task_id == context.lease.task_id and asked.purpose == "acceptance"
         if is_own and asked.answer == acceptance.ACCEPT:
             return Accepted(asked.answered_by or "the store's owner")
-        if is_own and asked.answered_at:
+        if is_own and asked.answer == acceptance.REFUSE:
             return Refused(output.get("branch") or "", "it changed nothing, and a person has refused that")
     task_id, text = tasks.attempts_of(task)[0], describe(title, output)
     notice = f"needs acceptance: {shortened(title, 100)}: {acceptance.command_for(task_id)}"
-    return NeedsApproval(text, acceptance.schema_for(task_id), notice)
+    return NeedsApproval(text, "acceptance", {"task": task_id}, acceptance.ANSWER_SCHEMA, notice)
 
 
 def describe(title: str, output: Any) -> str:

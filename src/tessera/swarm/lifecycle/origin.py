@@ -19,11 +19,10 @@ from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
 from tessera.queue.removed_tasks import was_removed
 from tessera.swarm.forges.model import Issue
-from tessera.user_tasks.names import WITHDRAWN, original_id
+from tessera.user_tasks.names import original_id
 from tessera.user_tasks.related_tasks import steps_of
 
 ORIGIN: Final = "forge_issue"  # the key of `Origin` in a brief
-RESTORED: Final = "The issue is open and has its label again."  # a note that undoes `WITHDRAWN`
 _ISSUE_TASK: Final = re.compile(r"(.+-issue-\d+)(?:\.(\d+))?")
 
 
@@ -77,6 +76,10 @@ def withdrawn_at(store: Tessera, task_ids: Iterable[str]) -> str | None:
     for task_id in task_ids:
         with suppress(NotFound):
             notes = store.notes(task_id, limit=PAGE_MAX).notes
-            marks += [(note.created_at, note.text) for note in notes if note.text in (WITHDRAWN, RESTORED)]
-    created_at, text = max(marks, default=(None, RESTORED))
-    return created_at if text == WITHDRAWN else None
+            marks += [
+                (note.created_at, note.kind)
+                for note in notes
+                if note.kind in ("issue_closed", "issue_reopened")
+            ]
+    created_at, kind = max(marks, default=(None, None))
+    return created_at if kind == "issue_closed" else None

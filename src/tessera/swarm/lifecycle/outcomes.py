@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from tessera.core.purposes import Purpose, Subject
 from tessera.swarm.lifecycle.work import Cause
 from tessera.user_tasks.stored import Accepted as Accepted
 from tessera.user_tasks.stored import Checked as Checked
@@ -29,6 +30,8 @@ class NeedsApproval(Struct, frozen=True):
     """The outcome of a merge that has to wait until a person answers `question`."""
 
     question: str
+    purpose: Purpose
+    subject: Subject
     answer_schema: dict[str, Any] | None = None  # default: "allow" or "refuse"
     notice: str = ""  # printed in place of the question
 

@@ -17,6 +17,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from tessera.core import old_markers
+from tessera.core.purposes import Purpose, Subject
 from tessera.core.safe_text import visible
 from tessera.swarm.permissions import paths
 
@@ -73,22 +75,38 @@ class Request(Struct, frozen=True):
     def key(self) -> str:
         """A short label for the requested action, such as `execute make test`.
 
-        Unlike `question`, it omits details such as the directory, so different requests can have the same
+        Unlike `subject`, it omits details such as the directory, so different requests can have the same
         key.
         """
         return f"{self.kind} {self.what}"
 
     @property
+    def purpose(self) -> Purpose:
+        """The purpose of the question about this request."""
+        return "budget" if self.kind == "spend" else "permission"
+
+    @property
+    def subject(self) -> Subject:
+        """The facts that a person approves. An answer applies only to requests with the same subject."""
+        if self.kind == "spend":
+            return old_markers.question_in(self.question, ANSWER_SCHEMA)[1]
+        files = shlex.join(self.paths)
+        facts = {
+            "action": _VERBS.get(self.kind, self.kind),
+            "what": self.what,
+            "in": self.directory,
+            "files": "" if files == self.what else files,
+            "with": self.details,
+            "incomplete": "" if self.is_complete else "incomplete",
+        }
+        return {name: _escaped(fact) for name, fact in facts.items() if fact}
+
+    @property
     def question(self) -> str:
-        """The question that asks a person to approve this request. Different requests get different text."""
+        """The question that asks a person to approve this request. It shows the whole subject."""
         if self.kind == "spend":
             return f"May the agent spend {self.what}?"
-        files = shlex.join(self.paths)
-        facts = {"in": self.directory, "files": "" if files == self.what else files, "with": self.details}
-        if not self.is_complete:
-            facts["note"] = "the program's description is incomplete, so only a prompt answer can be used"
-        first = f"May the agent {_VERBS.get(self.kind, self.kind)} this? {_escaped(self.what)}"
-        return "\n".join([first, *(f"{name}: {_escaped(fact)}" for name, fact in facts.items() if fact)])
+        return old_markers.permission_text(self.subject)
 
     @property
     def answer_schema(self) -> dict[str, list[str]]:

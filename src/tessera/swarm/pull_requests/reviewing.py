@@ -56,10 +56,15 @@ def _read_head(visit: Visit) -> None:
 def _ask_once(visit: Visit, needs: NeedsApproval) -> str:
     """Ask a person to review the commit, unless that question is already open. Return its id."""
     context = visit.context
-    own = (context.lease.task_id, needs.answer_schema, None)
+    own = (context.lease.task_id, needs.purpose, needs.subject, None)
     for asked in context.handover.questions:
-        if (asked.task_id, asked.answer_schema, asked.answered_at) == own:
+        if (asked.task_id, asked.purpose, asked.subject, asked.answered_at) == own:
             return asked.question_id
-    asked = context.ask(needs.question[:QUESTION_CHARS_MAX], answer_schema=needs.answer_schema)
+    asked = context.ask(
+        needs.question[:QUESTION_CHARS_MAX],
+        answer_schema=needs.answer_schema,
+        purpose=needs.purpose,
+        subject=needs.subject,
+    )
     visit.services.say(needs.notice)
     return asked.question_id

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Final
 
-from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks
@@ -20,7 +18,7 @@ from tessera.swarm.pull_requests.ci import Problem
 from tessera.swarm.pull_requests.reconcile import Progress
 from tessera.swarm.pull_requests.visit import Visit
 
-ANSWER_SCHEMA: Final = {"$comment": "pull-request", "enum": [RETRY, ACCEPT]}
+ANSWER_SCHEMA: Final = {"enum": [RETRY, ACCEPT]}
 CONFLICT: Final = "it conflicts with the target"
 CHECK: Final = "the check fails"
 QUEUE: Final = "CI has failed in the merge queue"
@@ -51,7 +49,8 @@ class Round:
             (
                 asked
                 for asked in reversed(visit.context.handover.questions)
-                if (asked.task_id, asked.answer_schema) == (visit.context.lease.task_id, ANSWER_SCHEMA)
+                if (asked.task_id, asked.purpose) == (visit.context.lease.task_id, "pull_request")
+                and not asked.withdrawn_at
                 and asked.question_id not in visit.handled
             ),
             None,
@@ -148,7 +147,7 @@ class Round:
                 f"The pull request {pull_request.url} {situation} Fix, merge or close it there. Or answer"
                 f' "{RETRY}" to give it to the agent, or "{ACCEPT}" to {accepts}.'
             )
-            self._question = visit.context.ask(question, answer_schema=ANSWER_SCHEMA)
+            self._question = visit.context.ask(question, answer_schema=ANSWER_SCHEMA, purpose="pull_request")
             visit.services.say(f"{blockers.NEEDS_ANSWER}: {visit.candidate.title}: {question}")
         state.question_id = self._question.question_id
         return visit.wait(Awaited.ANSWER, detail=self._reasons(problems))
@@ -158,9 +157,8 @@ class Round:
         self._state.handle(*self._retries)
         if (asked := self._question) is not None:
             self._state.handle(asked.question_id)
-            self._visit.save()  # first, so that the answer is not taken for a person's
-            with suppress(TesseraError):  # it has an answer already, or this key may not answer
-                self._visit.context.store.answer(asked.question_id, ACCEPT, worker=asked.asked_by)
+            self._visit.save()  # first, so that a late answer is ignored
+            blockers.withdraw(self._visit.context.store, asked)
         self._question = self._state.question_id = None
 
     def _apply_answers(self) -> None:

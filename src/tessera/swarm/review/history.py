@@ -17,7 +17,6 @@ from tessera.swarm.git.command import GitError, joined
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.landing.history import History
-from tessera.swarm.landing.included import WITHDRAWN
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
@@ -45,9 +44,9 @@ def answer_to(store: Tessera, landing_id: str, review: Review) -> tuple[Verdict,
 
     Verdicts on a different commit or diff do not count.
     """
-    schema = questions.schema_for(review)
+    subject = questions.subject_for(review)
     for asked in reversed(store.questions(landing_id, limit=PAGE_MAX).questions):
-        if asked.answer_schema == schema and asked.answered_at and asked.answered_by != WITHDRAWN:
+        if (asked.purpose, asked.subject) == ("review", subject) and asked.answer is not None:
             return questions.verdict_in(asked.answer), asked.answered_by or "the store's owner"
     return None
 

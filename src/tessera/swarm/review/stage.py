@@ -189,7 +189,13 @@ class ReviewStage:
         notice = f"needs review: {shortened(candidate.title, 100)} ({review.diff.size}): {command}"
         if review.escalation:
             notice += f"\n{one_line(review.escalation)}"
-        return NeedsApproval(questions.text_for(review), questions.schema_for(review), notice)
+        return NeedsApproval(
+            questions.text_for(review),
+            "review",
+            questions.subject_for(review),
+            questions.schema_for(review),
+            notice,
+        )
 
     def _objection(self, candidate: Candidate, review: Review) -> Refused | NeedsChanges | None:
         """Return `Refused` if a person rejected this commit, or `NeedsChanges` if they asked for changes.

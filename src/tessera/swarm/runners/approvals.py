@@ -1,7 +1,7 @@
 """Look up which actions and extra spending people have approved for a task.
 
 When an agent needs permission to run a tool or exceed its budget, Tessera asks a person. Approvals are looked
-up by the exact text of that question, so an answer allows only what the person read.
+up by the subject of that question, so an answer allows only what the person read.
 
 An agent must not be able to approve its own requests. Its tools can neither ask nor answer approval
 questions. Approvals are never read from data that the agent can write, such as the task's saved state.
@@ -13,29 +13,17 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
+from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
+from tessera.core.purposes import Purpose
 from tessera.library import Tessera
-from tessera.mcp.held_tools import APPROVAL_PREFIX
 from tessera.queue.models import Question
 from tessera.swarm.permissions.rules import ALLOW, ALWAYS, REFUSE, Request
 from tessera.user_tasks.calls import CALL_KIND
 
-_SPEND: Final = f"{APPROVAL_PREFIX} spend "
 _UNREADABLE: Final = (Forbidden, NotFound, ScopeDenied)  # removed by retention, or hidden from this key
-
-
-def decision_of(question: Question) -> str | None:
-    """Return a person's answer to an approval question: `ALLOW`, `ALWAYS` or `REFUSE`.
-
-    Return None if the question is not an approval question or has none of these answers.
-    """
-    schema, answer = question.answer_schema, question.answer
-    is_approval = (
-        question.question.startswith(APPROVAL_PREFIX) and isinstance(schema, dict) and "enum" in schema
-    )
-    return str(answer) if is_approval and answer in (ALLOW, ALWAYS, REFUSE) else None
 
 
 class Approvals:
@@ -56,25 +44,29 @@ class Approvals:
         """
         self._store = store
         self._task_id = task_id
-        self._inherited: dict[str, str] = {}
+        self._inherited: list[Question] = []
         for other in _predecessors(store, task_id):
-            self._inherited |= _allowed(store, other, spending=False)
+            self._inherited += _allowed(store, other, "permission")
         for other in relatives:
-            self._inherited |= _allowed(store, other, spending=True)
+            self._inherited += _allowed(store, other, "budget")
         self.refresh()
 
     def refresh(self) -> None:
         """Reload the answers to this task's questions from the store."""
-        self._decisions = self._inherited | _decisions(self._store, self._task_id)
+        self._decided = self._inherited + _decided(self._store, self._task_id)
         self.spending = {
-            Request("spend", text.removeprefix(_SPEND).removesuffix("?")).key: decision
-            for text, decision in self._decisions.items()
-            if text.startswith(_SPEND)
+            "spend more than {exceeded} {unit} on this task".format_map(asked.subject): str(asked.answer)
+            for asked in self._decided
+            if asked.purpose == "budget" and asked.subject.get("scope") == "task"
         }
 
     def decision(self, request: Request) -> str | None:
         """Return the latest answer to `request` (`ALLOW` or `REFUSE`), or None if it has no answer."""
-        return self._decisions.get(request.question)
+        wanted = request.purpose, request.subject
+        for asked in reversed(self._decided):
+            if (asked.purpose, asked.subject) == wanted:
+                return REFUSE if asked.answer == REFUSE else ALLOW
+        return None
 
 
 def budget_relatives(store: Tessera, task_id: str) -> list[str]:
@@ -105,25 +97,17 @@ def _predecessors(store: Tessera, task_id: str) -> Iterator[str]:
             yield (task_id := earlier)
 
 
-def _allowed(store: Tessera, task_id: str, *, spending: bool) -> dict[str, str]:
-    """Return a task's approved requests, as a dict that maps each request's text to `ALLOW`.
-
-    If `spending` is True, return only spending requests. Otherwise return only permission requests.
-    """
+def _allowed(store: Tessera, task_id: str, purpose: Purpose) -> list[Question]:
+    """Return a task's requests with this purpose whose latest answer allows them."""
     with suppress(*_UNREADABLE):
-        return {
-            text: decision
-            for text, decision in _decisions(store, task_id).items()
-            if decision == ALLOW and text.startswith(_SPEND) == spending
+        latest = {
+            json_text(asked.subject): asked for asked in _decided(store, task_id) if asked.purpose == purpose
         }
-    return {}
+        return [asked for asked in latest.values() if asked.answer != REFUSE]
+    return []
 
 
-def _decisions(store: Tessera, task_id: str) -> dict[str, str]:
-    """Return `ALLOW` or `REFUSE` for each answered approval question of a task, by the question's text."""
-    return {
-        question.question: REFUSE if decision == REFUSE else ALLOW
-        for page in all_pages(store.questions, task_id, limit=PAGE_MAX)
-        for question in page.questions
-        if (decision := decision_of(question))
-    }
+def _decided(store: Tessera, task_id: str) -> list[Question]:
+    """Return the questions of a task that a person has allowed or refused, oldest first."""
+    pages = all_pages(store.questions, task_id, limit=PAGE_MAX)
+    return [asked for page in pages for asked in page.questions if asked.answer in (ALLOW, ALWAYS, REFUSE)]

@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from tessera.core import old_markers
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, REASON_BYTES_MAX
 from tessera.queue.models import Question
@@ -107,14 +108,13 @@ class Asker:
 
         An oversized request is written to a file, and the returned request asks the person to read that file.
         """
-        text = request.question.encode()
+        text = old_markers.permission_text(request.subject).encode()
         if len(text) <= REASON_BYTES_MAX:
             return request
         file = self._long_requests / f"{hashlib.sha256(text).hexdigest()}.txt"
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_bytes(text + b"\n")
-        what = f"The request is too long to show here. Read it in {file}"
-        return Request("other", what, is_complete=request.is_complete)
+        return Request("other", old_markers.LONG_REQUEST.format(file), is_complete=request.is_complete)
 
     def _earlier_decision(self, request: Request, is_allowed: bool) -> str | None:
         if is_allowed:
@@ -125,7 +125,7 @@ class Asker:
         if decision := self._approvals.decision(request):
             return decision
         context = self._context
-        return ALLOW if standing.granted(context.store, context.lease.queue, request.question) else None
+        return ALLOW if standing.granted(context.store, context.lease.queue, request.subject) else None
 
     async def _ask(self, request: Request) -> str | None:
         self._context.progress("waiting for an answer")
@@ -146,10 +146,18 @@ class Asker:
         """
         store, task_id = self._context.store, self._context.lease.task_id
         for question in store.questions(task_id, open=True, limit=PAGE_MAX).questions:
-            # If the description is incomplete, the same text may stand for a different action.
-            if request.is_complete and question.question == request.question:
+            # If the description is incomplete, the same subject may stand for a different action.
+            if request.is_complete and (question.purpose, question.subject) == (
+                request.purpose,
+                request.subject,
+            ):
                 return question
         recording.of(self._context).flush()  # so that the question follows what has led to it
-        question = self._context.ask(request.question, answer_schema=request.answer_schema)
+        question = self._context.ask(
+            request.question,
+            answer_schema=request.answer_schema,
+            purpose=request.purpose,
+            subject=request.subject,
+        )
         self._announce(request)
         return question

@@ -133,9 +133,10 @@ class Gate:
             return None
         given = (each.output for each in lease.dependencies if each.task_id == dependency.task_id)
         output = stored_output(store, task.task_id) if task else next(given, None)
-        schema = {"$comment": f"unaccepted:{dependency.task_id}", "enum": [blocked.RUN]}
+        subject = {"task": dependency.task_id}
         may_run = any(
-            each.answer_schema == schema and each.answered_at for each in context.handover.questions
+            (each.purpose, each.subject, each.answer) == ("empty_dependency", subject, blocked.RUN)
+            for each in context.handover.questions
         )
         if may_run or not delivery.is_empty(output) or (task and delivery.is_exempt(store, task)):
             return None
@@ -145,7 +146,8 @@ class Gate:
                 landing_tasks.enqueue_landing(store, task.queue, task.task_id, title, ())
                 return Release(POSTPONE_SECONDS)
         question = f'Answer "{blocked.RUN}" to start this task, although {delivery.describe(title, output)}'
-        return Park(question, _recheck_seconds(lease) if dependency.state is State.LANDING else None, schema)
+        recheck = _recheck_seconds(lease) if dependency.state is State.LANDING else None
+        return Park(question, recheck, {"enum": [blocked.RUN]}, "empty_dependency", subject)
 
     def _must_wait_for(self, dependency: Dependency) -> bool:
         if dependency.state is State.LANDING and dependency.landing is not None:
@@ -190,7 +192,7 @@ class Gate:
             self._say(f"blocked: {title}: {cause}. No task that needs it will start.{fix}")
         recheck = None if self._may_resume else _recheck_seconds(lease)
         question = f'This task {cause}. Answer "{blocked.RUN}" to start it without that work.{fix}'
-        return Park(question, recheck, blocked.answer_schema(failed.task_id))
+        return Park(question, recheck, blocked.ANSWER_SCHEMA, "dependency", {"task": failed.task_id})
 
     @cached_property
     def _may_resume(self) -> bool:

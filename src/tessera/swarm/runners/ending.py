@@ -8,9 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.canonical_json import json_text
-from tessera.mcp.held_tools import APPROVAL_PREFIX
 from tessera.queue.models import Handover, Question
-from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.lifecycle.work import fitted
@@ -27,7 +25,6 @@ SAVED_BYTES_MAX: Final = 24_000  # of a report's message in the checkpoint
 EXIT_SECONDS: Final = 1  # for background commands that are about to exit
 BACKGROUND_SECONDS: Final = 60  # for those that the agent was reminded of
 POLL_SECONDS: Final = 0.25
-OPEN_SESSION: Final = "\n(tessera open "  # in the questions that a worker asks for its live session
 _MISSING: Final = "The turn ended without a report of the task's outcome."
 _STALE: Final = "Files changed after the outcome was reported."
 _CHANGED: Final = "The report says that no change is needed, but files have changed."
@@ -180,11 +177,4 @@ class Ending:
 
 def _asked(handover: Handover) -> list[Question]:
     """Return the questions that the agent asked with `ask`, as opposed to those of its worker."""
-    return [
-        asked
-        for asked in handover.questions
-        if asked.park is None
-        and blockers.kind_of(asked) is None
-        and not asked.question.startswith(APPROVAL_PREFIX)
-        and OPEN_SESSION not in asked.question
-    ]
+    return [asked for asked in handover.questions if asked.park is None and asked.purpose == "general"]

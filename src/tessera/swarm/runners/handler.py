@@ -156,11 +156,12 @@ class TaskHandler(ABC):
 
     async def _attempt(self, lease: Lease, context: Context) -> Any:
         returned = split_brief(lease.brief)[1]
-        if returned and returned.cause == Cause.TAKE_OVER and not lease.inputs:
+        if returned and returned.cause == Cause.TAKE_OVER and not any(each.input for each in lease.inputs):
             return Park(
                 f"Taken over on {returned.branch}. When it is ready, answer `land` or run: tessera take-over"
                 f" {returned.task} --done",
                 input_schema={"enum": ["land"]},
+                purpose="take_over",
             )
         if returned and returned.cause == Cause.RESUMED:
             return await asyncio.to_thread(results.resubmit, context, returned)
@@ -314,7 +315,7 @@ class TaskHandler(ABC):
         saved.asked = request
         saved.save(context)
         self._announce(context, request)
-        return Park(request.question, input_schema=request.answer_schema)
+        return Park(request.question, None, request.answer_schema, request.purpose, request.subject)
 
     def _announce(self, context: Context, request: Request) -> None:
         """Print that a task needs an answer to `request`, unless the same question was just printed."""

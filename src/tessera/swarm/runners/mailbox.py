@@ -20,7 +20,6 @@ from tessera.queue.models import Note
 from tessera.swarm.lifecycle.tasks import attempts_of
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.user_tasks.related_tasks import steps_of
-from tessera.user_tasks.steering import is_message
 from tessera.worker import Context
 
 POLL_SECONDS: Final = 1.0
@@ -50,7 +49,7 @@ class Mailbox:
             for task_id in self._task_ids
             for page in all_pages(self.context.store.notes, task_id=task_id, limit=PAGE_MAX)
             for note in page.notes
-            if is_message(note) and note.note_id not in self.saved.heard
+            if note.kind == "message" and note.note_id not in self.saved.heard
         )
         return sorted(notes, key=lambda note: note.created_at)
 

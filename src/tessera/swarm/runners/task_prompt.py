@@ -17,7 +17,6 @@ from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import TOOL_SERVER
 from tessera.user_tasks.acceptance import REPORT
 from tessera.user_tasks.calls import CALL, call_in
-from tessera.user_tasks.steering import is_message
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
 DONE: Final = "DONE"
@@ -95,12 +94,12 @@ def first(
         )
     parts += situation
     # Indenting keeps an agent's note from passing for a person's message.
-    if notes := ["\n    ".join(note.text.splitlines()) for note in handover.notes if not is_message(note)]:
+    if notes := ["\n    ".join(note.text.splitlines()) for note in handover.notes if note.kind != "message"]:
         parts.append("# Notes from others\n\n" + bullets(notes))
     if answers := [
         f"{asked.question}\n  Answer: {_as_text(asked.answer)}"
         for asked in handover.questions
-        if asked.answered_at is not None and blockers.kind_of(asked) is None
+        if asked.answered_at and not asked.withdrawn_at and blockers.kind_of(asked) is None
     ]:
         parts.append("# Answered questions\n\n" + bullets(answers))
     parts += _outcomes("Results of this task's subtasks", lease.children)

@@ -12,11 +12,11 @@ from typing import Any, Final
 from msgspec import structs
 
 from tessera import models
+from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import Forbidden, NotFound, StaleLease, Unavailable
 from tessera.mcp import held_tools
 from tessera.plans.identity import SOURCE
-from tessera.swarm import blockers
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.lifecycle.work import RETURNED
@@ -48,7 +48,8 @@ _OPERATIONS: Final[Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "read_noun": ((), (*_DOCUMENT, "version", "first", "length")),
     "search_nouns": ((), ("query", "store", "bucket", "limit")),
 }
-_IGNORED: Final = frozenset(("fencing_token", "renew", "worker"))  # the worker manages the lease
+# The worker manages the lease, and an agent's questions and notes are always ordinary ones.
+_IGNORED: Final = frozenset(("fencing_token", "renew", "worker", "kind", "purpose", "subject"))
 _CHILD_FIELDS: Final = frozenset(("brief", "title", "after"))
 _OWN_TASK_ONLY: Final = (
     "An agent can read its own task, report progress, add notes, ask, park and split."
@@ -71,7 +72,9 @@ def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
     if operation in ("ask", "note", "park", "release", "split", "submit"):  # keeps the order of events
         recording.of(context).flush()
     try:
-        response = context.store.door.call(operation, request_json(operation, fields))
+        response = context.store.door.call(
+            operation, request_json(operation, old_markers.declared(operation, fields))
+        )
     except StaleLease:
         if is_held(context):
             raise Unavailable(definite=True) from None  # the worker has just renewed the lease
@@ -85,11 +88,6 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
     Raise `Forbidden` if the request sets a field that agents may not set.
     """
     held_tools.check(operation, request)
-    if blockers.is_reserved(held_tools.question_in(operation, request)[0]):
-        raise Forbidden(
-            "the question's last two sentences copy a message that only Tessera may send",
-            next="Reword the last sentence and ask again.",
-        )
     filled, allowed = _OPERATIONS[operation]
     fields = {name: getattr(lease, name) for name in filled}
     for name, value in request.items():

@@ -80,12 +80,13 @@ class Watchdog:
         self._volume = volume
         if self._idle_seconds < self.block.idle_seconds:
             if flag := kinds.get(blockers.Kind.IDLE):
-                context.store.answer(flag.question_id, "Resolved.", worker=lease.worker)
+                context.store.answer(flag.question_id, None, withdraw=True)
         elif not was_idle:
             since_us = self.runtime.now_us() - int(self._idle_seconds * SECOND_US)
             text = f"{self.title}: no output from its agent since {rfc3339(since_us)[11:16]} UTC"
             context.ask(
                 text,
-                answer_schema={"$comment": blockers.tag(blockers.Kind.IDLE, f"{self._idle_seconds:.0f}")},
+                purpose="problem",
+                subject={"kind": blockers.Kind.IDLE.value, "seconds": f"{self._idle_seconds:.0f}"},
             )
             self.say(f"idle: {text}. To see its last steps: tessera logs {lease.task_id}")

@@ -18,7 +18,6 @@ from tessera.swarm.lifecycle import pull_request_state as pull_requests
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import find_all, tasks_in
-from tessera.user_tasks import acceptance
 
 BLOCKED_SECONDS: Final = 20  # in which the user can fix a problem before `--drain` gives up
 BLOCKED_POLL_SECONDS: Final = 2
@@ -113,7 +112,7 @@ class Drain:
             question.task_id
             for queue in self._landings
             for question in blockers.all_open_questions(self._store, queue)
-            if acceptance.task_of(question.answer_schema)
+            if question.purpose == "acceptance"
         }
         if not (held := blocked | unaccepted):
             return None

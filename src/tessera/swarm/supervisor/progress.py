@@ -12,12 +12,11 @@ from tessera.core.errors import TesseraError
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
-from tessera.queue.models import Lease, Question
+from tessera.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import TITLE_CHARS, read_title
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
-from tessera.swarm.permissions.rules import ALLOW, ALWAYS, ANSWER_SCHEMA, REFUSE
 from tessera.swarm.spec import WorkerSpec
 from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler
@@ -120,9 +119,9 @@ class OpenQuestions:
             for asked in blockers.all_open_questions(self._store, queue):
                 if (
                     asked.park is None
-                    and not blockers.kind_of(asked)
-                    # The worker prints permission requests itself.
-                    and not _is_permission(asked)
+                    # The worker prints these itself.
+                    and asked.purpose not in ("problem", "permission")
+                    and asked.subject.get("scope") != "task"
                     and asked.question_id not in self._reported
                 ):
                     self._reported.add(asked.question_id)
@@ -131,12 +130,6 @@ class OpenQuestions:
                         shortened(asked.question, REASON_CHARS),
                     )
                     self._say(f"{blockers.NEEDS_ANSWER}: {title}: {text}")
-
-
-def _is_permission(asked: Question) -> bool:
-    """Return True if `asked` is an agent's request for permission or for more budget."""
-    schemas = (ANSWER_SCHEMA, {"enum": [ALLOW, ALWAYS, REFUSE]})
-    return asked.question.startswith("May the agent ") and asked.answer_schema in schemas
 
 
 def abridged(error: str) -> str:

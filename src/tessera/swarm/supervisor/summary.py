@@ -49,14 +49,16 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
     reviews = {
         asked.task_id: task_id
         for asked in questions
-        if (task_id := review_questions.task_of(asked.answer_schema))
+        if (task_id := review_questions.task_of(asked.purpose, asked.subject))
     }
     for task_id in list(reviews.values())[:LINES_MAX]:
         yield f"needs review: {read_title(store, task_id)}: {advice.command('review', 'show', task_id)}"
     if (more := len(reviews) - LINES_MAX) > 0:
         yield f"{more:,} more need review. To list them: {advice.command('review', 'list')}"
     unaccepted = [
-        (asked, task_id) for asked in questions if (task_id := acceptance.task_of(asked.answer_schema))
+        (asked, task_id)
+        for asked in questions
+        if (task_id := acceptance.task_of(asked.purpose, asked.subject))
     ]
     for asked, task_id in unaccepted[:LINES_MAX]:
         yield f"needs acceptance: {abridged(asked.question)}"

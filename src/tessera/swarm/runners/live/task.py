@@ -9,10 +9,11 @@ from typing import Any, Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
+from tessera.core.old_markers import SESSION_ENDING
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.ending import OPEN_SESSION, Ending
+from tessera.swarm.runners.ending import Ending
 from tessera.swarm.runners.handler import Settings, progress_line
 from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.session import LiveSession
@@ -229,8 +230,10 @@ class LiveTask:
         """Ask the user the question `text`. Do nothing if the task is already waiting for the user."""
         if not self._is_waiting_for_user:
             name, self._is_waiting_for_user = self._session.name, True
-            question = f"{name}: {self._recorder.redact(text)[-QUESTION_CHARS_MAX:]}{OPEN_SESSION}{name})"
-            self._open_question = self._context.ask(question).question_id
+            question = f"{name}: {self._recorder.redact(text)[-QUESTION_CHARS_MAX:]}" + SESSION_ENDING.format(
+                name
+            )
+            self._open_question = self._context.ask(question, purpose="session").question_id
             self._context.progress("waiting for an answer")
             self._settings.say(question)
 

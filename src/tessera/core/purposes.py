@@ -1,0 +1,36 @@
+"""What questions and notes mean to Tessera. Their text is only for people to read.
+
+Why: docs/decisions/questions.md
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+# The comments list the keys of each purpose's subject.
+Purpose = Literal[
+    "general",  # an application's or agent's own question
+    "acceptance",  # task: it delivered nothing
+    "budget",  # scope, and the amounts
+    "closed_issues",  # many issues were closed together, so their tasks may be cancelled
+    "dependency",  # task: it has failed, and blocks the task that asks
+    "empty_dependency",  # task: it delivered nothing, and has no landing that could ask
+    "failures",  # a worker has stopped, because its tasks keep failing
+    "landing",  # target, and each reason why the merge needs approval
+    "permission",  # action, what, in, files, with, incomplete
+    "problem",  # kind; seconds, if an agent is idle
+    "pull_request",  # an agent cannot make it ready to merge
+    "review",  # tasks (separated by spaces), commit, diff
+    "session",  # a live agent waits for a person
+    "take_over",  # a person works on the task's branch
+]
+Subject = dict[str, str]
+NoteKind = Literal["general", "message", "revocation", "issue_closed", "issue_reopened"]
+
+# The request fields that give a question, answer or note a meaning, by operation. Agents cannot set them.
+RESERVED_FIELDS: Final = {
+    "ask": ("purpose", "subject"),
+    "park": ("purpose", "subject"),
+    "answer": ("withdraw",),
+    "note": ("kind", "subject"),
+}
