@@ -645,4 +645,4 @@ from (
   union all
   select w.resource, t.queue, 1 from places w cross join tasks t on t.serial = w.serial
   where w.is_waiting = 1 and w.due_at > :overdue and t.state < 3) u
-where :queue in (0, u.queue) group by u.resource order by count(*) desc, u.resource limit :limit;
+where u.queue = :queue or :queue = 0 group by u.resource order by count(*) desc, u.resource limit :limit;
