@@ -141,6 +141,27 @@ def test_a_limit_counts_the_steps_of_all_workers(workers, deployment):
 
 
 @on_each_database
+def test_suspended_steps_get_their_turns(workers, deployment):
+    async def flow(context):
+        for name in "ab":
+            await context.options(uses="llm").step(name, record_cost, 1)
+
+    owner = deployment.owner
+    owner.define_shared_limit("llm", at_once=1)
+    owner.define_queue("other")
+    owner.enqueue(queue="other", kind="k", brief={}, task_id="holder")
+    token = owner.claim("other", "w").fencing_token
+    assert owner.start_step("holder", token, uses=["llm"], permit="p").may_start
+    task = workers(lambda app: app.task(flow))
+    handles = [task.enqueue() for _ in range(20)]
+    for handle in handles:
+        until(lambda task_id=handle.task_id: owner.task(task_id).wait_reason == "limit:llm")
+    owner.record_costs("holder", token, [{"key": "end", "permit": "p"}])
+
+    assert [(each.result(timeout=120), each.cost().usd) for each in handles] == [(None, 2)] * 20
+
+
+@on_each_database
 def test_the_messages_of_agents_reach_their_workflows_stream(workers, deployment):
     async def flow(context):
         await context.step("say", emit, "Starting. ")
