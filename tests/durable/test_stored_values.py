@@ -205,9 +205,9 @@ def test_data_frames():
 
 def test_columns_are_not_mistaken_for_usage():
     usage = Usage()
-    usage.complete_from(pd.DataFrame({"usage": [1, 2], "model": ["a", "b"]}))
+    usage.add_outcome(pd.DataFrame({"usage": [1, 2], "model": ["a", "b"]}))
 
-    assert not usage.fields
+    assert not usage.take_rows()
 
 
 def test_plain_json_has_no_types_and_nothing_is_shared():
