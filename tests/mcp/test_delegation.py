@@ -22,7 +22,6 @@ from tessera.core.limits import DAY_SECONDS
 from tessera.library import Tessera
 from tessera.swarm.lifecycle.tasks import enqueue_landing
 from tessera.testing import World, serving
-from tessera.user_tasks import steering
 from tests.cli.conftest import Cli
 from tests.support.preloaded import fork_python  # noqa: F401
 
@@ -154,7 +153,7 @@ def test_a_question_ends_the_wait_and_a_message_does_not_answer_it(swarm: Swarm)
     progress = swarm.call("status", task_id=task_id)
     assert (progress["question"], progress["waits_for"]) == ("May the agent push?", "the user's answer")
     (note,) = swarm.store.notes(task_id).notes
-    assert steering.is_message(note)
+    assert note.kind == "message"
     assert note.worker.startswith("the AI agent of ")
     for text in (note.text, lease.brief["do"]):
         preface, _, *lines = text.splitlines()

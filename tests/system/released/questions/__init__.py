@@ -1,0 +1,1 @@
+"""Questions, answers and notes from before their meaning was stored as data."""

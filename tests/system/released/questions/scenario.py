@@ -1,0 +1,37 @@
+"""Requests that both the release and this version make, each with its own code."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest import mock
+
+from tessera import Tessera
+from tessera.swarm.landing import stages
+from tessera.swarm.permissions.rules import Request
+
+ANSWERS = {
+    Request("execute", "make\nin: /etc", directory="/srv"): "allow",
+    Request("edit", "Two files", ("a b", "c"), details="one\nwith: two"): "refuse",
+    Request("other", "unnamed", is_complete=False): "allow",
+    (STANDING := Request("fetch", "https://example.com/")): "always",
+    (REVOKED := Request("execute", "rm -r build")): "always",
+}
+OPEN = Request("execute", "make install")
+
+
+def landing_outcomes(store: Tessera, task_id: str, file: str = "swarm.toml") -> list[Any]:
+    """Return what two stages decide about a branch that needs approval for every reason."""
+    repository, candidate = mock.Mock(target="main"), mock.Mock()
+    repository.clone.git.text.return_value = "abc1234 One\ndef5678 Two"
+    repository.clone.used_by_git.return_value = [file]
+    candidate.work = mock.Mock(branch="tessera/a/1", commit="c" * 40, bases=["other"])
+    candidate.context.lease.task_id, candidate.context.handover = task_id, store.handover(task_id)
+    with (
+        mock.patch.object(stages, "_cancelled_work", return_value=["b", "c"]),
+        mock.patch.object(stages, "_changed_settings", return_value=[file]),
+        mock.patch(f"{stages.__name__}.dropped.included_in", return_value=["d"]),
+    ):
+        return [
+            stages.hold_for_approval(repository, candidate, "base"),
+            stages.hold_git_programs(repository, candidate, "tip", "merged"),
+        ]
