@@ -355,6 +355,10 @@ _ROWS: tuple[Row, ...] = (
         idempotent=True,
     ),
     Row(
+        "limits.named_budgets.check_budget", "CheckBudget", "Budget", "/v1/budgets/check", _QUEUE, "work",
+        idempotent=True,
+    ),
+    Row(
         "steps.rerun.rerun", "Rerun", "Enqueued", "/v1/tasks/{task_id}/rerun", "admin", "rerun",
         idempotent_with="new_task_id",
     ),

@@ -171,6 +171,7 @@ TESTED_ELSEWHERE = {
     "stream",
     "streams",
     "start_step",
+    "check_budget",
     "record_costs",
     "workflow_cost",
     "change",

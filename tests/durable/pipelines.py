@@ -28,14 +28,14 @@ class Pipeline:
         self.effects.append(name)
         await asyncio.Event().wait()
 
-    def child(self, function):
-        self._children.append(function)
-        return self.app.task(function)
+    def child(self, function, **options):
+        self._children.append((function, options))
+        return self.app.task(function, **options)
 
     def deploy(self, function, **options):
         self.app = tessera.App(self.store)
-        for child in self._children:
-            self.app.task(child)
+        for child, declared in self._children:
+            self.app.task(child, **declared)
         return self.app.task(function, name="flow", **options)
 
     def enqueue(self, function, *args, **options):

@@ -71,6 +71,38 @@ def test_children_share_the_budget_and_raise_one_question(pipeline):
     assert pipeline.handle.cost().usd == pipeline.handle.cost().budget.spent_usd == 10
 
 
+@pytest.mark.parametrize(("own", "shared"), [(2, 10), (2, 2), (10, 2)])
+def test_the_smaller_of_a_childs_and_its_parents_budget_holds(pipeline, own, shared):
+    def leaf(context, names: str):
+        return [context.step("pay", payer(pipeline), name) for name in names]
+
+    def flow(context):
+        return context.map(leaves, ["abc"])
+
+    leaves = pipeline.child(leaf, budget_usd=own)
+    pipeline.start(flow, budget_usd=shared)
+    assert pipeline.effects == list("ab")
+    (asked,) = pipeline.store.questions(open=True).questions
+    assert (asked.task_id == pipeline.handle.task_id) == (shared <= own)
+    pipeline.store.answer(asked.question_id, "allow")
+
+    assert pipeline.run().state == "done"
+    assert pipeline.handle.cost().budget.spent_usd == 3
+
+
+def test_an_enqueued_task_has_only_its_own_budget(pipeline):
+    def other(context):
+        return [context.step("pay", payer(pipeline), name) for name in "abc"]
+
+    def flow(context):
+        context.enqueue(task.options(budget_usd=2))
+
+    task = pipeline.child(other)
+    pipeline.start(flow, budget_usd=1)
+
+    assert (pipeline.effects, pipeline.handle.cost().budget.spent_usd) == (list("ab"), 0)
+
+
 def test_failed_tries_and_requeues_count(pipeline):
     def flow(context):
         return context.step("pay", payer(pipeline), "a")

@@ -80,6 +80,7 @@ CALLS: dict[str, Call] = {
     "send_message": lambda key, queue, task: key.send_message(task, 1),
     "record_costs": lambda key, queue, task: key.record_costs(task, 1),
     "start_step": lambda key, queue, task: key.start_step(task, 1),
+    "check_budget": lambda key, queue, task: key.check_budget("task", task),
     "workflow_cost": lambda key, queue, task: key.workflow_cost(task),
     "reclaim": lambda key, queue, task: key.reclaim(task, 1),
     "claimable": lambda key, queue, task: key.claimable(queue),

@@ -64,6 +64,7 @@ REQUESTS: dict[str, dict[str, Any]] = {name: {} for name in SURFACE} | {
     "record_costs": LEASE,
     "start_step": LEASE,
     "rerun": {"task_id": "t"},
+    "check_budget": {"scope": "task", "name": "t"},
     "workflow_cost": {"task_id": "t"},
     "reclaim": LEASE,
     "claimable": {"queue": "q"},

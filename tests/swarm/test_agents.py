@@ -92,11 +92,11 @@ def test_an_agent_parks_or_splits_its_task(project: Project) -> None:
 
 
 def test_task_budget(project: Project) -> None:
-    """A person is asked at each multiple of the budget, and the agent continues where it stopped."""
+    """A person is asked once for each overshoot, and the agent continues where it stopped."""
     project.task(
-        "costly", "write a.txt one", "cost 3", "think", "write b.txt two", "cost 1.5", "think", "say Done."
+        "costly", "write a.txt one", "cost 9", "think", "write b.txt two", "cost 2.5", "think", "say Done."
     )
-    for dollars in ("2.00", "4.00"):
+    for dollars in ("2.00", "11.25"):
         invoke(project, *WORK, "--once", "--task-usd", "2")
         question = next_question(project)
         assert question.question == f"May the agent spend more than {dollars} USD on this task?"
@@ -105,14 +105,14 @@ def test_task_budget(project: Project) -> None:
     (output,) = project.outputs("costly")
     assert (output["answer"], output["files"]) == ("Done.", ["a.txt", "b.txt"])
     costs = [job.cost_usd for job in project.store.jobs("costly").jobs]
-    assert costs == [3.25, 1.75, 0.25]  # each dollar is counted once
+    assert costs == [9.25, 2.75, 0.25]  # each dollar is counted once
 
 
 def test_daily_budget(project: Project) -> None:
     """No task is claimed over budget. An approval grants the amount again, and a higher budget closes the
     question.
     """
-    for number in range(4):
+    for number in range(5):
         project.task(f"t{number}", "say Done.")  # 0.25 USD and 10 tokens each
     with project.start(*WORK, "--drain", "--day-usd", "0.3") as worker:
         question = next_question(project)
@@ -120,8 +120,8 @@ def test_daily_budget(project: Project) -> None:
         assert project.store.counts().queues["fixes"].done == 2
         project.store.answer(question.question_id, "allow")
         question = next_question(project)
-        assert "more than 0.60 USD" in question.question
-        assert project.store.counts().queues["fixes"].done == 3
+        assert "more than 0.80 USD" in question.question
+        assert project.store.counts().queues["fixes"].done == 4
         worker.terminate()
         stderr = worker.communicate()[1]
     assert stderr.count("Nothing more is claimed until the next day") == 2
@@ -130,7 +130,7 @@ def test_daily_budget(project: Project) -> None:
         project.store.answer(next_question(project, "more than 30 tokens").question_id, "allow")
     assert project.store.questions(open=True).questions == []
     counts = project.store.counts().queues
-    assert (counts["fixes"].done, counts["agent-limits"].done) == (4, 3)
+    assert (counts["fixes"].done, counts["agent-limits"].done) == (5, 3)
 
 
 def test_a_usage_limit_pauses_every_worker_of_the_account(project: Project) -> None:

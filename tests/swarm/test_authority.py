@@ -14,16 +14,13 @@ import pytest
 
 import tessera
 from tessera.core.errors import Forbidden, NotFound
-from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.swarm import config
 from tessera.swarm.config import Agents
 from tessera.swarm.permissions.rules import ANSWER_SCHEMA, Request
-from tessera.swarm.runners import agent_limits
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.runners.tools import ToolSocket
-from tessera.testing import World
 from tessera.worker import Context, Worker
 from tessera.worker.agent_runs import AgentRun, record_job
 from tests.swarm.in_process import invoke, worker_for
@@ -247,20 +244,3 @@ def test_subtasks_share_their_parents_budget_in_a_sandbox(project: Project) -> N
         worker.run_once()
         worker.run_once()
     assert store.task(second).state == "done"
-
-
-def test_a_withdrawn_question_does_not_raise_a_queues_budget(store: Tessera, world: World) -> None:
-    """Nor does a question in a task of another queue that has taken the id."""
-    approvals, task_id = (
-        agent_limits.approvals.Approvals(store, "w", print, world.runtime()),
-        "budget:q:2-USD",
-    )
-    store.define_queue("q")
-    store.enqueue(queue="q", kind="code", brief={}, task_id=task_id)
-    store.answer(store.ask(task_id, store.claim("q", "w").fencing_token, "Tea?").question_id, "allow")
-    assert not approvals.is_allowed(task_id, "More?")
-    approvals.close(lambda question: True)
-    assert not approvals.is_allowed(task_id, "More?")
-    (question,) = store.questions(open=True).questions
-    store.answer(question.question_id, "allow")
-    assert approvals.is_allowed(task_id, "More?")

@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
+from tessera.limits.models import Budget
 from tessera.swarm.runners.acp_sdk import acp
 from tessera.swarm.runners.programs import Program
-from tessera.swarm.runners.task_costs import TaskBudget, Used
+from tessera.swarm.runners.spending import request_for_more
 from tessera.swarm.runners.turn_usage import TurnUsage
 from tessera.swarm.runners.usage_limits import paused_until
 
@@ -18,7 +19,7 @@ REJECTED = {"status": "rejected", "resetsAt": NOW + 7_200}
 
 
 def new_usage() -> TurnUsage:
-    return TurnUsage(Program("agent", ()), lambda run: TaskBudget(tokens=40).question({}, Used().plus(run)))
+    return TurnUsage(Program("agent", ()), lambda run: request_for_more(Budget(None, 40, 0, 0, None), run))
 
 
 def report(usage: TurnUsage, meta: dict[str, Any], **fields: Any) -> bool:

@@ -266,6 +266,7 @@ class Scenario:
         step = {"key": "a", "name": "a", "input": '{"text": "ü"}', "cost_usd": 0.75, "input_tokens": 3}
         store.record_steps(*held, [step])
         store.start_step(*held)
+        store.check_budget("queue", store.task(held[0]).queue, period="day")
         store.update_waits(*held, mailboxes=[{"name": "default", "after": 1}])
         store.release(*held, 1_000 * 60)
 

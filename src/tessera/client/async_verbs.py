@@ -2014,8 +2014,8 @@ class AsyncVerbs:
             uses: The resources whose shared limits count the step.
             permit: A unique name for this try of the step, if it has `uses`. The step counts as running
                 until `record_steps` gets this name, or the lease ends.
-            budget_usd: Give the task a budget in dollars, unless it has a budget.
-            budget_tokens: Give the task a budget in tokens, unless it has a budget.
+            budget_usd: Give the task a budget in dollars, if it has none or has inherited a larger one.
+            budget_tokens: Give the task a budget in tokens, if it has none or has inherited a larger one.
             join_line: Take turns with other tasks. `update_waits` can suspend the task until its turn.
             hold: Keep the permit for `heartbeat_seconds` even if the lease ends.
 
@@ -2036,6 +2036,32 @@ class AsyncVerbs:
             budget_usd=budget_usd,
             budget_tokens=budget_tokens,
         )
+
+    async def check_budget(
+        self,
+        scope: str,
+        name: str,
+        *,
+        period: str = "total",
+        usd: float | None = None,
+        tokens: int | None = None,
+    ) -> models.Budget:
+        """Return what a queue or an agent's task has spent and may spend. The caller enforces the limit.
+
+        Args:
+            scope: "queue", "task", or "family" for a task and its descendants in the same queue.
+            name: The queue's name or the task's id.
+            period: "total", or for a queue "day" (UTC).
+            usd: The dollars that need no approval. Default: unlimited.
+            tokens: The tokens that need no approval. Default: unlimited.
+
+        Returns:
+            What was spent, and the given amounts plus those that people have granted.
+
+        Raises:
+            NotFound: The queue or task does not exist.
+        """
+        return await self._call("check_budget", scope=scope, name=name, period=period, usd=usd, tokens=tokens)
 
     async def workflow_cost(self, task_id: str) -> models.WorkflowCost:
         """Add up the cost of a task, its retries and all their children.
@@ -3520,7 +3546,8 @@ class AsyncVerbs:
             what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
                 Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
                 "objects" and "blobs". Format 3 adds "transcripts", format 4 "steps" and
-                "shared_limits", and format 5 "groups", "messages", "budgets" and "step_inputs".
+                "shared_limits", format 5 "groups", "messages", "budgets" and "step_inputs", and format 6
+                "named_budgets".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.

@@ -188,7 +188,7 @@ class App(BaseApp):
                 cancel_after: Cancel the task if it has not ended this long after it was enqueued.
                 effect_class: The task's allowed side effects, such as "write-repo". Default: "read".
                 budget_usd: The dollars that the task, its children and their retries may spend. Then no step
-                    starts until a person allows more. A child of a task with a budget shares that one.
+                    starts until a person allows more. A child also counts towards its parent's budget.
                 budget_tokens: The same limit in tokens.
                 rerun_changed: Run steps that differ from an earlier attempt's instead of raising
                     `CodeChanged`.

@@ -129,8 +129,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         stored_questions.write_resumption(tx, caller, resumption, worker, withdraws)
     else:
         write_answer(tx, caller, task, after, row, document, worker, withdraws)
-    if not withdraws:
-        approval.write(tx, caller.key_id)
+    approval.write(tx, caller.key_id, withdraws)
     runtime.reach("answer.written")
     return structs.replace(
         question,

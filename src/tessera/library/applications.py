@@ -106,8 +106,8 @@ class ApplicationMethods:
             uses: The resources whose shared limits count the step.
             permit: A unique name for this try of the step, if it has `uses`. The step counts as running
                 until `record_steps` gets this name, or the lease ends.
-            budget_usd: Give the task a budget in dollars, unless it has a budget.
-            budget_tokens: Give the task a budget in tokens, unless it has a budget.
+            budget_usd: Give the task a budget in dollars, if it has none or has inherited a larger one.
+            budget_tokens: Give the task a budget in tokens, if it has none or has inherited a larger one.
             join_line: Take turns with other tasks. `update_waits` can suspend the task until its turn.
             hold: Keep the permit for `heartbeat_seconds` even if the lease ends.
 
@@ -128,6 +128,32 @@ class ApplicationMethods:
             budget_usd=budget_usd,
             budget_tokens=budget_tokens,
         )
+
+    def check_budget(
+        self,
+        scope: str,
+        name: str,
+        *,
+        period: str = "total",
+        usd: float | None = None,
+        tokens: int | None = None,
+    ) -> models.Budget:
+        """Return what a queue or an agent's task has spent and may spend. The caller enforces the limit.
+
+        Args:
+            scope: "queue", "task", or "family" for a task and its descendants in the same queue.
+            name: The queue's name or the task's id.
+            period: "total", or for a queue "day" (UTC).
+            usd: The dollars that need no approval. Default: unlimited.
+            tokens: The tokens that need no approval. Default: unlimited.
+
+        Returns:
+            What was spent, and the given amounts plus those that people have granted.
+
+        Raises:
+            NotFound: The queue or task does not exist.
+        """
+        return self._call("check_budget", scope=scope, name=name, period=period, usd=usd, tokens=tokens)
 
     def workflow_cost(self, task_id: str) -> models.WorkflowCost:
         """Add up the cost of a task, its retries and all their children.

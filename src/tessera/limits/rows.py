@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
+from tessera.core.limits import INTEGER_MAX
 from tessera.core.rows import Row
+from tessera.limits.models import Budget, is_reached
 from tessera.queue.rows import ReadyRow
 
 
@@ -113,7 +117,7 @@ class TurnsRow(Row, frozen=True):
 
 
 class BudgetRow(Row, frozen=True):
-    """A workflow's budget. `usd` and `tokens` are the original amounts, and None means unlimited."""
+    """A budget. It allows its amounts, `usd` and `tokens`, plus what was granted. None means unlimited."""
 
     budget: str
     usd: float | None
@@ -123,21 +127,64 @@ class BudgetRow(Row, frozen=True):
     spent_usd: float
     spent_tokens: int
     question_id: str | None
+    scope: str
+    name: str | None  # this field and the next are None for a workflow
+    queue: int | None
+    period: str  # the prefix of the timestamps that it counts, such as a date; empty for all time
 
     @property
     def lacks_usd(self) -> bool:
-        """True if the dollars are spent. A sum of floats may fall just short of the exact total."""
-        return self.allowed_usd is not None and self.spent_usd >= self.allowed_usd * (1 - 1e-9)
+        """True if the dollars are spent."""
+        return is_reached(self.allowed_usd, self.spent_usd)
 
     @property
     def lacks_tokens(self) -> bool:
         """True if the tokens are spent."""
-        return self.allowed_tokens is not None and self.spent_tokens >= self.allowed_tokens
+        return is_reached(self.allowed_tokens, self.spent_tokens)
 
     @property
     def is_spent(self) -> bool:
         """True if no step may start."""
         return self.lacks_usd or self.lacks_tokens
+
+    @property
+    def exhausted(self) -> tuple[float, int]:
+        """The dollars and tokens spent, or 0 for a unit that has not run out. An approval grants these."""
+        return self.spent_usd if self.lacks_usd else 0, self.spent_tokens if self.lacks_tokens else 0
+
+    def granted(self, usd: float, tokens: int) -> BudgetRow:
+        """Return the budget with grants that total at least `usd` and `tokens`."""
+        return replace(
+            self,
+            allowed_usd=_allowance(self.usd, usd, self.allowed_usd),
+            allowed_tokens=_allowance(self.tokens, tokens, self.allowed_tokens),
+            question_id=None,
+        )
+
+    def resized(self, usd: float | None, tokens: int | None) -> BudgetRow:
+        """Return the budget with other amounts, and the same grants."""
+        return replace(self, usd=usd, tokens=tokens, allowed_usd=usd, allowed_tokens=tokens).granted(
+            (self.allowed_usd or 0) - (self.usd or 0), (self.allowed_tokens or 0) - (self.tokens or 0)
+        )
+
+    def to_model(self) -> Budget:
+        """Convert the row to its API model."""
+        return Budget(
+            self.allowed_usd, self.allowed_tokens, self.spent_usd, self.spent_tokens, self.question_id
+        )
+
+
+def _allowance(amount: float | None, granted: float, before: float | None) -> float | None:
+    return None if amount is None else min(max(amount + granted, before or 0), INTEGER_MAX)
+
+
+class RecordedSpending(Row, frozen=True):
+    """The total of `jobs` model jobs. Each has used the tokens in `usage`, which `tokens` leaves out."""
+
+    usage: str
+    jobs: int
+    usd: float
+    tokens: float
 
 
 class PermitUsage(Row, frozen=True):

@@ -517,6 +517,11 @@ update task_groups set held = null where queue > :queue and held > :resource and
 -- Get a budget.
 select * from budgets where budget = :budget;
 
+-- name: budgets_among
+-- row: BudgetRow
+-- Get the budgets with the given ids (a JSON array).
+select * from budgets where budget in (select value from json_each(:ids));
+
 -- name: budget_to_change
 -- row: BudgetRow
 -- Get a budget in order to change it, or to wait for a change.
@@ -538,6 +543,91 @@ update budgets set spent_usd = spent_usd + :usd,
     when spent_tokens + :tokens < 9007199254740991 then spent_tokens + :tokens else 9007199254740991 end
 where budget = :budget;
 
+-- name: charge_named_budgets
+-- Charge the budgets of a task, its families and its queue. One whose period has ended at `time` starts again.
+update budgets set period = max(period, substr(:time, 1, length(period))),
+  allowed_usd = case when period < substr(:time, 1, length(period)) then usd else allowed_usd end,
+  allowed_tokens = case when period < substr(:time, 1, length(period)) then tokens else allowed_tokens end,
+  spent_usd = :usd + case when period < substr(:time, 1, length(period)) then 0 else spent_usd end,
+  spent_tokens = max(0, min(9007199254740991,
+    :tokens + case when period < substr(:time, 1, length(period)) then 0 else spent_tokens end))
+where budget in (
+  with recursive line (task_id, parent, queue) as (
+    select task_id, parent, queue from tasks where serial = :serial
+    union all
+    select t.task_id, t.parent, t.queue from line l cross join tasks t on t.serial = l.parent and t.queue + 0 = l.queue),
+  scopes (scope, name) as (
+    select 'family', task_id from line
+    union all select 'task', task_id from tasks where serial = :serial
+    union all select 'queue', name from queues where queue = (select queue from tasks where serial = :serial)
+    union all select 'queue', substr(name, 1, length(name) - length('.landing')) from queues
+      where queue = (select queue from tasks where serial = :serial) and name like '%.landing')
+  select b.budget from scopes s cross join budgets b on b.name = s.name and b.scope = s.scope);
+
+-- name: named_budgets_page
+-- row: BudgetRow
+-- List the budgets of queues, tasks and families.
+select * from budgets where budget > :after and scope <> 'workflow' order by budget limit :limit;
+
+-- name: insert_named_budget
+-- Create the budget of a queue, task or family, unless it exists.
+insert into budgets (budget, usd, tokens, allowed_usd, allowed_tokens, spent_usd, spent_tokens, scope, name, queue, period)
+values (:budget, 0, 0, :allowed_usd, :allowed_tokens, :spent_usd, :spent_tokens, :scope, :name, :queue, :period)
+on conflict do nothing;
+
+-- name: flag_budgets
+-- Record that a queue, or one of its tasks, has a named budget.
+update queues set has_budgets = 1 where queue = :queue and has_budgets = 0;
+
+-- name: save_named_budget
+-- Save what a budget allows. If its period changes, nothing is spent.
+update budgets set allowed_usd = :allowed_usd, allowed_tokens = :allowed_tokens, period = :period,
+  spent_usd = case when period = :period then spent_usd else 0 end,
+  spent_tokens = case when period = :period then spent_tokens else 0 end
+where budget = :budget;
+
+-- name: spending_of_queue
+-- row: RecordedSpending
+-- Add up the costs of a queue and its landing queue from the day number `day` on, including those of removed tasks.
+select case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) as jobs, coalesce(sum(j.cost_usd), 0) as usd,
+  coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens
+from queues q cross join lanes l on l.queue = q.queue cross join tasks t on t.lane = l.lane cross join jobs j on j.serial = t.serial
+where q.name in (:name, :name || '.landing') and j.created_at >= :day * 86400000000
+group by 1
+union all
+select '{}', 0, coalesce(sum(cost_usd), 0), 0 from removed_costs
+where day >= :day and queue in (select queue from queues where name in (:name, :name || '.landing'));
+
+-- name: spending_of_family
+-- row: RecordedSpending
+-- Add up the costs of a task and, if `scope` is 'family', of its descendants in the same queue.
+with recursive family (serial, queue) as (
+  select serial, queue from tasks where task_id = :name
+  union all
+  select t.serial, t.queue from family f cross join tasks t on t.parent = f.serial and t.queue + 0 = f.queue
+  where :scope = 'family')
+select case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) as jobs, coalesce(sum(j.cost_usd), 0) as usd,
+  coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens
+from family f cross join jobs j on j.serial = f.serial group by 1;
+
+-- name: questions_of_family
+-- row: Scalar
+-- List the answered questions of the tasks in `spending_of_family` that may be about a budget.
+with recursive family (serial, queue) as (
+  select serial, queue from tasks where task_id = :name
+  union all
+  select t.serial, t.queue from family f cross join tasks t on t.parent = f.serial and t.queue + 0 = f.queue
+  where :scope = 'family')
+select q.question as value from family f cross join questions q on q.serial = f.serial
+where q.answered_at is not null and coalesce(q.purpose, 'budget') = 'budget' order by 1;
+
+-- name: questions_of_queue_budget
+-- row: Scalar
+-- List the questions about a queue's budget. Each has a task in `agent-limits` whose id starts with `prefix` and a colon.
+select q.question as value from tasks t cross join questions q on q.serial = t.serial
+where t.task_id > :prefix || ':' and t.task_id < :prefix || ':~'
+  and t.queue + 0 = (select queue from queues where name = 'agent-limits') order by 1;
+
 -- name: save_budget
 -- Save what a workflow may spend, and its open question.
 update budgets set allowed_usd = :allowed_usd, allowed_tokens = :allowed_tokens, question_id = :question_id
@@ -551,9 +641,9 @@ where q.question_id = :question_id and q.answered_at is null and t.state < 3;
 
 -- name: waiting_for_budget
 -- row: Scalar
--- List the delayed tasks of a budget that are suspended with this value of `awaited`.
+-- List the delayed tasks of a budget, or of one inside it, that are suspended with this value of `awaited`.
 select t.serial as value from tasks t cross join task_waits w on w.serial = t.serial
-where t.budget = :budget and t.state = 0 and t.due is not null and w.suspended_attempt = t.attempts
+where t.budget >= :budget and t.budget < :budget || '0' and t.state = 0 and t.due is not null and w.suspended_attempt = t.attempts
   and w.awaited = :awaited
 order by t.serial;
 

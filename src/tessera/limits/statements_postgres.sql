@@ -439,3 +439,29 @@ select (
   select greatest(not_before, updated_at) from tasks
   where lane between :lane and :lane and state = 0 and due is null and uses is null
   order by lane, priority desc, created_at, task_id limit 1) as value;
+
+-- name: charge_named_budgets
+-- Charge the budgets of a task, its families and its queue. One whose period has ended at `time` starts again.
+update budgets set period = greatest(period, substr(:time, 1, length(period))),
+  allowed_usd = case when period < substr(:time, 1, length(period)) then usd else allowed_usd end,
+  allowed_tokens = case when period < substr(:time, 1, length(period)) then tokens else allowed_tokens end,
+  spent_usd = :usd + case when period < substr(:time, 1, length(period)) then 0 else spent_usd end,
+  spent_tokens = greatest(0, least(9007199254740991,
+    :tokens + case when period < substr(:time, 1, length(period)) then 0 else spent_tokens end))
+where budget = any (array(
+  with recursive line (task_id, parent, queue) as (
+    select task_id, parent, queue from tasks where serial = :serial
+    union all
+    select t.task_id, t.parent, t.queue from line l join tasks t on t.serial = l.parent and t.queue + 0 = l.queue),
+  scopes (scope, name) as (
+    select 'family', task_id from line
+    union all select 'task', task_id from tasks where serial = :serial
+    union all select 'queue', name from queues where queue = (select queue from tasks where serial = :serial)
+    union all select 'queue', substr(name, 1, length(name) - length('.landing')) from queues
+      where queue = (select queue from tasks where serial = :serial) and name like '%.landing')
+  select b.budget from scopes s join budgets b on b.name = s.name and b.scope = s.scope));
+
+-- name: budgets_among
+-- row: BudgetRow
+-- Get the budgets with the given ids (a JSON array).
+select * from budgets where budget = any (array(select json_array_elements_text(cast(:ids as json))));

@@ -71,7 +71,7 @@ def resume_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Que
 def shown(queue: QueueRow) -> QueueConfig:
     """Convert a queue row to its API model."""
     settings = asdict(queue)
-    del settings["queue"], settings["workspace_id"], settings["limited"]
+    del settings["queue"], settings["workspace_id"], settings["limited"], settings["has_budgets"]
     return QueueConfig(
         **{**settings, "paused": bool(queue.paused), "max_crashes": queue.max_crashes or UNSET}
     )

@@ -21,6 +21,7 @@ class QueueRow(Row, frozen=True):
     workspace_id: str | None = None
     limited: int = 0  # 0: no limits; 1: some tasks use resources; 2: the queue or a kind is limited or paused
     max_crashes: int = 0
+    has_budgets: int = 0  # see `limits/named_budgets.py`
 
 
 class CountsRow(Row, frozen=True):

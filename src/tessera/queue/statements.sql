@@ -183,13 +183,13 @@ where e.seq >= :first and e.seq < :until and e.task_id = :task_id order by e.seq
 
 -- name: queue_named
 -- row: QueueRow
--- remembered until: define_queue, assign_queue, limit_queue, relax_queue, hold_queue, open_held_queues
+-- remembered until: define_queue, assign_queue, limit_queue, relax_queue, hold_queue, open_held_queues, flag_budgets
 -- Get a queue by name.
 select * from queues where name = :name;
 
 -- name: queue_numbered
 -- row: QueueRow
--- remembered until: define_queue, assign_queue, limit_queue, relax_queue, hold_queue, open_held_queues
+-- remembered until: define_queue, assign_queue, limit_queue, relax_queue, hold_queue, open_held_queues, flag_budgets
 -- Get a queue by number.
 select * from queues where queue = :queue;
 

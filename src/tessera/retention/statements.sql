@@ -121,7 +121,8 @@ select (select count(*) from json_each(:serials) j cross join briefs b on b.seri
   (select count(*) from group_members b where b.serial in (select value from json_each(:serials))
    or b.child in (select value from json_each(:serials))) as group_members,
   (select count(*) from json_each(:serials) j cross join task_messages b on b.serial = j.value) as task_messages,
-  (select count(b.budget) from json_each(:serials) j cross join tasks b on b.serial = j.value) as budgets,
+  (select count(*) from json_each(:serials) j cross join tasks b on b.serial = j.value
+   where b.budget is not null or exists (select 1 from budgets n where n.name = b.task_id)) as budgets,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependency = j.value) as dependents,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependent = j.value
    where b.dependency not in (select value from json_each(:serials))) as dependencies;
@@ -459,7 +460,13 @@ delete from group_members where serial in (select value from json_each(:serials)
 delete from task_messages where serial in (select value from json_each(:serials));
 
 -- name: remove_budgets
--- Delete the budgets that only the given tasks (a JSON array of serials) count against.
-delete from budgets where budget in (select t.budget from json_each(:serials) j cross join tasks t on t.serial = j.value)
+-- Delete the budgets that only the given tasks (a JSON array of serials) count against. `rtrim` shortens a path by one id.
+delete from budgets where budget in (
+    with recursive removed as (select t.task_id, t.budget from json_each(:serials) j cross join tasks t on t.serial = j.value),
+    paths (budget) as (
+      select budget from removed
+      union select rtrim(rtrim(budget, replace(budget, '/', '')), '/') from paths where budget like '%/%')
+    select budget from paths
+    union all select n.budget from removed r cross join budgets n on n.name = r.task_id and n.scope in ('task', 'family'))
   and not exists (
-    select 1 from tasks o where o.budget = budgets.budget and o.serial not in (select value from json_each(:serials)));
+    select 1 from tasks o where o.budget >= budgets.budget and o.budget < budgets.budget || '0' and o.serial not in (select value from json_each(:serials)));

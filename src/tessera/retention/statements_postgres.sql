@@ -106,7 +106,7 @@ select (select count(*) from json_array_elements_text(cast(:serials as json)) j 
    or b.child = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as group_members,
   (select count(*) from task_messages b
    where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as task_messages,
-  (select count(b.budget) from tasks b
+  (select count(coalesce(b.budget, (select n.budget from budgets n where n.name = b.task_id limit 1))) from tasks b
    where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as budgets,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b
     on b.dependency = j.value::bigint) as dependents,
@@ -326,8 +326,14 @@ delete from group_members where serial = any (array(select json_array_elements_t
 delete from task_messages where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_budgets
--- Delete the budgets that only the given tasks (a JSON array of serials) count against.
+-- Delete the budgets that only the given tasks (a JSON array of serials) count against. `rtrim` shortens a path by one id.
 delete from budgets where budget = any (array(
-    select budget from tasks where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))))
-  and not exists (select 1 from tasks o where o.budget = budgets.budget
+    with recursive removed as (
+      select task_id, budget from tasks where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))),
+    paths (budget) as (
+      select budget from removed
+      union select rtrim(rtrim(budget, replace(budget, '/', '')), '/') from paths where budget like '%/%')
+    select budget from paths
+    union all select n.budget from removed r join budgets n on n.name = r.task_id and n.scope in ('task', 'family')))
+  and not exists (select 1 from tasks o where o.budget >= budgets.budget and o.budget < budgets.budget || '0'
     and o.serial <> all (array(select json_array_elements_text(cast(:serials as json))::bigint)));

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 from tessera.access.grants import Caller
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.limits import budgets
 from tessera.limits.permits import Permits
-from tessera.queue import leases, tasks, transitions
+from tessera.queue import leases
 from tessera.steps.models import StartStep, StepAdmission
 from tessera.storage.port import Transaction
 
@@ -24,7 +22,7 @@ def start_step(tx: Transaction, runtime: Runtime, caller: Caller, request: Start
     if request.uses and request.permit is None:
         raise InvalidRequest("permit: a step that uses resources needs a name for its permit")
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
-    gets_budget = task.budget is None and (request.budget_usd or request.budget_tokens)
+    gets_budget = budgets.needs_own(tx, task, request.budget_usd, request.budget_tokens)
     shortage = budgets.Shortage(tx, task)
     needs_permits = request.permit is not None and request.uses and not shortage.is_spent
     permits = (
@@ -35,11 +33,7 @@ def start_step(tx: Transaction, runtime: Runtime, caller: Caller, request: Start
     runtime.reach("start_step.read")
 
     if gets_budget:
-        amounts = dict(budget_usd=request.budget_usd, budget_tokens=request.budget_tokens)
-        budget = SimpleNamespace(budget=runtime.new_id("b_"), task_id=task.task_id, **amounts)
-        tasks.save(tx, transitions.revised(task))
-        tx.save("insert_budget", budget)
-        tx.save("join_budget", budget)
+        budgets.create(tx, task, runtime.new_id("b_"), request.budget_usd, request.budget_tokens)
     if shortage.is_spent:
         shortage.ask(tx, runtime.new_id("q_"))
     if permits is not None:

@@ -66,7 +66,8 @@ class Charges:
     """The costs and returned permits that a transaction has accepted, but not written yet."""
 
     def __init__(self) -> None:
-        self._jobs: list[tuple[TaskRow, list[JobRow]]] = []
+        self._jobs: list[JobRow] = []
+        self._budgeted: list[tuple[TaskRow, list[JobRow]]] = []
         self._permits: list[SimpleNamespace] = []
 
     def add(
@@ -96,8 +97,9 @@ class Charges:
                 self._permits.append(
                     SimpleNamespace(permit=cost.permit, serial=task.serial, now=tx.now, tokens=tokens)
                 )
-        if jobs:
-            self._jobs.append((task, jobs))
+        self._jobs += jobs
+        if jobs and budgets.may_cover(tx, task):
+            self._budgeted.append((task, jobs))
         return existing
 
     def next_in_line(self, tx: Transaction) -> lines.Calls:
@@ -112,8 +114,8 @@ class Charges:
     def write(self, tx: Transaction, calls: lines.Calls) -> None:
         """Save the costs as model jobs, charge the budgets, and pass the permits on."""
         if self._jobs:
-            tx.save_all("insert_job", [job for _, jobs in self._jobs for job in jobs])
-        for task, jobs in sorted(self._jobs, key=lambda pair: pair[0].budget or ""):  # avoids deadlocks
+            tx.save_all("insert_job", self._jobs)
+        for task, jobs in sorted(self._budgeted, key=lambda pair: pair[0].budget or ""):  # avoids deadlocks
             usd, tokens = sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(job.usage) for job in jobs)
             budgets.charge(tx, task, usd, tokens)
         if self._permits:

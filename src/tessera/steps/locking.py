@@ -29,7 +29,7 @@ POSTGRES = Hints(
     pools=_POOLS,
     prefetch=(_reads,),
     optimistic={"record_steps": lambda request: not any(step.blobs or step.permit for step in request.steps)},
-    optimistic_writes=frozenset({"insert_step", "insert_job", "charge_budget"}),
+    optimistic_writes=frozenset({"insert_step", "insert_job", "charge_budget", "charge_named_budgets"}),
     assumed_empty=frozenset({"steps_keyed", "jobs_among"}),
 )
 D1 = Hints(pools=_POOLS)

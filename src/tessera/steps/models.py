@@ -214,9 +214,9 @@ class StartStep(Model, frozen=True):
     permit: StepKey | None = None
     """A unique name for this try of the step, if it has `uses`. Give it to `record_steps` at the end."""
     budget_usd: BudgetUsd | None = None
-    """Give the task a budget in dollars, unless it has a budget."""
+    """Give the task a budget in dollars, if it has none or has inherited a larger one."""
     budget_tokens: BudgetTokens | None = None
-    """Give the task a budget in tokens, unless it has a budget."""
+    """Give the task a budget in tokens, if it has none or has inherited a larger one."""
     join_line: bool = False
     """Take turns with other tasks. If the step must wait, its task keeps its place while it is suspended."""
     hold: bool = False

@@ -16,7 +16,7 @@ from tessera.queue import removed_tasks, tasks
 from tessera.queue.token_counts import tokens_in
 from tessera.storage.port import Transaction
 from tessera.triage.filters import parse_time
-from tessera.triage.models import AskCosts, Budget, Cost, Costs, WorkflowCost, WorkflowRef
+from tessera.triage.models import AskCosts, Cost, Costs, WorkflowCost, WorkflowRef
 from tessera.triage.rows import DailyCost, JobCost, ModelUsage
 
 UNKNOWN = "unknown"  # the worker of a job whose lease ended without a result
@@ -71,15 +71,7 @@ def workflow_cost(tx: Transaction, runtime: Runtime, caller: Caller, request: Wo
         usd=sum(row.cost_usd for row in rows),
         tokens=sum(tokens_in(bytes(usage).decode()) for usage in usages),
         unpriced_models=sorted({row.model for row in rows if row.unpriced}),
-        budget=None
-        if budget is None
-        else Budget(
-            budget.allowed_usd,
-            budget.allowed_tokens,
-            budget.spent_usd,
-            budget.spent_tokens,
-            budget.question_id,
-        ),
+        budget=budget.to_model() if budget else None,
     )
 
 

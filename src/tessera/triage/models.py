@@ -23,6 +23,7 @@ from tessera.core.models import (
     Reason,
     State,
 )
+from tessera.limits.models import Budget
 from tessera.queue.models import Title
 
 Words = Annotated[str, Meta(max_length=limits.FILTER_CHARS_MAX)]
@@ -457,21 +458,6 @@ class WorkflowRef(Model, frozen=True):
     """Identifies a workflow by its outermost task."""
 
     task_id: KnownId
-
-
-class Budget(Answer, frozen=True):
-    """What a workflow may spend and has spent. Null means unlimited."""
-
-    usd: float | None
-    """The dollars that it may spend, including what people have allowed since."""
-    tokens: int | None
-    """The tokens that it may use, including what people have allowed since."""
-    spent_usd: float
-    """The dollars that count against the budget."""
-    spent_tokens: int
-    """The tokens that count against the budget."""
-    question_id: str | None
-    """The open question that asks for more."""
 
 
 class WorkflowCost(Answer, frozen=True):

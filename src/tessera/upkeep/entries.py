@@ -38,6 +38,7 @@ from tessera.core.models import (
 from tessera.core.names import SHA256_PATTERN
 from tessera.core.purposes import Subject
 from tessera.files.models import MediaType
+from tessera.limits.models import BudgetScope
 from tessera.schedules.models import Cron, Every, Missed, Overlap, Zone
 from tessera.steps.models import (
     Amount,
@@ -64,6 +65,7 @@ LATER_PARTS: Final = {
     "messages": 5,
     "budgets": 5,
     "step_inputs": 5,
+    "named_budgets": 6,
 }
 # Every store starts with these buckets. An export includes them only if their description was changed.
 BUILT_IN_BUCKETS: Final = {
@@ -316,7 +318,7 @@ class BudgetEntry(Model, frozen=True, tag="budget"):
     """The budget that a task counts against. The tasks of one workflow have the same `budget`."""
 
     task_id: KnownId
-    budget: KnownId
+    budget: Annotated[str, Meta(min_length=1, max_length=2_000)]
     usd: Amount | None
     tokens: Count | None
     allowed_usd: Amount | None
@@ -324,6 +326,20 @@ class BudgetEntry(Model, frozen=True, tag="budget"):
     spent_usd: float
     spent_tokens: Count
     question_id: KnownId | None
+
+
+class NamedBudgetEntry(Model, frozen=True, tag="named_budget"):
+    """What a queue, task or family has spent in `period`, and what was granted beyond its settings."""
+
+    budget: Key
+    scope: BudgetScope
+    name: KnownId
+    queue: Name
+    period: Annotated[str, Meta(max_length=10)]  # a date, or empty for all time
+    allowed_usd: Amount
+    allowed_tokens: Count
+    spent_usd: float
+    spent_tokens: Count
 
 
 class StepInputEntry(Model, frozen=True, tag="step_input"):
@@ -508,7 +524,7 @@ class ObjectEntry(Model, frozen=True, tag="object"):
 Extra = MessageEntry | BudgetEntry | StepInputEntry
 Recorded = TranscriptLine | StepEntry | StepChunkEntry | GroupsEntry | Extra
 TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry | Recorded
-Setting = CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
+Setting = NamedBudgetEntry | CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
 Sequenced = ItemEntry | FeedHeadEntry | ObjectEntry
 Entry = TaskEntry | TaskPart | RemovedEntry | RecordEntry | Setting | BucketEntry | Sequenced
 

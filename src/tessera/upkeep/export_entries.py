@@ -32,6 +32,7 @@ from tessera.upkeep.entries import (
     CostEntry,
     GroupMember,
     GroupsEntry,
+    NamedBudgetEntry,
     PauseEntry,
     RecordEntry,
     ScheduleEntry,
@@ -262,6 +263,15 @@ class _Reader:
     def budgets(self) -> Pages:
         """Yield the budget of each task that has one."""
         return task_extras.exported(self._tx, "exported_budgets", self._numbers, self._request.after or "")
+
+    def named_budgets(self) -> Pages:
+        """Yield the budgets of queues and of agents' tasks."""
+        after = self._request.after or ""
+        while rows := self._tx.all("named_budgets_page", after=after, limit=PAGE_MAX):
+            for row in (each for each in rows if each.queue in self._names):
+                fields = {name: getattr(row, name) for name in NamedBudgetEntry.__struct_fields__}
+                yield row.budget, [NamedBudgetEntry(**fields | {"queue": self._names[row.queue]})]
+            after = rows[-1].budget
 
     def step_inputs(self) -> Pages:
         """Yield the recorded inputs of durable steps."""

@@ -193,5 +193,5 @@ def _name(entry: Entry) -> str:
                 getattr(entry, name, None) for name in ("queue", "kind", "resource", "day", "worker", "model")
             )
             return f"{entry.__struct_config__.tag} {'/'.join(filter(None, parts))}"
-    names = ("idempotency_key", "question_id", "note_id", "job_id", "task_id")
+    names = ("idempotency_key", "question_id", "note_id", "job_id", "task_id", "budget")
     return next(str(getattr(entry, name)) for name in names if hasattr(entry, name))

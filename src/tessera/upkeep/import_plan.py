@@ -33,7 +33,7 @@ _STATEMENTS: Final = (
     "insert_record_head", "move_record_head", "put_retention_progress", "keep_removed_cost",
     "insert_instructions", "save_schedule", "import_feed", "add_feed_item", "set_meta", "add_bucket",
     "describe_bucket", "import_object", "import_object_head", "import_bucket_totals",
-    "import_transcript_entry", "import_step", "import_waits", "add_statistics_change",
+    "import_transcript_entry", "import_step", "import_waits", "add_statistics_change", "insert_named_budget",
 )  # fmt: skip
 
 

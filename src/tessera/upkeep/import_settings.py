@@ -22,12 +22,20 @@ from tessera.retention.rows import CostRow
 from tessera.schedules import due_slots, slots
 from tessera.schedules.rows import ScheduleRow
 from tessera.statistics.rows import UncountedChange
-from tessera.upkeep.entries import CostEntry, Entry, InstructionsEntry, PauseEntry, ScheduleEntry, Setting
+from tessera.upkeep.entries import (
+    CostEntry,
+    Entry,
+    InstructionsEntry,
+    NamedBudgetEntry,
+    PauseEntry,
+    ScheduleEntry,
+    Setting,
+)
 from tessera.upkeep.import_plan import LeftOut, Plan, day, instant, instant_or_none
 
 
 class Settings:
-    """Imports queue-level data from an export: worker instructions, pauses, schedules and LLM costs."""
+    """Imports queue-level data from an export: worker instructions, pauses, schedules, costs and budgets."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan, tx = plan, plan.tx
@@ -55,6 +63,10 @@ class Settings:
         self._schedules: dict[str, ScheduleRow] = {}
         if names := [entry.name for entry in entries if isinstance(entry, ScheduleEntry)]:
             self._schedules = {row.name: row for row in tx.all("stored_schedules", names=json_text(names))}
+        ids = [entry.budget for entry in entries if isinstance(entry, NamedBudgetEntry)]
+        self._budgets = (
+            {row.budget: row for row in tx.all("budgets_among", ids=json_text(ids))} if ids else {}
+        )
         self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
 
     def take(self, entry: Setting) -> bool:
@@ -68,6 +80,8 @@ class Settings:
                 return self._take_schedule(entry)
             case CostEntry():
                 return self._take_cost(entry)
+            case NamedBudgetEntry():
+                return self._take_budget(entry)
 
     def close(self) -> None:
         """Add the imported pauses to the import plan. Call this after the last `take()`."""
@@ -143,6 +157,21 @@ class Settings:
         self._schedules[row.name] = row
         plan.record("schedule_defined", row.queue, schedule=row.name)
         return True
+
+    def _take_budget(self, entry: NamedBudgetEntry) -> bool:
+        queue = self._plan.queue(entry.queue).queue
+        if not entry.budget.startswith(
+            f"{entry.scope}:{entry.queue if entry.scope == 'queue' else entry.name}:"
+        ):
+            raise LeftOut("budget: the id does not match the entry's scope and name; export the queue again")
+        if (stored := self._budgets.setdefault(entry.budget, entry)) is entry:
+            self._plan.add("insert_named_budget", entry, queue=queue)
+            self._plan.then(partial(self._plan.tx.save_any, "flag_budgets", [self._plan.queue(entry.queue)]))
+        elif (stored.spent_usd, stored.spent_tokens) != (entry.spent_usd, entry.spent_tokens):
+            raise LeftOut(
+                "the store already has this budget with different totals; the existing one was kept"
+            )
+        return stored is entry
 
     def _take_cost(self, entry: CostEntry) -> bool:
         key = day(entry.day, "day"), self._plan.queue(entry.queue).queue, entry.worker, entry.model

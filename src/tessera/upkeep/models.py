@@ -162,7 +162,7 @@ class ExportEntries(Model, frozen=True):
     - 3: `transcripts`.
     - 4: `steps` and `shared_limits`.
     - 5: `groups`, `messages`, `budgets` and `step_inputs`.
-    - 6: none. Questions get their purpose, and notes their kind.
+    - 6: `named_budgets`. Questions get their purpose, and notes their kind.
 
     Notes on a task come with `tasks`, so `notes` covers only notes on queues. `removed` and `costs` describe
     deleted tasks. `blobs` returns only hashes; use `get_blob` for the content.
@@ -188,6 +188,7 @@ class ExportEntries(Model, frozen=True):
         "messages",
         "budgets",
         "step_inputs",
+        "named_budgets",
     ] = "tasks"
     queues: Annotated[str, Meta(max_length=6_500)] | None = None
     """Comma-separated queue names. Default: all queues."""

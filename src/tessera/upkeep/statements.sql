@@ -897,7 +897,8 @@ order by m.serial, m.number limit :limit;
 -- name: exported_budgets
 -- row: ExportedBudget
 -- A page of the tasks with a budget in the given queues (a JSON array of numbers).
-select t.serial, t.task_id, 1 as number, b.* from tasks t cross join budgets b on b.budget = t.budget
+select t.serial, t.task_id, 1 as number, b.budget, b.usd, b.tokens, b.allowed_usd, b.allowed_tokens,
+  b.spent_usd, b.spent_tokens, b.question_id from tasks t cross join budgets b on b.budget = t.budget
 where (t.serial, 1) > (:serial, :number) and t.serial >= :serial and t.queue in (select value from json_each(:queues))
   and exists (select 1 from budgets)
 order by t.serial limit :limit;

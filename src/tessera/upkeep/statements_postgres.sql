@@ -547,7 +547,8 @@ order by m.serial, m.number limit :limit;
 -- name: exported_budgets
 -- row: ExportedBudget
 -- A page of the tasks with a budget in the given queues (a JSON array of numbers).
-select t.serial, t.task_id, 1 as number, b.*
+select t.serial, t.task_id, 1 as number, b.budget, b.usd, b.tokens, b.allowed_usd, b.allowed_tokens,
+  b.spent_usd, b.spent_tokens, b.question_id
 from tasks t join lateral (select * from budgets where budget = t.budget offset 0) b on true
 where (t.serial, 1) > (:serial, :number::bigint) and t.serial >= :serial and t.budget is not null
   and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint) and exists (select 1 from budgets)

@@ -220,7 +220,7 @@ class Generator:
                 ),
                 call("update_waits", task_id=name, mailboxes=[box], suspend=self.chance(0.6)),
                 call("update_waits", task_id=name, suspend=True, await_budget=True),
-                call("start_step", task_id=name, **self.optional(0.5, budget_usd=[1])),
+                call("start_step", task_id=name, **self.optional(0.5, budget_usd=[2])),  # never nests
             ]
         )
 

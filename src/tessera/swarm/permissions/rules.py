@@ -61,6 +61,7 @@ class Request(Struct, frozen=True):
         details: The remaining input, such as a tool's arguments or a file's new text.
         is_complete: False if the agent program did not fully describe the action. An approval is then not
             reused for later requests that look the same.
+        limit: For "spend", the amount and unit of the limit that was reached.
     """
 
     kind: str
@@ -70,6 +71,7 @@ class Request(Struct, frozen=True):
     directory: str = ""
     details: str = ""
     is_complete: bool = True
+    limit: Subject | None = None
 
     @property
     def key(self) -> str:
@@ -89,7 +91,7 @@ class Request(Struct, frozen=True):
     def subject(self) -> Subject:
         """The facts that a person approves. An answer applies only to requests with the same subject."""
         if self.kind == "spend":
-            return old_markers.question_in(self.question, ANSWER_SCHEMA)[1]
+            return {"scope": "task", **(self.limit or {})}
         files = shlex.join(self.paths)
         facts = {
             "action": _VERBS.get(self.kind, self.kind),

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.safe_text import shortened
+from tessera.limits.models import Budget
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.permissions.rules import ALL, ALLOW, REFUSE, Request, Rules
 from tessera.swarm.read_only.agent import AgentError, CannotRun, OverBudget
@@ -20,7 +21,7 @@ from tessera.swarm.runners.conversation import Conversation, TurnFailed
 from tessera.swarm.runners.opencode_usage import with_usage_plugin
 from tessera.swarm.runners.program_access import user_environment
 from tessera.swarm.runners.programs import Program, program_for
-from tessera.swarm.runners.task_costs import TaskBudget, Used
+from tessera.swarm.runners.spending import request_for_more
 from tessera.swarm.runners.turn_usage import TurnUsage
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -40,7 +41,7 @@ class AcpAgent:
     def __init__(
         self,
         choice: Choice,
-        budget: TaskBudget,
+        budget: Budget,
         workspaces: Workspaces,
         worktree: Worktree,
         scratch: Path,
@@ -59,7 +60,7 @@ class AcpAgent:
             raise CannotRun(str(error)) from error
         if workspaces.sandbox is None:
             program, self._rules = _read_only(program), Rules(read_only=True)
-        self._usage = TurnUsage(program, lambda run: budget.question({}, Used().plus(run)))
+        self._usage = TurnUsage(program, lambda run: request_for_more(budget, run))
         with_plugin = with_usage_plugin(program, scratch, user_environment(workspaces))
         access = Access(read=(scratch,))
         try:
@@ -111,7 +112,7 @@ class AcpAgent:
         await self._conversation.close()
 
     def _require_budget(self) -> None:
-        if self._budget.question({}, Used().plus(self._usage.run)) is not None:
+        if request_for_more(self._budget, self._usage.run) is not None:
             raise OverBudget("the agent has used up its budget")
 
     async def _decide(self, request: Request) -> str:

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
+from tessera.limits.models import Budget
 from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes.launcher import NO_VARIABLES
 from tessera.swarm.read_only.agent import Agent, CommandAgent
 from tessera.swarm.runners.choices import choices_of
-from tessera.swarm.runners.task_costs import TaskBudget
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.wake.processes import started
 
@@ -56,7 +56,7 @@ def start_agent(
     from tessera.swarm.read_only.acp_agent import AcpAgent  # deferred: its SDK takes a second to load
 
     return AcpAgent(
-        choice, TaskBudget(block.task_usd, block.task_tokens), workspaces, worktree, scratch, say, env
+        choice, Budget(block.task_usd, block.task_tokens, 0, 0, None), workspaces, worktree, scratch, say, env
     )
 
 

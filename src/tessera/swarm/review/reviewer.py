@@ -25,10 +25,10 @@ from tessera.swarm.review.preview import Preview
 from tessera.swarm.runners import outages, task_prompt
 from tessera.swarm.runners.agent_limits.accounts import Accounts
 from tessera.swarm.runners.agent_limits.approvals import Approvals
-from tessera.swarm.runners.agent_limits.queue_budgets import QueueBudget
 from tessera.swarm.runners.choices import choices_of
 from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX
-from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, used_by
+from tessera.swarm.runners.spending import budget_of, request_for_more
+from tessera.swarm.runners.task_costs import ModelJob
 from tessera.swarm.runners.usage_limits import is_limit, paused_until
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.spec import WorkerSpec
@@ -77,11 +77,8 @@ class Reviewer:
         self._runtime = runtime
         self._outages = outages.Pauses()
         self._accounts = Accounts(store, runtime)
-        approvals = Approvals(store, spec.name, say, runtime)
-        self._budgets = {
-            queue: QueueBudget(store, queue, budget, approvals, runtime)
-            for queue, budget in spec.budgets.items()
-        }
+        self._approvals = Approvals(store, spec.name, say, runtime)
+        self._budgets = spec.budgets
 
     def seconds_until_available(self, queue: str) -> float:
         """Return the seconds to wait before the reviewer agent can run, or 0 if it can run now.
@@ -91,7 +88,11 @@ class Reviewer:
         if seconds := self._accounts.paused().get(self._account):
             return seconds
         budget = self._budgets.get(queue)
-        return BUDGET_WAIT_SECONDS if budget and budget.is_exhausted(has_work=True) else 0
+        return (
+            BUDGET_WAIT_SECONDS
+            if budget and not self._approvals.may_spend(queue, budget, has_work=True)
+            else 0
+        )
 
     def review(self, candidate: Candidate, preview: Preview, save: Callable[[Verdict], object]) -> None:
         """Have the reviewer agent judge the trial merge `preview`, and pass its verdict to `save`.
@@ -103,8 +104,8 @@ class Reviewer:
             Limited: The reviewer's account has reached its usage limit, and has been paused.
             Stopped: The worker is shutting down.
         """
-        context, budget = candidate.context, TaskBudget(self._block.task_usd, self._block.task_tokens)
-        if budget.question({}, used_by(context.store, context.lease.task_id)):  # by interrupted conversations
+        context = candidate.context
+        if request_for_more(budget_of(context, self._block)):  # by interrupted conversations
             raise GaveUp(_OVER_BUDGET)
         review_id = self._runtime.new_id("rv_")
         recorder = recording.current()

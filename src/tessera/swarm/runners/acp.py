@@ -16,8 +16,10 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.core.timestamps import instant_us
+from tessera.limits.models import Budget
 from tessera.queue.models import Lease
 from tessera.swarm import blockers
+from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.permissions.rules import ALL, READ_ONLY_MODES, Request, Rules
@@ -39,7 +41,8 @@ from tessera.swarm.runners.opencode_usage import with_usage_plugin
 from tessera.swarm.runners.program_access import user_environment
 from tessera.swarm.runners.programs import Program, program_for
 from tessera.swarm.runners.reports import Report
-from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used
+from tessera.swarm.runners.spending import request_for_more
+from tessera.swarm.runners.task_costs import ModelJob
 from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.turn_usage import TurnUsage
 from tessera.swarm.runners.usage_limits import ProgramError
@@ -55,13 +58,12 @@ _READING: Final = ("read", "search", "fetch")  # a sandbox limits these
 
 @dataclass(frozen=True)
 class Agent:
-    """An agent program, with its permission rules and its budget per task."""
+    """An agent program, with its permission rules and its settings."""
 
     program: Program
     rules: Rules
     mode_rules: Rules | None  # for a read-only `mode`
-    budget: TaskBudget
-    answer_wait_seconds: float
+    block: Agents
 
 
 class AcpHandler(TaskHandler):
@@ -78,11 +80,10 @@ class AcpHandler(TaskHandler):
         for block in (self._block, *settings.spec.resumes):
             rules = Rules([ALL] if is_sandboxed else block.allow)
             read_only = Rules([*block.allow, *(_READING if is_sandboxed else ())], read_only=True)
-            budget = TaskBudget(block.task_usd, block.task_tokens)
             for choice in choices_of(block):
                 program = program_for(choice, self._workspaces, settings.say)
                 mode_rules = read_only if choice.mode in READ_ONLY_MODES else None
-                agent = Agent(program, rules, mode_rules, budget, block.answer_wait_seconds)
+                agent = Agent(program, rules, mode_rules, block)
                 self._agents.setdefault(choice, agent)
 
     def _agent(self, saved: Checkpoint) -> Agent:
@@ -90,8 +91,8 @@ class AcpHandler(TaskHandler):
         assert choice is not None
         return self._agents[choice]
 
-    def _budget(self, saved: Checkpoint) -> TaskBudget:
-        return self._agent(saved).budget
+    def _block_of(self, saved: Checkpoint) -> Agents:
+        return self._agent(saved).block
 
     def _can_resume(self, saved: Checkpoint) -> bool:
         return bool(saved.session) and self._chooser.choice_of(saved) is not None
@@ -102,13 +103,11 @@ class AcpHandler(TaskHandler):
         saved: Checkpoint,
         worktree: Worktree,
         prompt: str,
-        used: Used,
+        budget: Budget,
         approvals: Approvals,
     ) -> Report | Park | Request | None:
         agent, job, turn = self._agent(saved), ModelJob(context), None
-        usage = TurnUsage(
-            agent.program, lambda run: agent.budget.question(approvals.spending, used.plus(run))
-        )
+        usage = TurnUsage(agent.program, partial(request_for_more, budget))
         asker = Asker(
             context,
             worktree,
@@ -116,7 +115,7 @@ class AcpHandler(TaskHandler):
             agent.rules,
             agent.mode_rules,
             approvals,
-            agent.answer_wait_seconds,
+            agent.block.answer_wait_seconds,
             partial(self._announce, context),
         )
         ending, mailbox = Ending(context, saved, worktree), Mailbox(context, saved)
@@ -140,7 +139,7 @@ class AcpHandler(TaskHandler):
                     break
                 following = await asyncio.to_thread(ending.after_turn, turn.answer)
                 if isinstance(following, str):
-                    prompt, step = following, agent.budget.question(approvals.spending, used.plus(usage.run))
+                    prompt, step = following, request_for_more(budget, usage.run)
                 else:
                     step = following
             return turn
@@ -164,7 +163,7 @@ class AcpHandler(TaskHandler):
                     usage,
                 )
                 try:
-                    usd_max = agent.budget.usd_left(approvals.spending, used)
+                    usd_max = None if budget.usd is None else budget.usd - budget.spent_usd
                     is_resumed = await self._open(conversation, context, saved, usd_max, tools)
                     await asyncio.to_thread(blockers.resolve, context)
                     if (saved.session or saved.continues) and not is_resumed:  # the program has lost it

@@ -13,6 +13,7 @@ from typing import IO, cast
 
 from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.limits.models import Budget
 from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import named_programs, outages, task_prompt
@@ -22,7 +23,6 @@ from tessera.swarm.runners.ending import Ending
 from tessera.swarm.runners.handler import Settings, TaskHandler
 from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.runners.reports import Report
-from tessera.swarm.runners.task_costs import Used
 from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.usage_limits import ProgramError, quotes_limit
 from tessera.swarm.sandbox.policy import Access
@@ -50,7 +50,7 @@ class ShellCommandHandler(TaskHandler):
         saved: Checkpoint,
         worktree: Worktree,
         prompt: str,
-        used: Used,
+        budget: Budget,
         approvals: Approvals,
     ) -> Report | Park | None:
         launcher = self._workspaces.launcher(worktree)

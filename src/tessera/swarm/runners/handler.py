@@ -14,9 +14,11 @@ import msgspec
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
+from tessera.limits.models import Budget
 from tessera.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.config import Agents
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -27,14 +29,15 @@ from tessera.swarm.permissions.rules import REFUSE, Request
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.runners import checkpoint, feedback, lessons, outages, results, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
-from tessera.swarm.runners.approvals import Approvals, budget_relatives
+from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.attempts import Attempts
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.fallback import Chooser
 from tessera.swarm.runners.mailbox import Mailbox
 from tessera.swarm.runners.program_access import refresh_login
 from tessera.swarm.runners.reports import Report
-from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
+from tessera.swarm.runners.spending import budget_of, request_for_more
+from tessera.swarm.runners.task_costs import used_by
 from tessera.swarm.runners.usage_limits import MESSAGE_CHARS_MAX, LimitSignal, ProgramError, paused_until
 from tessera.swarm.runners.watchdog import Watchdog
 from tessera.swarm.sandbox.choice import hint_for
@@ -128,10 +131,10 @@ class TaskHandler(ABC):
         saved: Checkpoint,
         worktree: Worktree,
         prompt: str,
-        used: Used,
+        budget: Budget,
         approvals: Approvals,
     ) -> Report | Park | Request | None:
-        """Run the agent on `prompt`. `used` is the task's spending so far.
+        """Run the agent on `prompt`. `budget` has the task's spending so far.
 
         Returns:
             The agent's report if it finished or gave up. `Park` or a `Request` if it needs a person's answer.
@@ -145,8 +148,9 @@ class TaskHandler(ABC):
         """Return True if this handler can resume the agent conversation recorded in `saved`."""
         return False
 
-    def _budget(self, saved: Checkpoint) -> TaskBudget:
-        return TaskBudget(self._block.task_usd, self._block.task_tokens)
+    def _block_of(self, saved: Checkpoint) -> Agents:
+        """Return the settings that apply to the conversation in `saved`."""
+        return self._block
 
     def _shared_worktree(self) -> Worktree | None:
         """Return the worktree that all of this handler's tasks share, or None if each gets its own."""
@@ -228,9 +232,10 @@ class TaskHandler(ABC):
                 return await asyncio.to_thread(self._conclude, context, saved, worktree, report)
             saved.report = None
         # For compatibility, a `swarm.toml` without a sandbox keeps a separate budget for each subtask.
-        is_shared = self._workspaces.sandbox is not None and self._budget(saved) != TaskBudget()
-        used, approvals = await asyncio.to_thread(_account_of, context, is_shared)
-        over_budget = self._budget(saved).question(approvals.spending, used)
+        is_shared = self._workspaces.sandbox is not None
+        budget = await asyncio.to_thread(budget_of, context, self._block_of(saved), is_shared=is_shared)
+        approvals = await asyncio.to_thread(Approvals, context.store, context.lease.task_id)
+        over_budget = request_for_more(budget)
         if over_budget is not None and approvals.decision(over_budget) == REFUSE:
             raise Failed(
                 f"the task's budget is used up, and a person denied the request to spend {over_budget.what}."
@@ -242,7 +247,7 @@ class TaskHandler(ABC):
         )
         try:
             async with watchdog.watching():
-                reply = over_budget or await self._work(context, saved, worktree, prompt, used, approvals)
+                reply = over_budget or await self._work(context, saved, worktree, prompt, budget, approvals)
         except Unfit as unfit:
             if not self._settings.spec.is_supervised or self._block.live:
                 self._hint_at_sandbox(str(unfit))
@@ -388,19 +393,6 @@ def _reopen(context: Context, saved: Checkpoint) -> object:
 def progress_line(text: str) -> str:
     """Shorten `text` and redact its secrets, for use as a task's progress message."""
     return recording.current().redact(text[:MARGIN_CHARS])[:PROGRESS_CHARS_MAX]
-
-
-def _account_of(context: Context, is_shared: bool) -> tuple[Used, Approvals]:
-    """Return how much of a task's budget is spent, and the approvals that people have given it.
-
-    If `is_shared` is True, the task shares one budget with its parent, subtasks and siblings, so their
-    spending is included.
-    """
-    store, task_id = context.store, context.lease.task_id
-    relatives = budget_relatives(store, task_id) if is_shared else []
-    costs = [used_by(store, member) for member in (task_id, *relatives)]
-    used = Used(sum(cost.usd for cost in costs), sum(cost.tokens for cost in costs))
-    return used, Approvals(store, task_id, relatives)
 
 
 def _title(context: Context) -> str:

@@ -1,4 +1,4 @@
-"""Record a task's cost while its agent works, and enforce the task's budget.
+"""Record a task's cost while its agent works.
 
 The cost is saved incrementally, so that it is not lost if an attempt crashes or times out.
 
@@ -9,7 +9,6 @@ therefore records only the increase.
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping
 from contextlib import suppress
 
 from msgspec import Struct
@@ -18,14 +17,12 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.money import total_text
+from tessera.core.paging import all_pages
 from tessera.library import Tessera
 from tessera.queue.token_counts import tokens_in
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.permissions.rules import ALLOW, Request
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun, register
-
-USD, TOKENS = "USD", "tokens"
 
 
 class Used(Struct, frozen=True):
@@ -47,31 +44,6 @@ class Used(Struct, frozen=True):
             self.tokens + tokens_in(json_text(run.usage)),
             self.unpriced + (run.cost_usd is None),
         )
-
-
-class TaskBudget(Struct, frozen=True):
-    """A task's spending limits, in dollars and tokens.
-
-    A person can approve more spending. Each approval raises the limit by its original amount: $10 becomes
-    $20, then $30.
-    """
-
-    usd: float | None = None
-    tokens: int | None = None
-
-    def question(self, decided: Mapping[str, str], used: Used) -> Request | None:
-        """Check `used` against the budget. If the budget is spent, return a request for a person to raise it.
-
-        `decided` holds people's answers to earlier spending requests. Each approval raises the budget.
-        """
-        for limit, spent, unit in ((self.usd, used.usd, USD), (self.tokens, used.tokens, TOKENS)):
-            if limit is not None and spent >= (allowed := _allowed(limit, unit, decided)):
-                return _request(allowed, unit)
-        return None
-
-    def usd_left(self, decided: Mapping[str, str], used: Used) -> float | None:
-        """Return how many more dollars the task may spend, or None if it has no dollar limit."""
-        return None if self.usd is None else _allowed(self.usd, USD, decided) - used.usd
 
 
 class ModelJob:
@@ -118,7 +90,8 @@ def _list_price(run: AgentRun, *, has_ended: bool) -> float | None:
 
 def used_by(store: Tessera, task_id: str, session: str = "") -> Used:
     """Return the cost and tokens of all attempts at a task, or only those of the given `session`."""
-    jobs = [job for job in store.jobs(task_id, limit=PAGE_MAX).jobs if job.job_id.startswith(session)]
+    pages = all_pages(store.jobs, task_id, limit=PAGE_MAX)
+    jobs = [job for page in pages for job in page.jobs if job.job_id.startswith(session)]
     return Used(
         sum(job.cost_usd or 0 for job in jobs),
         sum(tokens_in(json_text(job.usage)) for job in jobs),
@@ -126,38 +99,13 @@ def used_by(store: Tessera, task_id: str, session: str = "") -> Used:
     )
 
 
-def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
+def spent_on(store: Tessera, queue: str) -> Used:
     """Return the dollars and tokens spent on a queue's tasks, including the reviews of their work."""
-    costs = [store.costs(queue, since)]
+    costs = [store.costs(queue)]
     with suppress(Forbidden, NotFound):  # nothing lands, or the key is only for the tasks
-        costs.append(store.costs(landing_tasks.queue_for(queue), since))
+        costs.append(store.costs(landing_tasks.queue_for(queue)))
     return Used(
         sum(each.total_usd for each in costs),
         sum(each.tokens for each in costs),
         sum(each.unpriced for each in costs),
     )
-
-
-def format_amount(number: float, unit: str) -> str:
-    """Format an amount of tokens or dollars. Dollars keep any fractions of a cent.
-
-    Keep the format stable. Amounts appear in questions such as "May the agent spend more than 5.00 USD on
-    this task?", and past approvals are looked up by that exact text.
-    """
-    if unit == TOKENS:
-        return f"{number:.0f}"
-    exact = f"{number:.6f}"
-    return exact[:-4] + exact[-4:].rstrip("0")
-
-
-def _allowed(limit: float, unit: str, decided: Mapping[str, str]) -> float:
-    approvals = sum(
-        answer == ALLOW and key.startswith("spend ") and f" {unit} " in key for key, answer in decided.items()
-    )
-    while decided.get(_request((approvals + 1) * limit, unit).key) == ALLOW:  # the limit has changed since
-        approvals += 1
-    return (approvals + 1) * limit
-
-
-def _request(allowed: float, unit: str) -> Request:
-    return Request("spend", f"more than {format_amount(allowed, unit)} {unit} on this task")

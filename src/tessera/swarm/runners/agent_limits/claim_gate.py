@@ -13,7 +13,6 @@ from tessera.swarm.config import Budget
 from tessera.swarm.runners.agent_limits import failure_streak
 from tessera.swarm.runners.agent_limits.accounts import Accounts
 from tessera.swarm.runners.agent_limits.approvals import Approvals
-from tessera.swarm.runners.agent_limits.queue_budgets import QueueBudget
 from tessera.swarm.runners.choices import choices_of
 from tessera.swarm.spec import WorkerSpec
 
@@ -39,16 +38,12 @@ class AgentLimits:
         self._runtime = runtime
         self._approvals = Approvals(store, spec.name, say, runtime)
         self._failures = failure_streak.FailureStreak(self._approvals, runtime)
-        self._budgets = [
-            QueueBudget(store, queue, spec.budgets.get(queue, Budget()), self._approvals, runtime)
-            for queue in spec.queues
-        ]
+        self._budgets = {queue: spec.budgets.get(queue, Budget()) for queue in spec.queues}
         self._poll_seconds = min(POLL_SECONDS, spec.poll_seconds)
         self._lock = asyncio.Lock()
         self._open_queues: list[str] = []
         self._valid_until_us = 0
         self._generation = 0  # detects an invalidation during a poll
-        self._opened_before: set[str] = set()
 
     async def may_claim(self) -> float | list[str]:
         """Return the queues from which a task may be claimed, or the seconds to wait if there are none."""
@@ -86,26 +81,4 @@ class AgentLimits:
         paused = self.accounts.paused()
         if all(choice.account in paused for choice in self.choices) or self._failures.blocks_claims():
             return []
-        available = [budget for budget in self._budgets if not budget.is_exhausted()]
-        for budget in available:
-            if budget.queue not in self._opened_before:
-                self._close_obsolete_questions(budget)
-                self._opened_before.add(budget.queue)
-        return [budget.queue for budget in available]
-
-    def _close_obsolete_questions(self, budget: QueueBudget) -> None:
-        """Withdraw old "May the agents continue?" questions that no longer need an answer.
-
-        This covers all questions about `budget`, and this worker's questions about repeated failures. Call it
-        only while spending is within `budget`.
-        """
-        worker = self._approvals.worker
-        self._approvals.close(
-            lambda question: (
-                question.task_id.startswith(budget.question_prefix)
-                or (
-                    question.task_id.startswith(failure_streak.QUESTION_PREFIX)
-                    and question.asked_by == worker
-                )
-            )
-        )
+        return [queue for queue, budget in self._budgets.items() if self._approvals.may_spend(queue, budget)]

@@ -60,7 +60,7 @@ class FailureStreak:
                 f" failed with: {error_summary(self._error)[:ERROR_CHARS_SHOWN]}"
             )
             with suppress(Forbidden, NotFound):  # this API key cannot ask questions
-                if not self._approvals.is_allowed(self._question, text):
+                if not self._approvals.is_allowed(self._question, text, {}):
                     return True
             self._question = None
             self.reset()

@@ -14,6 +14,7 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.library import Tessera
+from tessera.limits.models import Budget
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.permissions.rules import Request
@@ -25,7 +26,7 @@ from tessera.swarm.runners.handler import Settings, TaskHandler
 from tessera.swarm.runners.live.session import LiveSession
 from tessera.swarm.runners.live.task import POLL_SECONDS, RESPONSE_SECONDS, SCREEN_LINES, LiveTask
 from tessera.swarm.runners.reports import Report
-from tessera.swarm.runners.task_costs import Used
+from tessera.swarm.runners.spending import request_for_more
 from tessera.swarm.runners.usage_limits import ProgramError
 from tessera.worker import Context
 
@@ -136,14 +137,14 @@ class LiveHandler(TaskHandler):
         saved: Checkpoint,
         worktree: Worktree,
         prompt: str,
-        used: Used,
+        budget: Budget,
         approvals: Approvals,
     ) -> Report | Request | None:
         ending = Ending(context, saved, worktree)
         await asyncio.to_thread(ending.begin)
         with self._session.tools.serving(context, ending.receive):
             task = LiveTask(self._session, context, self._settings, ending, saved)
-            return await self._watch(task, context, saved, prompt, used, approvals)
+            return await self._watch(task, context, saved, prompt, budget)
 
     async def _watch(
         self,
@@ -151,8 +152,7 @@ class LiveHandler(TaskHandler):
         context: Context,
         saved: Checkpoint,
         prompt: str,
-        used: Used,
-        approvals: Approvals,
+        budget: Budget,
     ) -> Report | Request | None:
         session = self._session
         answer, earlier_commands = None, await asyncio.to_thread(session.commands)
@@ -165,7 +165,7 @@ class LiveHandler(TaskHandler):
                 if (answer := await task.poll()) is not None:
                     saved.model = session.activity.model or saved.model
                     return answer
-                over_budget = self._budget(saved).question(approvals.spending, used.plus(task.run))
+                over_budget = request_for_more(budget, task.run)
                 if over_budget is not None and session.activity.status == "busy":
                     return over_budget
             return None

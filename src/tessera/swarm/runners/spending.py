@@ -1,0 +1,59 @@
+"""Compare what an agent spends with a budget from the store."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.purposes import Subject
+from tessera.library import Tessera
+from tessera.limits.models import Budget, is_reached
+from tessera.queue.token_counts import tokens_in
+from tessera.swarm.config import Agents
+from tessera.swarm.permissions.rules import Request
+from tessera.user_tasks.calls import CALL_KIND
+from tessera.worker import Context
+from tessera.worker.agent_runs import AgentRun
+
+
+def budget_of(context: Context, block: Agents, *, is_shared: bool = False) -> Budget:
+    """Return the budget that `block` gives a leased task.
+
+    With `is_shared`, it covers the task's family, so that an agent cannot get more by creating subtasks.
+    """
+    if not (block.task_usd or block.task_tokens):
+        return Budget(None, None, 0, 0, None)
+    store, task_id = context.store, context.lease.task_id
+    scope, name = ("family", _outermost(store, task_id)) if is_shared else ("task", task_id)
+    return store.check_budget(scope, name, usd=block.task_usd, tokens=block.task_tokens)
+
+
+def reached_limit(budget: Budget, usd: float = 0, tokens: int = 0) -> Subject | None:
+    """Return the limit that is reached after spending `usd` and `tokens` more, as a question's subject."""
+    if is_reached(budget.usd, budget.spent_usd + usd):
+        exact = f"{budget.usd:.6f}"
+        return {"exceeded": exact[:-4] + exact[-4:].rstrip("0"), "unit": "USD"}
+    if is_reached(budget.tokens, budget.spent_tokens + tokens):
+        return {"exceeded": str(budget.tokens), "unit": "tokens"}
+    return None
+
+
+def request_for_more(budget: Budget, run: AgentRun | None = None) -> Request | None:
+    """Return a request for more if a task's budget is spent. `run` began after the budget was read."""
+    usd, tokens = (run.cost_usd or 0, tokens_in(json_text(run.usage))) if run else (0, 0)
+    if (limit := reached_limit(budget, usd, tokens)) is None:
+        return None
+    return Request("spend", f"more than {limit['exceeded']} {limit['unit']} on this task", limit=limit)
+
+
+def _outermost(store: Tessera, task_id: str) -> str:
+    """Return the id of a task's outermost ancestor in its queue. A workflow's calls are separate."""
+    task = store.task(task_id)
+    with suppress(Forbidden, NotFound, ScopeDenied):  # removed by retention, or hidden from this key
+        while task.parent_id is not None:
+            parent = store.task(task.parent_id)
+            if (parent.queue, parent.kind == CALL_KIND) != (task.queue, task.kind == CALL_KIND):
+                break
+            task = parent
+    return task.task_id
