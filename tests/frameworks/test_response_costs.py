@@ -23,9 +23,12 @@ from openai.types.chat import ChatCompletion
 from openai.types.responses import Response
 from pydantic_ai.models.function import FunctionModel
 
+from tessera import App
 from tessera.durable import prices, record_cost
 from tessera.durable.model_calls import ModelCall, calls_in
-from tessera.testing import World, temporary_store
+from tessera.durable.pydantic_ai import TesseraDurability
+from tessera.durable.usage import _warn_of_list
+from tessera.testing import World, run_task, temporary_store
 from tests.durable.pipelines import Pipeline
 
 SONNET, ON_BEDROCK = "claude-sonnet-4-5", "us.anthropic.claude-sonnet-4-5-20250929-v1:0"
@@ -207,3 +210,51 @@ def test_unreadable_usage_is_an_unknown_cost(usage):
 )
 def test_other_values_are_not_calls(value):
     assert calls_in(value) == []
+
+
+@pytest.mark.parametrize(
+    ("reports", "usd"),
+    [
+        ([{"model": "gpt-4o", "output_tokens": 100_000}, {"usd": 3}], 3),
+        ([{"usd": 3}, {"model": "gpt-4o", "output_tokens": 100_000}], 3),
+        ([{"output_tokens": 100_000}, {"model": "gpt-4o"}], 1),
+        ([{"usd": 3, "model": "search"}, {"model": "gpt-4o", "output_tokens": 100_000}], 4),
+    ],
+)
+def test_a_call_may_be_reported_in_parts(reports, usd):
+    cost = cost_of(lambda: [record_cost(**each) for each in reports])
+
+    assert (cost.usd, cost.unpriced_models) == (usd, [])
+
+
+def test_a_wrapped_error_carries_its_response():
+    error = ValueError("no summary")
+    error.__cause__ = LengthFinishReasonError(completion=ChatCompletion.construct(model="gpt-4o", usage=CHAT))
+
+    assert calls_in(error) == calls_in(error.__cause__)
+
+
+def test_a_list_of_responses_causes_a_warning(caplog):
+    _warn_of_list.cache_clear()
+
+    assert cost_of(lambda: [{"model": "gpt-4o", "usage": CHAT}]).usd == 0
+    assert "in a list" in caplog.text
+
+
+@pytest.mark.filterwarnings("ignore:The .exclude. attribute")
+def test_a_durable_agent_inside_a_step_is_charged_once():
+    counts = dict(input_tokens=1_000, cache_read_tokens=900, output_tokens=10)
+    response = pydantic_ai.ModelResponse(
+        [pydantic_ai.TextPart("Hi")], usage=pydantic_ai.RequestUsage(**counts)
+    )
+    model = FunctionModel(lambda *_: response, model_name=SONNET)
+    agent = pydantic_ai.Agent(model, name="greeter", capabilities=[TesseraDurability()])
+
+    @App(queue="chats").task
+    async def chat(context):
+        await context.step("greet", agent.run, "Hello")
+        await context.step("other", record_cost, input_tokens=1)
+
+    run = run_task(chat)
+
+    assert (run.cost_usd, run.unpriced_calls) == (listed(SONNET, **counts), 1)

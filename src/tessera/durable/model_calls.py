@@ -27,6 +27,13 @@ _MODEL: Final = (
     "response_metadata.model_name",
     "response_metadata.model",
 )
+_IN_ERROR: Final = (
+    "completion",
+    "last_completion",
+    "__cause__.completion",
+    "__context__.completion",
+    "response",
+)
 _PROVIDER: Final = ("provider_name", "_hidden_params.custom_llm_provider", "response_metadata.model_provider")
 _PROVIDER_FIELDS: Final = {"x_groq": "groq", "usage.is_byok": "openrouter", "usage.inputTokens": "aws"}
 _UNCOUNTED_ITERATIONS: Final = ("compaction", "advisor_message")  # not in Anthropic's top-level counts
@@ -53,7 +60,7 @@ def calls_in(value: object, model: str | None = None, provider: str | None = Non
         provider: The provider whose prices apply. Default: the one that the response or the name identifies.
     """
     if isinstance(value, BaseException):
-        value = find(value, "completion", "last_completion", "response")
+        value = find(value, *_IN_ERROR)
     if value is None or isinstance(value, str | bytes | int | float | list):
         return []
     usages = [usage for path in _USAGE if (usage := find(value, path)) is not None]

@@ -34,7 +34,7 @@ from tessera.durable.scheduling import loop_hooks
 from tessera.durable.step_options import StepOptions
 from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
-from tessera.durable.usage import RunningStep, running_step
+from tessera.durable.usage import RunningStep, passed_on, running_step
 from tessera.triage.causes import truncate_error
 from tessera.worker import activity, reports
 from tessera.worker.attempt import is_async
@@ -96,7 +96,7 @@ class StepCall(Call):
     async def run(self) -> Any:
         """Return the recorded result, or run the step. A synchronous function gets its own thread."""
         try:
-            return _passed_on(await self._run())
+            return passed_on(await self._run())
         except Skipped:
             return None
         except WORKER_EVENTS as error:
@@ -109,7 +109,7 @@ class StepCall(Call):
     def run_blocking(self) -> Any:
         """Return the recorded result, or run the step in the calling thread."""
         try:
-            return _passed_on(self._run_blocking())
+            return passed_on(self._run_blocking())
         except Skipped:
             return None
         finally:
@@ -118,7 +118,7 @@ class StepCall(Call):
     def _leave(self) -> None:
         """Charge a try that has no recorded outcome. A suspended task keeps its place in a limit's line."""
         self._changes.leave()
-        _passed_on(sys.exception())
+        passed_on(sys.exception())
         if self._meter.is_open:
             charge(self._execution, self._meter.close())
 
@@ -390,7 +390,8 @@ class StepCall(Call):
         execution.has_run_step, self._activity.runner = True, runner
         meter = self._meter
         meter.is_open, self._activity.abandon = True, meter.abandon
-        meter.usage.arguments = (*self._function.args, *self._function.keywords.values())
+        for argument in (*self._function.args, *self._function.keywords.values()):
+            meter.usage.arguments += argument if type(argument) in (list, tuple) else [argument]
         execution.worker.activity.steps.append(self._activity)
         step = RunningStep(
             key, self.name, self._idempotency_key, meter.usage, partial(self._emit, meter), execution.history
@@ -499,13 +500,6 @@ class StepCall(Call):
         for row in others:
             self._execution.journal.add({"key": self._execution.journal.new_key(), "name": "cost", **row})
         return self._execution.history.append(event, self.name, output, **columns)
-
-
-def _passed_on(outcome: Any) -> Any:
-    """Return a step's result or exception, and keep a step around it from being charged for it again."""
-    if outer := running_step.get():
-        outer.usage.exclude(outcome)
-    return outcome
 
 
 def _span(name: str) -> AbstractContextManager[object]:

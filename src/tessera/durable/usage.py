@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections import deque
+import threading
 from collections.abc import Callable
-from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cache, cached_property
-from typing import Final, SupportsFloat
+from typing import Any, Final, SupportsFloat
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from tessera.core.limits import MODEL_CHARS_MAX
 from tessera.durable import prices
@@ -31,17 +30,20 @@ class Usage:
 
     Attributes:
         on_late_call: Set once the try has ended. It gets the amounts that a thread reports after that.
-        arguments: The step's arguments. A response among them costs nothing to return.
+        arguments: The step's arguments and their items. A response among them costs nothing to return.
     """
 
     on_late_call: Callable[[list[Row]], None] | None = None
+    _given = ModelCall()  # the last call that was reported as numbers
+    _given_at: int | None = None  # its index in `_calls`, until it is charged
+    _provider: str | None = None  # the provider that came with it
+    _ended_inside = False  # True if the last step inside this one was interrupted
 
     def __init__(self) -> None:
-        self.arguments: tuple[object, ...] = ()
-        self._calls: deque[ModelCall] = deque()  # not charged yet
+        self.arguments: list[object] = []
+        self._lock = threading.RLock()
+        self._calls: list[ModelCall] = []  # not charged yet
         self._counted: list[tuple[object, tuple[int, int]]] = []  # the id and tokens of each response
-        self._given: ModelCall | None = None  # the last amounts that were reported as numbers
-        self._provider: str | None = None  # the provider that came with them
 
     def add(
         self,
@@ -57,10 +59,9 @@ class Usage:
             for name, amount in zip(_AMOUNTS, (usd, input_tokens, output_tokens), strict=True):
                 if amount is not None and not 0 <= amount < math.inf:
                     raise ValueError(f"{name} must be a finite number of at least 0, not {amount}")
-            model = model[:MODEL_CHARS_MAX] if model else self._given.model if self._given else None
+            model = model[:MODEL_CHARS_MAX] if model else self._given.model
             tokens = (None if each is None else int(each) for each in (input_tokens, output_tokens))
-            self._given, self._provider = ModelCall(model, next(tokens), next(tokens), usd), provider
-            self._append([_priced(self._given, provider)])
+            self._add_numbers(ModelCall(model, next(tokens), next(tokens), usd), provider)
         elif calls := calls_in(cost, model, provider) or calls_in({"usage": cost}):
             self._add_response(cost, calls)
         else:
@@ -68,30 +69,44 @@ class Usage:
                 f"a cost must be dollars or a model's response with its usage, not {type(cost).__name__}"
             )
 
+    def _add_numbers(self, call: ModelCall, provider: str | None) -> None:
+        """Count a call, or complete the last one if these are amounts that it lacks."""
+        with self._lock:
+            known, is_same_model = _amounts(self._given), self._given.model in (None, call.model)
+            if self._given_at is not None and is_same_model and known.keys().isdisjoint(_amounts(call)):
+                del self._calls[self._given_at]
+                call, provider = replace(call, **known), provider or self._provider
+            self._given, self._given_at, self._provider = call, len(self._calls), provider
+            self._append([_priced(call, provider)])
+
     def add_outcome(self, outcome: object) -> None:
         """Count the calls in the step's result or exception, except those that were counted already."""
-        if any(outcome is each for each in self.arguments):
+        known, calls = _amounts(self._given), self._new_calls(outcome)
+        if not calls:
+            # A list may hold responses that were paid for elsewhere, such as a conversation.
+            items = outcome[:2] if isinstance(outcome, list | tuple) else ()
+            if not known and any(map(self._new_calls, items)):
+                _warn_of_list()
             return
-        given, is_error = self._given, isinstance(outcome, BaseException)
-        found = calls_in(outcome, given.model if given else None, self._provider)
-        if not (calls := [call for call in found if not self._was_counted(outcome, call)]):
-            return
-        if given is None or (is_error and given.output_tokens not in (None, calls[0].output_tokens)):
-            self._add_response(outcome, calls)
-        elif self._calls:  # the numbers describe this response, which supplies only what they lack
-            known = {name: value for name, value in asdict(given).items() if value is not None}
-            is_same = _tokens(replace(calls[0], **known)) == _tokens(calls[0])
-            if is_same or self._calls[-1].cost_usd is None:
-                self._calls[-1] = _priced(
-                    replace(calls[0], **({} if is_same else {"cost_usd": None}) | known), self._provider
-                )
-            if given == ModelCall(
-                given.model
-            ):  # only a name, so the response's other calls are not counted yet
-                self._add_response(outcome, calls[1:])
+        is_other_call = self._given.output_tokens not in (None, calls[0].output_tokens)
+        with self._lock:
+            if not known or (is_other_call and isinstance(outcome, BaseException)):
+                self._add_response(outcome, calls)
+            elif (index := self._given_at) is not None:  # the response supplies only what the numbers lack
+                call = replace(calls[0], **known)
+                if _tokens(call) != _tokens(calls[0]):
+                    call = replace(call, cost_usd=self._given.cost_usd)
+                self._calls[index] = _priced(call, self._provider)
+
+    def _new_calls(self, outcome: object) -> list[ModelCall]:
+        found = calls_in(outcome, self._given.model, self._provider)
+        if found and any(outcome is each for each in self.arguments):
+            return []
+        return [call for call in found if not self._was_counted(outcome, call)]
 
     def exclude(self, outcome: object) -> None:
         """Do not count the outcome of a step inside this one again, if this step passes it on."""
+        self._ended_inside = isinstance(outcome, BaseException) and not isinstance(outcome, Exception)
         self._counted += [(find(outcome, "id"), _tokens(call)) for call in calls_in(outcome)]
 
     def _was_counted(self, response: object, call: ModelCall) -> bool:
@@ -100,20 +115,19 @@ class Usage:
 
     def add_unknown(self) -> bool:
         """Count a call of unknown cost and return True, unless the step has reported some call."""
-        if is_silent := not (self._given or self._counted):
+        if is_silent := not (_amounts(self._given) or self._counted or self._ended_inside):
             self._add_response(None, [ModelCall()])
         return is_silent
 
     def take_rows(self) -> list[Row]:
         """Remove the calls, and return their sums for each model, with the unpriced calls apart."""
+        with self._lock:
+            calls, self._calls, self._given_at = self._calls, [], None
         rows: dict[tuple[object, bool], Row] = {}
-        with suppress(IndexError):  # another thread may take some, too
-            while self._calls:
-                call = self._calls.popleft()
-                key = call.model, call.cost_usd is None
-                row = rows[key] = rows.pop(key, {"model": call.model} if call.model else {})
-                amounts = ((name, getattr(call, name)) for name in _AMOUNTS)
-                row |= {name: row.get(name, 0) + amount for name, amount in amounts if amount is not None}
+        for call in [*filter(_amounts, calls)] or calls:  # a model's name needs no row beside the amounts
+            key = call.model, call.cost_usd is None
+            row = rows[key] = rows.pop(key, {"model": call.model} if call.model else {})
+            row |= {name: row.get(name, 0) + amount for name, amount in _amounts(call).items()}
         return [*rows.values()]
 
     def _add_response(self, response: object, calls: list[ModelCall]) -> None:
@@ -124,7 +138,8 @@ class Usage:
         self._append([replace(call, input_tokens=call.input_tokens or 0) for call in calls])
 
     def _append(self, calls: list[ModelCall]) -> None:
-        self._calls.extend(calls)
+        with self._lock:
+            self._calls.extend(calls)
         if self.on_late_call is not None:
             self.on_late_call(self.take_rows())
 
@@ -138,6 +153,14 @@ def _warn_of_missing_usage() -> None:
     )
 
 
+@cache
+def _warn_of_list() -> None:
+    reports.log.warning(
+        "A step returned a model's response in a list or tuple, where it is not counted. If the step made "
+        "the call, pass the response to tessera.durable.record_cost"
+    )
+
+
 def _priced(call: ModelCall, provider: str | None = None) -> ModelCall:
     if call.cost_usd is not None or not (call.model and (call.input_tokens or call.output_tokens)):
         return call
@@ -145,6 +168,10 @@ def _priced(call: ModelCall, provider: str | None = None) -> ModelCall:
     return replace(
         call, cost_usd=prices.usd(call.model, provider=provider, input_tokens=sent, output_tokens=received)
     )
+
+
+def _amounts(call: ModelCall) -> Row:
+    return {name: amount for name in _AMOUNTS if (amount := getattr(call, name)) is not None}
 
 
 def _tokens(call: ModelCall) -> tuple[int, int]:
@@ -174,6 +201,13 @@ class RunningStep:
 
 
 running_step: ContextVar[RunningStep | None] = ContextVar("tessera_running_step", default=None)
+
+
+def passed_on(outcome: Any) -> Any:
+    """Return a step's result or exception, and keep a step around it from being charged for it again."""
+    if outer := running_step.get():
+        outer.usage.exclude(outcome)
+    return outcome
 
 
 def idempotency_key() -> str:

@@ -43,6 +43,7 @@ class TaskRun(Generic[R]):
         enqueued: The tasks started with `context.enqueue`, each with its `kind`, `brief` and `state`.
         prompts: The prompts that coding agents got, in order.
         landed: The titles of the agents' work that has landed, in order.
+        unpriced_calls: The number of model calls that `cost_usd` leaves out, because their cost is unknown.
     """
 
     result: R
@@ -54,6 +55,7 @@ class TaskRun(Generic[R]):
     enqueued: list[models.TaskView]
     prompts: list[str] = field(default_factory=list)
     landed: list[str] = field(default_factory=list)
+    unpriced_calls: int = 0
 
     @property
     def step_names(self) -> list[str]:
@@ -119,6 +121,7 @@ class Simulation:
             questions=self._answers.questions,
             errors=self._errors,
             cost_usd=self._store.costs().total_usd,
+            unpriced_calls=self._store.costs().unpriced,
             elapsed_seconds=self._world.elapsed_us / SECOND_US,
         )
 

@@ -106,6 +106,7 @@ def test_a_response_is_charged_once_however_it_is_passed_on(cluster, app, start_
         context.step("two", two_calls)
         reply = context.step("outer", lambda: context.step("inner", reported))
         context.step("check", lambda value: value, reply)
+        context.step("pick", lambda values: values[0], [reply])
 
     handle = flow.enqueue()
     start_app()
@@ -130,3 +131,23 @@ def test_a_cost_from_a_thread_without_the_context_is_reported(cluster, app, star
     cluster.until(lambda: handle.cost().usd == 1)
 
     assert "copy_context" in caplog.text
+
+
+def test_a_late_result_inside_another_step_is_the_only_charge(cluster, app, start_app):
+    def ask():
+        record_cost(model="m")
+        sleep(5)
+        return response()
+
+    @app.task(retries=0, budget_usd=9)
+    async def flow(context):
+        async def outer():
+            await context.step("ask", ask)
+
+        await context.options(timeout=1).step("outer", outer)
+
+    handle = flow.enqueue()
+    start_app()
+    cluster.sleep(10)
+
+    assert (handle.cost().usd, handle.cost().unpriced_models) == (1, [])

@@ -29,6 +29,8 @@ from tessera.durable.pydantic_ai import tool_calls
 from tessera.durable.pydantic_ai.identity import identify, options_digest
 from tessera.durable.step_options import StepOptions
 from tessera.durable.steps import StepCall
+from tessera.durable.usage import passed_on
+from tessera.durable.usage_formats import find
 
 _NO_CONFIG: Final = RoleBasedOperationConfig(model=None, event=None, capability=None, tool=None)
 
@@ -116,6 +118,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
                 "To be told apart, such runs must differ in their prompt or deps",
             )
         record_durable_unit(executed=executed)
+        passed_on(find(recorded, "result.response", "result"))
         return recorded["result"]
 
     def _step_name(self, operation_id: DurableOperationId, name: str, parameters: Any) -> str:
