@@ -19,6 +19,7 @@ DOCUMENTED: dict[str, Any] = {
     **{f"{name}.{part}": member for name, thing in PUBLIC.items() for part, member in members(thing)},
 }
 OTHER_EXCEPTIONS = {
+    "asyncio.CancelledError",
     "AssertionError",
     "RuntimeError",
     "TimeoutError",

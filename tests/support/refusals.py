@@ -89,7 +89,7 @@ REFUSALS: dict[str, set[str]] = {
     "stream": {"invalid_request", "not_found", "forbidden"},
     "streams": {"invalid_request", "not_found", "forbidden"},
     "send_message": _CHANGE | {"idempotency_conflict"},
-    "record_costs": _LEASE,
+    "record_costs": {"invalid_request", "not_found", "forbidden"},
     "start_step": _LEASE,
     "rerun": _CHANGE | {"idempotency_conflict"},
     "check_budget": {"invalid_request", "not_found", "forbidden"},
