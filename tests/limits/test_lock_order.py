@@ -67,3 +67,20 @@ def test_ending_pauses_does_not_wait_for_a_batch_of_submits(dsn: str, world: Wor
 
         assert sorted(lease.queue for lease in leases) == ["a", "b"]
         assert store.verify().findings == []
+
+
+def test_a_step_locks_shared_limits_before_its_task(dsn: str, world: World) -> None:
+    """The holder of that lock may wake any task in a line."""
+    with tessera.open(dsn, runtime=world.runtime()) as store:
+        store.define_queue("a")
+        store.define_shared_limit("x", at_once=1)
+        store.enqueue(queue="a", kind="k", brief={}, task_id="t", uses=["tenant"])
+        token = store.claim("a", "w").fencing_token
+        start = partial(store.start_step, "t", token, uses=["x"], permit="p")
+
+        run_between(
+            dsn,
+            "select pg_advisory_xact_lock(1413829459, 27)",
+            start,
+            "select from tasks for no key update nowait",
+        )

@@ -82,6 +82,8 @@ class Hints(Struct, frozen=True):
 
     # PostgreSQL: functions that add the locks for an operation's name and request.
     locks: tuple[Callable[[Locks, str, Any], None], ...] = ()
+    # PostgreSQL: by statement, a function that returns True if its lock must precede the locks on tasks.
+    first_locks: Mapping[str, Callable[[Planner, str, Any], bool]] = {}
     # PostgreSQL: by operation name, a function that returns the number of entries in a request.
     sizes: Mapping[str, Callable[[Any], int]] = {}
     # PostgreSQL: row types that may be used only while the task with their `serial` is locked.

@@ -178,6 +178,11 @@ class Writer(Batching):
             self.enqueue_named("lock_requeues")
         if locks.claim_keys:
             self.enqueue_named("lock_claim_keys", keys=json_text(sorted(locks.claim_keys)))
+        for name, is_needed in hints.first_locks.items():
+            lock = self.prepared(name).lock
+            if lock and any(is_needed(self, name_of(job.verb), job.args[-1]) for job in jobs if job.args):
+                self.enqueue(lock)
+                self.locks.add((name, ()))
         if locks.families:
             locking.append(self.enqueue_named("lock_families", task_ids=json_text(sorted(locks.families))))
         if locks.tasks:
