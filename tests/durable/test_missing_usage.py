@@ -16,7 +16,7 @@ def test_a_completion_without_usage_is_logged_once_unless_its_cost_is_reported(p
         for name in "ab":
             context.step(name, ask)
 
-    usage._warn_of_missing_usage.cache_clear()
+    usage.warn_once.cache_clear()
 
     assert pipeline.start(flow, budget_usd=1).state == "done"
     assert caplog.text.count("include_usage") == (0 if is_reported else 1)

@@ -23,12 +23,13 @@ from openai.types.chat import ChatCompletion
 from openai.types.responses import Response
 from pydantic_ai.models.function import FunctionModel
 
-from tessera import App
+from tessera import App, CodingAgent
 from tessera.durable import prices, record_cost
 from tessera.durable.model_calls import ModelCall, calls_in
 from tessera.durable.pydantic_ai import TesseraDurability
-from tessera.durable.usage import _warn_of_list
+from tessera.durable.usage import warn_once
 from tessera.testing import World, run_task, temporary_store
+from tessera.testing.fake_agents import FakeAgents
 from tests.durable.pipelines import Pipeline
 
 SONNET, ON_BEDROCK = "claude-sonnet-4-5", "us.anthropic.claude-sonnet-4-5-20250929-v1:0"
@@ -235,7 +236,7 @@ def test_a_wrapped_error_carries_its_response():
 
 
 def test_a_list_of_responses_causes_a_warning(caplog):
-    _warn_of_list.cache_clear()
+    warn_once.cache_clear()
 
     assert cost_of(lambda: [{"model": "gpt-4o", "usage": CHAT}]).usd == 0
     assert "in a list" in caplog.text
@@ -258,3 +259,14 @@ def test_a_durable_agent_inside_a_step_is_charged_once():
     run = run_task(chat)
 
     assert (run.cost_usd, run.unpriced_calls) == (listed(SONNET, **counts), 1)
+
+
+def test_the_work_of_an_agent_counts_its_unpriced_calls(monkeypatch):
+    run_agent = FakeAgents._run
+    monkeypatch.setattr(FakeAgents, "_run", lambda *arguments: run_agent(*arguments) | {"unpriced": 2})
+
+    @App(queue="fixes").task
+    async def fix(context):
+        return (await CodingAgent("agents").run("Fix it")).unpriced_calls
+
+    assert run_task(fix, fake_agent=lambda prompt: "Done").result == 2

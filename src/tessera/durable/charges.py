@@ -69,10 +69,9 @@ class Meter:
         """Count the function's outcome, or abandon it if its thread is still running. Return `value`."""
         if (thread := self.thread) is None:
             self._count(value, error)
-        elif thread.done():
-            self._count_thread(thread)
         else:
-            self.abandon()
+            if not thread.done():
+                self.abandon()
             thread.add_done_callback(self._count_thread)
         return value
 
@@ -136,6 +135,12 @@ class Meter:
                     )
         with self._lock:  # a thread that is ending starts its request first
             if not ended.done():
+                if not self._may_pay:
+                    reports.log.warning(
+                        "%s: step %r is still running as its worker exits, so later costs are not counted",
+                        held.lease.task_id,
+                        self._name,
+                    )
                 self._count(None, asyncio.CancelledError())
         await asyncio.sleep(0)
 

@@ -163,6 +163,11 @@ class Work(Generic[Output]):
     task_id: str
     origin: dict[str, Any] = field(repr=False)
 
+    @property
+    def unpriced_calls(self) -> int:
+        """The number of model calls that `cost_usd` leaves out, because their cost is unknown."""
+        return int(self.origin.get("unpriced", 0))
+
     @overload
     async def follow_up(self, prompt: str) -> Work[str]: ...
     @overload
@@ -259,7 +264,7 @@ async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Wo
         request = "" if hint is str else _TYPED + json_text(values.schema_of(hint))
     except values.InvalidValue as error:
         raise Failed(f"an agent cannot return this `output` type: {error}", retry=False) from error
-    cost_usd, tries = 0.0, 0
+    cost_usd, unpriced, tries = 0.0, 0, 0
     while True:
         tries += 1
         text = "\n\n".join(filter(None, (prompt, _READ_ONLY if call.is_read_only else "", request)))
@@ -268,6 +273,8 @@ async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Wo
         answer, cost_usd = result["answer"], cost_usd + result["cost_usd"]
         branch = {name: result[name] for name in WORK_FIELDS if result["branch"] and name in result}
         origin = {"queue": queue, "title": title, "brief": brief, "work": branch}
+        if unpriced := unpriced + result.get("unpriced", 0):  # a new field would change recorded arguments
+            origin["unpriced"] = unpriced
         changes = result.get("diff", ""), result.get("files", []), result.get("commit")
         work = Work(answer, answer, *changes, cost_usd, result["task"], origin)
         try:

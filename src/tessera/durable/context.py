@@ -8,7 +8,7 @@ import re
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextvars import ContextVar
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, SupportsFloat, TypeVar, overload
 
 import msgspec
@@ -35,7 +35,6 @@ from tessera.durable.steps import StepCall
 from tessera.durable.streams.writer import PART_BYTES_MAX
 from tessera.durable.waits.kinds import REJECTED, Children, Question, Receive, Sleep, Wait
 from tessera.library import Tessera
-from tessera.worker import reports
 from tessera.worker.outcomes import Failed
 from tessera.worker.slots import active_runs
 
@@ -91,15 +90,10 @@ def record_cost(
             usd, model=model, input_tokens=input_tokens, output_tokens=output_tokens, provider=provider
         )
     elif any(run.running for run in active_runs.copy()):
-        _warn_of_lost_cost()
-
-
-@cache
-def _warn_of_lost_cost() -> None:
-    reports.log.warning(
-        "record_cost was called outside a task, so the cost is not counted. In a thread of a step, "
-        "use pool.submit(contextvars.copy_context().run, function) or asyncio.to_thread"
-    )
+        usage.warn_once(
+            "record_cost was called outside a task, so the cost is not counted. In a thread of a step, "
+            "use pool.submit(contextvars.copy_context().run, function) or asyncio.to_thread"
+        )
 
 
 def emit(chunk: Any) -> None:

@@ -86,7 +86,10 @@ class Usage:
             # A list may hold responses that were paid for elsewhere, such as a conversation.
             items = outcome[:2] if isinstance(outcome, list | tuple) else ()
             if not known and any(map(self._new_calls, items)):
-                _warn_of_list()
+                warn_once(
+                    "A step returned a model's response in a list or tuple, where it is not counted. "
+                    "If the step made the call, pass the response to tessera.durable.record_cost"
+                )
             return
         is_other_call = self._given.output_tokens not in (None, calls[0].output_tokens)
         with self._lock:
@@ -133,7 +136,11 @@ class Usage:
     def _add_response(self, response: object, calls: list[ModelCall]) -> None:
         self._counted += [(find(response, "id"), _tokens(call)) for call in calls]
         if any(call.model and call.input_tokens is None for call in calls):
-            _warn_of_missing_usage()
+            warn_once(
+                "A model's response has no usage that Tessera can read, so costs, budgets and token limits "
+                'do not count it. For a streamed call, pass stream_options={"include_usage": True}. '
+                "Otherwise, pass its tokens or cost to tessera.durable.record_cost"
+            )
         # The store ignores a row without any amount.
         self._append([replace(call, input_tokens=call.input_tokens or 0) for call in calls])
 
@@ -145,20 +152,9 @@ class Usage:
 
 
 @cache
-def _warn_of_missing_usage() -> None:
-    reports.log.warning(
-        "A model's response has no usage that Tessera can read, so costs, budgets and token limits do not "
-        'count it. For a streamed call, pass stream_options={"include_usage": True}. Otherwise, pass its '
-        "tokens or cost to tessera.durable.record_cost"
-    )
-
-
-@cache
-def _warn_of_list() -> None:
-    reports.log.warning(
-        "A step returned a model's response in a list or tuple, where it is not counted. If the step made "
-        "the call, pass the response to tessera.durable.record_cost"
-    )
+def warn_once(message: str) -> None:
+    """Log a warning, unless this process has logged it before."""
+    reports.log.warning(message)
 
 
 def _priced(call: ModelCall, provider: str | None = None) -> ModelCall:

@@ -6,8 +6,8 @@ from contextlib import suppress
 
 import pytest
 
-from tessera.durable import context as contexts
 from tessera.durable import emit, record_cost
+from tessera.durable.usage import warn_once
 from tests.support.simulation.cluster import sleep
 
 
@@ -125,7 +125,7 @@ def test_a_cost_from_a_thread_without_the_context_is_reported(cluster, app, star
     async def flow(context):
         await context.step("ask", ask)
 
-    contexts._warn_of_lost_cost.cache_clear()
+    warn_once.cache_clear()
     handle = flow.enqueue()
     start_app()
     cluster.until(lambda: handle.cost().usd == 1)
@@ -151,3 +151,17 @@ def test_a_late_result_inside_another_step_is_the_only_charge(cluster, app, star
     cluster.sleep(10)
 
     assert (handle.cost().usd, handle.cost().unpriced_models) == (1, [])
+
+
+def test_a_worker_names_the_thread_that_it_does_not_wait_for(cluster, node, app, start_app, caplog):
+    @app.task(retries=0)
+    async def never_paid(context):
+        await context.options(timeout=1).step("ask", sleep, 1_000)
+
+    never_paid.enqueue()
+    start_app()
+    cluster.sleep(3)
+    node.worker.stop()
+    cluster.until(lambda: not node.is_alive, 10)
+
+    assert "step 'ask' is still running" in caplog.text

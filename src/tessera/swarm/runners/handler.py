@@ -379,7 +379,8 @@ class TaskHandler(ABC):
             return _reopen(context, saved)
         if (lease := context.lease).kind != CALL_KIND:
             return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
-        extra = {"task": lease.task_id, "cost_usd": used_by(context.store, lease.task_id).usd}
+        used = used_by(context.store, lease.task_id)
+        extra = {"task": lease.task_id, "cost_usd": used.usd, "unpriced": used.unpriced}
         return results.output(self._repository, context, saved, lands=False) | extra
 
 
