@@ -197,6 +197,14 @@ def test_a_conflict_goes_back_and_a_dependent_starts_from_a_persons_squash(
     assert project.git("rev-parse", "main") == swarm.outcome("a")["landed"] == team.fetch()["main"]
 
 
+def test_additions_to_a_changelog_are_merged_without_an_agent(swarm: ForgeSwarm) -> None:
+    swarm.task("a", "echo '- a' > CHANGELOG.md")
+    pull = swarm.reach("a", "CI")
+    swarm.team.push("main", {"CHANGELOG.md": "- b\n"})
+    swarm.run_until(lambda: swarm.team.files(pull["head"]["ref"])["CHANGELOG.md"] == "- a\n- b\n")
+    assert len(swarm.prompts("a")) == 1
+
+
 def merge_with_own_message(team: Team, number: int) -> None:
     """Squash a pull request without any of Tessera's trailers."""
     if team.kind == "github":

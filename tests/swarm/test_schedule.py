@@ -5,7 +5,7 @@ from math import ceil, log2
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tessera.swarm.landing.schedule import Action, Schedule
+from tessera.swarm.landing.schedule import Action, Place, Schedule, ahead_of
 
 arrivals = st.lists(st.integers(0, 200), min_size=1, max_size=8).map(
     lambda at: dict(zip("abcdefgh", at, strict=False))
@@ -90,3 +90,50 @@ def test_bisection_is_logarithmic(count, data):
     arrive_at = dict.fromkeys(map(str, range(count)), 0)
     broken = some(data, arrive_at, min_size=1, max_size=1)
     assert Simulation(arrive_at, 1, lambda tree, _: not tree & broken).checks <= ceil(log2(count)) + 5
+
+
+def repairs_of(branches, stalled=()):
+    """Land branches, given as (arrival, repair seconds, files), and return the times of each one's repairs.
+
+    Any two changes of a file conflict. The repairs of the `stalled` branches never end.
+    """
+    due = {str(number): branch[0] for number, branch in enumerate(branches)}
+    started, based_at, repairs = dict(due), dict.fromkeys(due, 0), {name: [] for name in due}
+    landed, line = [], {}
+    while due:
+        now, name = min((at, name) for name, at in due.items())
+        _, seconds, files = branches[int(name)]
+        conflicts = files & frozenset().union(*landed[based_at[name] :])
+        own = line.get(name) or Place(now, name)
+        own = Place(own.joined_at, name, "", conflicts | own.conflicts, files)
+        if (ahead := ahead_of(own, line.values(), due.__contains__)) or conflicts:
+            line[name] = own
+        if ahead:
+            assert ahead.files & files, "an unrelated branch waits"
+            assert now < started[name] + 1_000, "a branch starves"
+            due[name] += 1
+        elif conflicts and name not in stalled:
+            repairs[name].append(now)
+            due[name], based_at[name] = now + seconds, len(landed)
+        else:
+            landed += [] if conflicts else [files]
+            del due[name]
+    return repairs.values()
+
+
+def branches_with(files):
+    return st.lists(st.tuples(st.integers(0, 20), st.integers(1, 9), files), min_size=1, max_size=12)
+
+
+@examples
+@given(branches_with(st.frozensets(st.integers(0, 2), max_size=1)), st.sets(st.sampled_from("0123")))
+def test_a_conflict_costs_one_repair(branches, stalled):
+    assert max(map(len, repairs_of(branches, stalled))) <= 1
+
+
+@examples
+@given(branches_with(st.frozensets(st.integers(0, 4))))
+def test_overlapping_branches_all_land_with_at_most_one_repair_per_file(branches):
+    assert all(
+        len(times) <= len(files) for times, (*_, files) in zip(repairs_of(branches), branches, strict=True)
+    )

@@ -21,7 +21,8 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import called_checks, destinations
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.merge_queue import MergeQueue
-from tessera.swarm.landing.pipeline import MergeTarget, Pipeline, Stage
+from tessera.swarm.landing.pipeline import Hold, MergeTarget, Pipeline, Stage
+from tessera.swarm.landing.repairs import Repairs
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
 from tessera.swarm.lifecycle import sharing, tasks, workflow_budget
@@ -84,6 +85,9 @@ def create_worker(
     destination = destinations.for_repository(repository, say)
     review = review_stage(spec, store, workspaces, destination, say, runtime)
     stages: list[Stage] = [FetchWork(repository, destination)]
+    repairs = Repairs(store, runtime, has_agents=spec.is_supervised)
+    # A pull request can stay open for days, so no other waits for it.
+    hold: Hold = (lambda *_: None) if repository.uses_pull_requests else repairs.hold
     if repository.uses_pull_requests:
         from tessera.swarm.pull_requests.target import PullRequestTarget
 
@@ -93,9 +97,9 @@ def create_worker(
         )
     else:
         stages.append(review)
-        target = MergeQueue(repository, checker, destination, turns, say, runtime)
+        target = MergeQueue(repository, checker, destination, turns, hold, say, runtime)
     attester = Attester(repository, say, runtime, publishes=spec.provenance.publish)
-    pipeline = Pipeline(repository, stages, target, say, attester.record, quiet=quiet)
+    pipeline = Pipeline(repository, stages, target, say, attester.record, hold, quiet=quiet)
     worker = Worker(
         [tasks.define_queue_for(store, queue) for queue in spec.queues],
         store,
@@ -126,6 +130,8 @@ def create_worker(
                 await asyncio.to_thread(sharing.reconcile, store, repository, spec.queues)
         if attester.is_due:
             await asyncio.to_thread(attester.retry)
+        if repairs.is_due:
+            await asyncio.to_thread(repairs.recall)
         return await turns.may_claim()
 
     worker.ask_before_claims(may_claim)

@@ -176,6 +176,10 @@ class Stages:
     def _landing(self, landing: CardTask, line: str) -> Position:
         progress, since = self._progress.get(landing.row.serial), landing.row.created_at
         saved = stored.decode(progress.checkpoint if progress else None, stored.Checkpoint)
+        if saved and saved.lands_after and landing.state == "ready":
+            return Position(
+                Stage.CHECKING, since, f'lands after "{saved.lands_after}", which changes the same files'
+            )
         if saved and (not saved.review.approvers if saved.review else saved.awaits_reviewer):
             idle = (
                 "the verdict is in" if saved.review and saved.review.was_asked else "waiting for a reviewer"

@@ -147,6 +147,7 @@ class Checkpoint(Struct, frozen=True):
     review: Review | None = None
     pull_request: Publication | None = None
     advance: Advance | None = None
+    lands_after: str = ""  # the title of a branch with the same files, for which the landing has waited
 
 
 def decode(document: bytes | str | None, kind: type[T]) -> T | None:

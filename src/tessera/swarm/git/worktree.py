@@ -17,7 +17,7 @@ import msgspec
 
 from tessera.core import untrusted_files
 from tessera.core.atomic_write import atomic_write
-from tessera.swarm.git import exchange, ref_files, state_directory
+from tessera.swarm.git import changelogs, exchange, ref_files, state_directory
 from tessera.swarm.git.agent_repository import AgentRepository
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.clone import Clone, content_of
@@ -212,7 +212,8 @@ class Worktree:
             entries = self.git.fields("ls-files", "--unmerged", "-z")
             if not entries:
                 raise
-            return list(dict.fromkeys(entry.partition("\t")[2] for entry in entries))
+            names = dict.fromkeys(entry.partition("\t")[2] for entry in entries)
+            return [name for name in names if not changelogs.resolve(self.git, self.path, name)]
         finally:
             if missing := [name for name in unnormalized if not (self.path / name).exists()]:
                 self.git.succeeds("checkout-index", "--quiet", "-z", "--stdin", stdin=joined(missing))

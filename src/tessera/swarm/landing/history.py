@@ -53,7 +53,12 @@ class History:
         )
         worktree.reset(start)
         if conflicts := worktree.merge(work.commit):
-            return NeedsChanges(self._describe_conflicts(start, work.commit, conflicts))
+            # Repairs of a lost race cannot go on forever, because each needs another change to the target.
+            has_lost = work.base not in (None, onto) and self._git.is_ancestor(str(work.base), work.commit)
+            why = self._describe_conflicts(start, work.commit, conflicts)
+            return NeedsChanges(
+                why, Cause.CONFLICT if has_lost else Cause.MERGE_QUEUE, conflicts=tuple(conflicts)
+            )
         tree, message = worktree.git.text("write-tree"), message_of(candidate)
         included = [c for c in work.includes if c not in squashed and not self._git.is_ancestor(c, onto)]
         sources = [(provenance.SOURCE_TRAILER, commit) for commit in (*included, work.commit)]

@@ -26,7 +26,7 @@ from tessera.swarm.landing import advances, blame
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.history import History
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.pipeline import Candidate, Hold
 from tessera.swarm.landing.schedule import Action, Schedule
 from tessera.swarm.landing.stages import hold_at_gates, hold_for_approval, hold_git_programs
 from tessera.swarm.landing.ticks import Ticks
@@ -62,6 +62,7 @@ class MergeQueue:
         checker: Checker,
         destination: Destination,
         turns: Turns,
+        hold: Hold,
         say: Callable[[str], object],
         runtime: Runtime,
     ) -> None:
@@ -71,6 +72,7 @@ class MergeQueue:
         self._history = History(repository, say)
         self._ticks = Ticks(repository, self._history, say)
         self._turns = turns
+        self._hold = hold
         self._say = say
         self._runtime = runtime
         self._stepping = threading.Lock()
@@ -207,7 +209,7 @@ class MergeQueue:
         cached for reuse during bisection and retries.
         """
         git, work = self._repository.clone.git, candidate.work
-        if held := hold_for_approval(self._repository, candidate, base.commit):
+        if held := self._hold(candidate, ()) or hold_for_approval(self._repository, candidate, base.commit):
             return held
         if (tip, work.commit) not in self._merged:
             # `_without_landed` has already searched the target branch.
@@ -215,7 +217,8 @@ class MergeQueue:
                 return tip
             added = self._history.add(worktree, tip, candidate)
             if not isinstance(added, str):
-                return added
+                # It takes its place now, before the next branch of the batch can pass it.
+                return (self._hold(candidate, added.conflicts) if tip == base.commit else None) or added
             self._merged[tip, work.commit] = added
         merged = self._merged[tip, work.commit]
         if not candidate.task.children and not git.changed_files(tip, merged):

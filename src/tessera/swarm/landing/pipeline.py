@@ -98,6 +98,9 @@ class MergeTarget(Protocol):
         """
 
 
+Hold = Callable[[Candidate, Sequence[str]], Postponed | None]  # see `Repairs.hold`
+
+
 class Pipeline:
     """The task handler that merges an agent's finished branch.
 
@@ -111,6 +114,7 @@ class Pipeline:
         target: MergeTarget,
         say: Callable[[str], object],
         attest: Callable[[Candidate, Landed], None],
+        hold: Hold,
         *,
         quiet: bool = False,
     ) -> None:
@@ -123,6 +127,7 @@ class Pipeline:
         self._target = target
         self._say = say
         self._attest = attest
+        self._hold = hold
         self._quiet = quiet
 
     def __call__(self, lease: Lease, context: Context) -> Any:
@@ -142,6 +147,8 @@ class Pipeline:
         try:
             if candidate.is_unchanged:
                 return self._conclude(candidate, self._accept(candidate))
+            if postponed := self._hold(candidate, ()):
+                return self._conclude(candidate, postponed)
             for stage in self._stages:
                 if (outcome := stage(candidate)) is not None:
                     return self._conclude(candidate, outcome)
@@ -176,6 +183,8 @@ class Pipeline:
             )
             checkpoint.save(candidate.context, _REDUNDANT, True)  # an answer counts even if the target moves
             outcome = self._accept(replace(candidate, is_redundant=True))
+        if isinstance(outcome, NeedsChanges) and outcome.conflicts:
+            outcome = self._hold(candidate, outcome.conflicts) or outcome
         if isinstance(outcome, Postponed):
             return Release(outcome.seconds)
         if isinstance(outcome, Landed):

@@ -1,11 +1,11 @@
-"""Decide what the merge queue does next, from the results of its checks. This module has no side effects.
+"""Decide what the merge queue does next, from its checks and conflicts. This module has no side effects.
 
 Why: docs/decisions/swarm.md#the-merge-queue
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Final, Generic, Self, TypeVar
@@ -23,6 +23,27 @@ class Action(Enum):
     CHECK_TARGET = auto()  # on its own, while they wait
     RECALL = auto()  # bring them back into the queue
     BLAME = auto()  # the branch leaves the queue: it is sent back, or blocked if the target fails too
+
+
+@dataclass(frozen=True, order=True)
+class Place:
+    """A branch's place in the line for repairs, from its first conflict or wait until it lands."""
+
+    joined_at: int
+    task_id: str
+    title: str = ""
+    conflicts: frozenset[int] = frozenset()  # hashes of file names
+    files: frozenset[int] = frozenset()  # all that it changes
+
+
+def ahead_of(own: Place, line: Iterable[Place], is_advancing: Callable[[str], bool]) -> Place | None:
+    """Return the first branch that must land before `own` lands or is repaired, or None.
+
+    That is an earlier one, if either of the two changes a file in which the other has a conflict.
+    """
+    earlier = (each for each in sorted(line) if each.task_id != own.task_id and each < own)
+    rivals = (each for each in earlier if each.conflicts & own.files or each.files & own.conflicts)
+    return next((each for each in rivals if is_advancing(each.task_id)), None)
 
 
 @dataclass(frozen=True)

@@ -24,6 +24,7 @@ class NeedsChanges(Struct, frozen=True):
     commit: str | None = None  # from which the agent continues; default: its own
     pull_request: Record | None = None  # default: as in the previous round
     has_failed: bool = False  # the check or CI has failed, so the gates are stricter about what follows
+    conflicts: tuple[str, ...] = ()  # the files that conflict with the target
 
 
 class NeedsApproval(Struct, frozen=True):

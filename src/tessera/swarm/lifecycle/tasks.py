@@ -14,12 +14,12 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import Forbidden, ScopeDenied
-from tessera.core.limits import TITLE_CHARS_MAX
+from tessera.core.limits import PRIORITY_MAX, TITLE_CHARS_MAX
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.reviews.verdicts import review_in
 from tessera.swarm.lifecycle import outcomes
-from tessera.swarm.lifecycle.work import RETURNED, Returned, split_brief, stored_output
+from tessera.swarm.lifecycle.work import RETURNED, Cause, Returned, split_brief, stored_output
 from tessera.user_tasks import chains, names
 from tessera.user_tasks.calls import call_in
 from tessera.user_tasks.chains import Chain, Status
@@ -84,11 +84,13 @@ def enqueue_tick(store: Tessera, queue: str, task_id: str, title: str, base: str
 def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, locks: Sequence[str]) -> str:
     """Enqueue a follow-up task that asks an agent to fix an unmergeable branch. Return its id."""
     brief = split_brief(task.brief)[0]
+    # Other branches wait for the repair of a conflict, so it goes before tasks that have not started.
+    is_first_conflict = returned.cause == Cause.CONFLICT and returned.causes.count(Cause.CONFLICT) == 1
     return store.enqueue(
         queue=task.queue,
         kind=task.kind,
         effect_class=task.effect_class,
-        priority=task.priority,
+        priority=min(task.priority + is_first_conflict, PRIORITY_MAX),
         brief={**brief, RETURNED: msgspec.json.decode(msgspec.json.encode(returned))},
         task_id=derived_id(f"again{returned.times}", returned.task),
         title=title,

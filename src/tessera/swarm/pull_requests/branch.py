@@ -156,12 +156,18 @@ class Branches:
         with self._checker.worktree(head) as worktree:
             return self._merge(worktree, head, tip, sign=True)
 
-    def conflicts(self, head: str, tip: str) -> list[str]:
-        """Return the files in which a pull request's `head` conflicts with the target branch's `tip`."""
+    def conflicts(self, head: str, tip: str) -> list[str] | str:
+        """Return the files in which a pull request's `head` conflicts with the target branch's `tip`.
+
+        If only additions to a changelog conflict, return a merge commit to push, because the forge cannot
+        resolve them.
+        """
         if self._git.merges_cleanly(tip, head):  # needs no worktree, which a check may be using
             return []
         with self._checker.worktree(head) as worktree:
-            return worktree.merge(tip)
+            if (files := worktree.merge(tip)) or not worktree.git.text("ls-files", "--resolve-undo"):
+                return files
+        return self.updated(head, tip)
 
     def has_all_of(self, tip: str, commit: str, known: str | None) -> bool:
         """Return True if the target branch's `tip` already contains every change in `commit`.

@@ -129,6 +129,10 @@ class PullRequestTarget:
         state.handle(*_cancellations(visit, observed.comments))
         state.tip = visit.branches.tip()
         conflicts = visit.branches.conflicts(head, state.tip)
+        if isinstance(conflicts, str):
+            if visit.branches.push(conflicts, pull_request.branch, head):
+                visit.set_head(conflicts)
+            return Postponed()
         state.has_conflict = bool(conflicts)
         details = describe_conflicts(seen.target, conflicts)
         problems = [Problem(rounds.CONFLICT, rounds.CONFLICT, details)] if conflicts else []

@@ -33,7 +33,8 @@ def author_of(context: Context, repository: Repository) -> Checkpoint | None:
     """
     store, lease = context.store, context.lease
     returned = split_brief(lease.brief)[1]
-    has_author = returned.cause != Cause.MERGE_QUEUE if returned else bool(call_in(lease.brief).earlier)
+    repairs = Cause.MERGE_QUEUE, Cause.CONFLICT
+    has_author = returned.cause not in repairs if returned else bool(call_in(lease.brief).earlier)
     if not has_author or lease.failures:
         return None
     with suppress(NotFound):  # deleted after its retention period
