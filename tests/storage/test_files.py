@@ -62,9 +62,9 @@ def test_a_schema_without_its_version_is_rejected(tmp_path: Path) -> None:
         migrate.schema([], tmp_path / "schema.sql")
 
 
-# The only tables that a migration may update, each with an upgrade test of its own: 20 fills a new column,
-# and 23 adds derived marks for locks.
-UPDATED = {20: {"jobs"}, 23: {"queues", "tasks", "task_groups"}}
+# The only tables that a migration may update, each with an upgrade test of its own: 20 and 33 fill a new
+# column, and 23 adds derived marks for locks.
+UPDATED = {20: {"jobs"}, 23: {"queues", "tasks", "task_groups"}, 33: {"questions"}}
 
 
 def test_migrations_only_add() -> None:

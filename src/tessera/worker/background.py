@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, Final
 
 SETTLE_SECONDS: Final = 1.0  # how long an exiting worker waits for work that is not known to matter
@@ -15,17 +16,22 @@ class Background:
     """The coroutines that a worker waits for before it exits. They occupy none of its slots.
 
     Attributes:
-        exiting: Resolves shortly after the last attempt of a stopping worker has ended.
-        expired: Resolves when the worker cannot wait any longer.
         is_closed: True once nothing more can be started.
     """
 
     def __init__(self) -> None:
-        loop = asyncio.get_running_loop()
-        self.exiting: asyncio.Future[None] = loop.create_future()
-        self.expired: asyncio.Future[None] = loop.create_future()
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._is_hurried = self.is_closed = False
+
+    @cached_property
+    def exiting(self) -> asyncio.Future[None]:
+        """Resolves shortly after the last attempt of a stopping worker has ended."""
+        return asyncio.Future()
+
+    @cached_property
+    def expired(self) -> asyncio.Future[None]:
+        """Resolves when the worker cannot wait any longer."""
+        return asyncio.Future()
 
     def start(self, work: Coroutine[Any, Any, None]) -> None:
         """Run a coroutine. Call this on the worker's loop."""

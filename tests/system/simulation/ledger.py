@@ -44,7 +44,9 @@ class Ledger:
 
     def _observe(self, operation: str, text: bytes, outcome: Any) -> None:
         request = msgspec.json.decode(text)
-        if "fencing_token" in request:
+        if operation == "record_costs":  # like `update_job`, it reports spending and needs no live lease
+            self._history.write(f"{operation} {request['task_id']}")
+        elif "fencing_token" in request:
             self._written("suspend" if request.get("suspend") else operation, request, outcome)
         elif not isinstance(outcome, Exception):
             for field in BATCHES.keys() & request.keys():
