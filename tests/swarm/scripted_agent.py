@@ -76,11 +76,14 @@ def may_run(session: str, command: str) -> str:
 
 def call(tool: str, **arguments: Any) -> None:
     """Call one of the task's tools, if the session has any."""
-    params = {"name": tool, "arguments": arguments}
+    request_mcp("tools/call", name=tool, arguments=arguments)
+
+
+def request_mcp(method: str, **params: Any) -> None:
     for path in map(Path, _tools):
         with socket.socket(socket.AF_UNIX) as connection, contextlib.chdir(path.parent):
             connection.connect(path.name)
-            request = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
+            request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
             connection.sendall(f"{json.dumps(request)}\n".encode())
             connection.makefile().readline()
 
@@ -143,6 +146,9 @@ def turn(session: str, prompt: str, model: str) -> str:
             outcome, _, text = rest.partition(" ")
             call("report", outcome=outcome, message=text)
             has_reported = True
+        elif word == "justify":
+            call("report", outcome="done", message="", justification=rest)
+            has_reported = True
         elif word == "ask":
             call("ask", question=rest)
         elif word == "crash" and rest in ("always", os.environ["TESSERA_ATTEMPT"]):
@@ -192,7 +198,9 @@ def main() -> None:
     for line in sys.stdin:
         message = json.loads(line)
         method, params, number = message.get("method"), message.get("params", {}), message.get("id")
-        _tools.extend(server["args"][-1] for server in params.get("mcpServers", ()) if not _tools)
+        if params.get("mcpServers") and not (_tools or os.environ.get("SCRIPTED_WITHOUT_MCP")):
+            _tools.append(params["mcpServers"][0]["args"][-1])
+            request_mcp("ping")
         if method == "initialize":
             capabilities = {"loadSession": True, "sessionCapabilities": {"resume": {}}}
             version = int(os.environ.get("SCRIPTED_PROTOCOL", "1"))

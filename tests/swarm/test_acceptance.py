@@ -55,7 +55,7 @@ def test_a_dependent_waits_for_the_decision(
     store = project.store
     swarm.task("a", script, "touch a")
     swarm.task("b", "touch b", depends_on=["a"])
-    assert "needs acceptance: Do a: tessera accept a" in swarm.drain()
+    assert "needs acceptance: Do a: tessera accept a" in swarm.drain(gates=True)
     assert not swarm.prompts("b")
     assert Drain(store, [QUEUE], real_runtime()).is_stuck()
     closing = "\n".join(summary.lines(store, {QUEUE: task_status.of_queue(store, QUEUE)}, Advice()))
@@ -66,7 +66,7 @@ def test_a_dependent_waits_for_the_decision(
 
     cli.paste(f"tessera {command}")
     assert not Drain(store, [QUEUE], real_runtime()).is_stuck()
-    assert ("tessera redo a" in swarm.drain() + swarm.drain()) == ("--refuse" in command)
+    assert ("tessera redo a" in swarm.drain(gates=True) + swarm.drain(gates=True)) == ("--refuse" in command)
     assert tally(project) == expected
     assert "Undo" not in project.git("log", "main")
     assert project.branches() == ["main"]
@@ -79,10 +79,10 @@ def test_a_later_dependent_asks_first_also_after_a_requeue(
     project.store.cancel("a", "Not now.")
     project.store.requeue_tasks(["a"])
     swarm.scripts(project.store.task("a", follow=True).task_id, NOTHING)
-    swarm.drain()
+    swarm.drain(gates=True)
     assert tally(project) == "1 finished without changes"
     swarm.task("b", "touch b", depends_on=["a"])
-    assert "needs acceptance" in swarm.drain()
+    assert "needs acceptance" in swarm.drain(gates=True)
     assert not swarm.prompts("b")
     cli.paste("tessera accept a")
 
@@ -97,7 +97,7 @@ def test_some_tasks_need_no_acceptance(project: Project, swarm: Swarm, brief: An
     store.enqueue(queue=QUEUE, kind="code", brief=brief, task_id="a")
     store.submit("a", store.claim(QUEUE, "w").fencing_token, {"answer": "", "branch": None, **fields}, "a")
     swarm.task("b", NOTHING, depends_on=["a"])
-    swarm.drain()
+    swarm.drain(gates=True)
     assert tally(project) == "2 finished without changes"
 
 
@@ -116,7 +116,7 @@ def test_subtasks_can_deliver_for_their_parent(project: Project, swarm: Swarm, a
         lease = store.claim(landings, "w")
         store.submit(lease.task_id, lease.fencing_token, {"landed": "abcd", "into": "main"}, "landed")
     swarm.task("b", NOTHING, depends_on=["a"])
-    assert ("needs acceptance" in swarm.drain()) is asks
+    assert ("needs acceptance" in swarm.drain(gates=True)) is asks
 
 
 def test_a_dependent_asks_for_itself_if_no_landing_can(
@@ -127,10 +127,10 @@ def test_a_dependent_asks_for_itself_if_no_landing_can(
     store.enqueue(queue="other", kind="code", brief={}, task_id="a")
     store.submit("a", store.claim("other", "w").fencing_token, output, "a")
     swarm.task("b", NOTHING, depends_on=["a"])
-    swarm.drain()
+    swarm.drain(gates=True)
     assert store.task("b").park_reason.endswith("Fine.")
     cli.paste("tessera resume b run")
-    swarm.drain()
+    swarm.drain(gates=True)
     assert swarm.prompts("b")
 
 
@@ -142,10 +142,10 @@ def test_only_a_report_is_ticked_without_acceptance(project: Project, swarm: Swa
     for name, task in zip("ab", plan.tasks, strict=True):
         project.store.enqueue(queue=QUEUE, kind="code", brief=task.request["brief"], task_id=name)
         swarm.scripts(name, NOTHING)
-    swarm.drain(tick=True)
+    swarm.drain(tick=True, gates=True)
     assert project.git("show", "main:PLAN.md") == "- [ ] Fix it\n- [x] Explain it report=true"
     cli.run("accept", "a")
-    swarm.drain(tick=True)
+    swarm.drain(tick=True, gates=True)
     assert project.git("show", "main:PLAN.md").count("[x]") == 2
     assert tally(project) == "2 finished without changes"
 
@@ -184,5 +184,5 @@ def test_a_change_that_another_task_has_landed_needs_acceptance(
 def test_pulling_the_target_branch_delivers_nothing(project: Project, swarm: Swarm) -> None:
     commit = f"cd {project.path}; touch other; git add other; git commit -qm Other"
     swarm.task("a", f"({commit}); git pull -q {project.path} main")
-    swarm.drain()
+    swarm.drain(gates=True)
     assert tally(project) == "1 finished without changes"

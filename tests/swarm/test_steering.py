@@ -233,7 +233,7 @@ def test_a_task_that_delivered_nothing_is_sent_back(project, swarm):
     swarm.sections = {"is_supervised": True}
     swarm.task("a", "echo Which file?", "echo 1 > one")
     swarm.task("b", "cp one two", depends_on=["a"])
-    assert "needs acceptance" in swarm.drain()
+    assert "needs acceptance" in swarm.drain(gates=True)
     invoke(project, "redo", "a", "The file one.")
     swarm.drain()
     swarm.drain()

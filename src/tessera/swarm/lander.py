@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,7 +19,7 @@ from tessera.swarm.attestation.attester import Attester
 from tessera.swarm.forges.model import Forge
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import called_checks, destinations
+from tessera.swarm.landing import called_checks, destinations, substance
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.merge_queue import MergeQueue
 from tessera.swarm.landing.pipeline import Hold, MergeTarget, Pipeline, Stage
@@ -96,7 +97,7 @@ def create_worker(
             spec, forge, repository, checker, destination, review, say, runtime
         )
     else:
-        stages.append(review)
+        stages += [partial(substance.hold, repository), review]
         target = MergeQueue(repository, checker, destination, turns, hold, say, runtime)
     attester = Attester(repository, say, runtime, publishes=spec.provenance.publish)
     pipeline = Pipeline(repository, stages, target, say, attester.record, hold, quiet=quiet)

@@ -175,6 +175,7 @@ def accept(store: Tessera, emit: Any, task_id: str, refuse: bool) -> None:
 
     Its box in the plan is then ticked, and the tasks that depend on it start. `tessera status` lists such
     tasks with their agents' final messages. To send one back with a comment, use `tessera redo`.
+    If the task waits because it changed only comments or withdrew its code, what remains of it lands.
 
     \b
     Example:

@@ -109,7 +109,8 @@ def describe(store: Tessera, task: UserTask) -> str:
         for asked in store.questions(last.task_id, open=True).questions:
             if task_id := acceptance.task_of(asked.purpose, asked.subject):
                 return (
-                    f"The agent changed nothing. {logs} shows its answer. Issues that depend on this one wait"
+                    f"The agent changed nothing of substance. {logs} shows its answer."
+                    " Issues that depend on this one wait"
                     f" until it is closed, or accepted with `{acceptance.command_for(task_id)}`."
                 )
         return f"Waiting for an answer{place}."

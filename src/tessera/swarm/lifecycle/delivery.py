@@ -31,32 +31,45 @@ def is_empty(output: Any) -> bool:
     return False
 
 
-def is_exempt(store: Tessera, task: TaskView) -> bool:
-    """Return True if `task` need not change anything: it is a report, or its subtasks did the work."""
+def is_exempt(store: Tessera, task: TaskView, *, has_diff: bool = False) -> bool:
+    """Return True if `task` need not deliver anything.
+
+    That holds for a report, if subtasks did the work, and if the agent's exit decides and no round had
+    a diff.
+    """
     brief, returned = split_brief(task.brief)
     if isinstance(brief, dict) and brief.get(acceptance.REPORT) is True:
+        return True
+    saved = store.handover(task.task_id).checkpoint
+    had_diff = has_diff or (returned and returned.branch)
+    if not had_diff and isinstance(saved, dict) and saved.get("exit_decides"):
         return True
     return not returned and bool(resolution.final_landing(store, Dependency(task.task_id, State.DONE, task)))
 
 
-def decide(context: Context, task: TaskView, title: str, output: Any) -> Accepted | Refused | NeedsApproval:
-    """Return the outcome of the current landing, whose `task` delivered nothing."""
-    if is_exempt(context.store, task):
+def decide(
+    context: Context, task: TaskView, title: str, output: Any, what: str = ""
+) -> Accepted | Refused | NeedsApproval:
+    """Return the outcome of the current landing, whose `task` changed nothing, or only `what`."""
+    if is_exempt(context.store, task, has_diff=not is_empty(output)):
         return Accepted(None)
     for asked in context.handover.questions:
         is_own = asked.task_id == context.lease.task_id and asked.purpose == "acceptance"
         if is_own and asked.answer == acceptance.ACCEPT:
             return Accepted(asked.answered_by or "the store's owner")
         if is_own and asked.answer == acceptance.REFUSE:
-            return Refused(output.get("branch") or "", "it changed nothing, and a person has refused that")
-    task_id, text = tasks.attempts_of(task)[0], describe(title, output)
+            return Refused(
+                output.get("branch") or "",
+                f"it changed {'too little' if what else 'nothing'}, and a person has refused that",
+            )
+    task_id, text = tasks.attempts_of(task)[0], describe(title, output, what)
     notice = f"needs acceptance: {shortened(title, 100)}: {acceptance.command_for(task_id)}"
     return NeedsApproval(text, "acceptance", {"task": task_id}, acceptance.ANSWER_SCHEMA, notice)
 
 
-def describe(title: str, output: Any) -> str:
-    """Return a text that says that a task changed nothing, and quotes the end of the agent's message."""
+def describe(title: str, output: Any, what: str = "") -> str:
+    """Say that a task changed `what`, by default nothing, and quote the end of the agent's message."""
     message = str(output.get("answer") or "").strip() or "(none)"
     end = f"{'…' if len(message) > MESSAGE_CHARS_MAX else ''}{message[-MESSAGE_CHARS_MAX:]}"
-    what = "nothing" if is_empty(output) else "nothing that the target branch does not already have"
-    return f'"{shortened(title, 100)}" changed {what}. The agent\'s final message:\n{end}'
+    nothing = "nothing" if is_empty(output) else "nothing that the target branch does not already have"
+    return f'"{shortened(title, 100)}" changed {what or nothing}. The agent\'s final message:\n{end}'

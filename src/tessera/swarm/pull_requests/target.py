@@ -22,6 +22,7 @@ from tessera.swarm.forges.model import (
     PullRequest,
 )
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import substance
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.pipeline import Candidate, Stage
@@ -101,6 +102,8 @@ class PullRequestTarget:
             return self._perform(visit, seen, action)
         if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
             return publishing.withdraw(visit)
+        if not visit.state.is_pushed and (held := substance.hold(self._services.repository, visit.candidate)):
+            return publishing.close(visit, held) if isinstance(held, Refused) else held
         if outcome := reviewing.hold(visit, self._review, seen.pull_request):
             return outcome
         if approvals.of(visit.candidate):  # the review may have taken long

@@ -137,6 +137,12 @@ class AcpHandler(TaskHandler):
                     or usage.has_stopped_at_limit
                 ):
                     break
+                saved.exit_decides = not (self._repository.landing.gates or tools.requests.has_mcp_client)
+                if saved.exit_decides:
+                    self._say_once(
+                        f"notice: {saved.program} does not use Tessera's MCP tools, so the end of its turn"
+                        " counts as success. To require a report, set `gates = true` under [landing]"
+                    )
                 following = await asyncio.to_thread(ending.after_turn, turn.answer)
                 if isinstance(following, str):
                     prompt, step = following, request_for_more(budget, usage.run)

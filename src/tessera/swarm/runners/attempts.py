@@ -22,12 +22,12 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch, name_of
 from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.lifecycle.work import Cause, Work, split_brief
-from tessera.swarm.runners import earlier_work, results, task_prompt
+from tessera.swarm.runners import earlier_work, ignored_files, task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.mailbox import Mailbox
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
-from tessera.user_tasks.calls import CALL_KIND
+from tessera.user_tasks.calls import CALL_KIND, call_in
 from tessera.worker import Context
 from tessera.worker.command_handler import lease_environment
 
@@ -86,8 +86,9 @@ class Attempts:
         """
         lease, repository = context.lease, self.repository
         at = Path(author.worktree.path) if author else None
-        base = earlier_work.starting_point(repository)
-        works, notes = earlier_work.needed_by(context, repository, base)
+        reviewed = earlier_work.reviewed_commit(context, repository)
+        base = reviewed or earlier_work.starting_point(repository)
+        works, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)
         last = _task_of_last_attempt(context, previous)
         try:
             if lease.kind == CALL_KIND:
@@ -128,10 +129,10 @@ class Attempts:
         if interrupted is not None:
             has_all_work = previous and previous.children == saved.children and not situation
             if previous and has_all_work:
-                saved.report = previous.report
+                saved.report, saved.justification = previous.report, previous.justification
             if previous and previous.answer is not None and has_all_work and worktree.head() != base:
                 saved.answer, saved.program, saved.model = previous.answer, previous.program, previous.model
-                saved.heard = previous.heard
+                saved.heard, saved.exit_decides = previous.heard, previous.exit_decides
             situation.append(task_prompt.unfinished_work(place))
         elif returned is not None and returned.cause in BY_HAND:
             if not (situation or last.failures):  # conflicts and rejected commits need the agent
@@ -171,7 +172,7 @@ class Attempts:
                 again=self.shared_worktree() is not None,
             )
         except SetupFailed as failure:
-            if not has_work:
+            if not (has_work or call_in(context.lease.brief).after):
                 raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
             introduction = "Your worktree's setup failed, perhaps because of its changes:"
             notes.append(task_prompt.quoted(introduction, failure.cause))
@@ -180,7 +181,7 @@ class Attempts:
         if self.workspaces.settings.setup:
             context.progress("working")
         if not is_resumed:
-            results.record_ignored_files(worktree)
+            ignored_files.record(worktree)
             side_work.record_start(worktree, saved.worktree.branch)
         if saved.answer is None:
             blockers.resolve(context, keep=Kind.PROGRAM)
@@ -211,7 +212,7 @@ class Attempts:
         their commits.
         """
         is_complete = previous is not None and previous.answer is not None
-        if not (self.continues_work or is_complete) or not earlier:
+        if not (self.continues_work or is_complete) or not earlier or call_in(last.brief).is_read_only:
             return None
         if previous is not None:
             branch = previous.worktree.branch

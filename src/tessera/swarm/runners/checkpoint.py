@@ -57,6 +57,8 @@ class Checkpoint(Struct):
     sent: list[str] = []  # the messages and instructions that were put into a prompt; see `Mailbox`
     heard: list[str] = []
     seconds: float = 0  # how long the agent has worked on this attempt
+    exit_decides: bool = False  # the agent cannot report and the gates are off, so no person is asked
+    justification: str = ""  # from the agent's latest report
 
     def take_answers(self, lease: Lease) -> list[str]:
         """Return people's new answers to the task's questions, as sentences for the agent's next prompt.

@@ -55,6 +55,7 @@ class ShellCommandHandler(TaskHandler):
     ) -> Report | Park | None:
         launcher = self._workspaces.launcher(worktree)
         argv, named = self._command_in(worktree)
+        saved.exit_decides = not self._repository.landing.gates
         ending = await asyncio.to_thread(Ending, context, saved, worktree)
         await asyncio.to_thread(ending.begin)
         recorder = recording.current()

@@ -51,11 +51,13 @@ class Gate:
         has_lander: bool,
         lands: bool = True,
         pull_requests: bool = False,
+        gates: bool = True,
     ) -> None:
         """Set up the checks that make a task wait until its dependencies are finished and merged.
 
         `has_lander` says whether a merge worker will run. If not, tasks do not wait for merges that are only
         queued, because those may never start. Without `lands`, a dependency needs no acceptance either.
+        Without `gates`, neither does one that this worker cannot read, which may be a plain command.
 
         With `pull_requests`, a task also waits until its subtasks are merged. This keeps their commits out of
         the task's own pull request.
@@ -63,7 +65,7 @@ class Gate:
         self._pull_requests = pull_requests
         self._store = store
         self._say = say
-        self._has_lander, self._lands = has_lander, lands
+        self._has_lander, self._lands, self._gates = has_lander, lands, gates
         self._postponed: dict[str, set[str]] = {}  # task ids by dependency
         self._reported: set[str] = set()  # the ids of failed tasks
 
@@ -138,7 +140,11 @@ class Gate:
             (each.purpose, each.subject, each.answer) == ("empty_dependency", subject, blocked.RUN)
             for each in context.handover.questions
         )
-        if may_run or not delivery.is_empty(output) or (task and delivery.is_exempt(store, task)):
+        if (
+            may_run
+            or not delivery.is_empty(output)
+            or (delivery.is_exempt(store, task) if task else not self._gates)
+        ):
             return None
         title = read_title(store, dependency.task_id)
         if task and self._has_lander and not dependency.has_expired:

@@ -48,6 +48,13 @@ def starting_point(repository: Repository) -> str:
         raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error
 
 
+def reviewed_commit(context: Context, repository: Repository) -> str | None:
+    """Fetch and return the commit of the work that a read-only call looks at, or None if there is none."""
+    call = call_in(context.lease.brief)
+    work = work_in(call.after) if call.is_read_only else None
+    return work.commit if work and repository.obtain(work.commit) else None
+
+
 def needed_by(context: Context, repository: Repository, base: str) -> tuple[list[Work], list[str]]:
     """Fetch the branches of other tasks that this task builds on. Return them, and notes for the prompt.
 

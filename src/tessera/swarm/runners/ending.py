@@ -18,6 +18,7 @@ from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.reports import ACCEPT, Report, marked_in
 from tessera.swarm.runners.usage_limits import ProgramError, is_limit
 from tessera.swarm.transcript import recording
+from tessera.user_tasks.calls import call_in
 from tessera.worker import Context, Park
 
 MESSAGE_BYTES_MAX: Final = 4_000  # of an agent's message in a question
@@ -38,6 +39,7 @@ class Ending:
     def __init__(self, context: Context, saved: Checkpoint, worktree: Worktree) -> None:
         self._context, self._saved, self._worktree = context, saved, worktree
         self._redact = recording.current().redact
+        self._is_read_only = call_in(context.lease.brief).is_read_only  # its files do not matter
         self._background: Background | None = None
         self.report: Report | None = None
         self._reminded: set[str] = set()
@@ -52,6 +54,7 @@ class Ending:
 
     def receive(self, report: Report) -> None:
         """Record a call of the `report` tool. A report that could end the task now survives a crash."""
+        self._saved.justification = fitted(self._redact(report.justification or ""), MESSAGE_BYTES_MAX // 2)
         self.report = report = Report(report.outcome, self._redact(report.message), self._changes())
         is_final = report.is_success and not (self._unseen() or self._running(0) or self._doubt(report))
         fits = fitted(report.message, SAVED_BYTES_MAX) == report.message
@@ -127,6 +130,8 @@ class Ending:
         if marked := marked_in(message, success=True):
             message = marked.message
             report = Report(marked.outcome, report.message if report else "", self._changes())
+        elif report is None and self._saved.exit_decides:
+            report = Report("done", "", self._changes())
         texts = [text for text in (report and report.message, self._before_reminder, message) if text]
         everything = "\n\n".join(dict.fromkeys(texts))
         if running := self._running(BACKGROUND_SECONDS if _RUNNING in self._reminded else EXIT_SECONDS):
@@ -161,6 +166,8 @@ class Ending:
     def _running(self, seconds: float, group: int | None = None) -> list[str]:
         """Wait up to `seconds` for background commands. After a reminder, servers no longer count."""
         assert self._background is not None
+        if self._is_read_only:
+            return []
         servers = _RUNNING not in self._reminded
         while (found := self._background.commands(servers=servers, group=group)) and seconds > 0:
             self._context.wait(POLL_SECONDS)
@@ -168,7 +175,7 @@ class Ending:
         return found
 
     def _changes(self) -> str:
-        return self._worktree.digest_of_changes(self._saved.worktree.base)
+        return "" if self._is_read_only else self._worktree.digest_of_changes(self._saved.worktree.base)
 
     def _unseen(self) -> list[Question]:
         handover = self._context.store.handover(self._context.lease.task_id)

@@ -6,7 +6,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -27,7 +27,7 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import REFUSE, Request
 from tessera.swarm.processes import known_secrets
-from tessera.swarm.runners import checkpoint, feedback, lessons, outages, results, task_prompt
+from tessera.swarm.runners import checkpoint, feedback, lessons, outages, results, task_context, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.attempts import Attempts
@@ -45,7 +45,7 @@ from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.swarm.transcript.text_buffer import MARGIN_CHARS
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.user_tasks.calls import CALL_KIND
+from tessera.user_tasks.calls import CALL_KIND, call_in
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 
 PROGRESS_CHARS_MAX: Final = 200
@@ -68,7 +68,7 @@ class Settings:
 class TaskHandler(ABC):
     """Gives each task a branch and a prepared worktree, runs an agent there, and commits the result."""
 
-    rules: ClassVar[str]  # the last section of a task's first prompt
+    rules: ClassVar[task_prompt.Rules]
     continues_work: ClassVar[bool] = True  # the agent can continue from the files of an interrupted attempt
     keeps_worktree: ClassVar[bool] = False  # the worktree stays while the task is parked or released
 
@@ -79,7 +79,7 @@ class TaskHandler(ABC):
         self._chooser = Chooser(settings.limits, settings.spec.resumes, settings.say)
         self._repository = settings.repository
         self._workspaces = settings.workspaces
-        self._has_hinted = False
+        self._say_once = cache(settings.say)
         self._outages = outages.Pauses()
         self._announced: dict[str, str] = {}  # the last question of each running task
         self._attempts = Attempts(
@@ -287,16 +287,14 @@ class TaskHandler(ABC):
             lease = msgspec.structs.replace(
                 lease, children=list(resolution.subtask_results(context.store, lease))
             )
-        request = task_prompt.text_of(split_brief(brief)[0])
-        return task_prompt.first(
-            lease,
-            context.handover,
-            saved.worktree,
-            self.rules,
-            self._block.prompt,
-            situation,
-            self._settings.spec.landing,
+        spec, request = self._settings.spec, task_prompt.text_of(split_brief(brief)[0])
+        sections = [
+            *task_context.earlier_rounds(context),
+            "" if call_in(brief).is_read_only else task_context.other_tasks(context, spec.queues),
             lessons.section(context.store, lease.queue, _title(context), request),
+        ]
+        return task_prompt.first(
+            lease, context.handover, saved.worktree, self.rules, spec, situation, sections
         )
 
     # After the agent has run
@@ -330,9 +328,8 @@ class TaskHandler(ABC):
 
     def _hint_at_sandbox(self, error: str) -> None:
         """Print a hint if `error` suggests that the sandbox caused it. Each worker prints it only once."""
-        if self._workspaces.sandbox is not None and not self._has_hinted and (hint := hint_for(error)):
-            self._has_hinted = True
-            self._settings.say(f"hint: {hint.strip()}")
+        if self._workspaces.sandbox is not None and (hint := hint_for(error)):
+            self._say_once(f"hint: {hint.strip()}")
 
     def _pause_or_fail(
         self, context: Context, saved: Checkpoint, error: str, limit: LimitSignal | None = None

@@ -20,6 +20,11 @@ TOOL: Final = {
                 "type": "string",
                 "description": "Your summary or findings, your question, or why you gave up.",
             },
+            "justification": {
+                "type": "string",
+                "description": "Only if the task requires removing or weakening a test, or changing the"
+                " check: why. A person reads it.",
+            },
         },
         "required": ["outcome", "message"],
     },
@@ -42,6 +47,7 @@ class Report(Struct, frozen=True):
     outcome: Outcome
     message: str = ""
     changes: str = ""  # the digest of the worktree's changes at the time of the report
+    justification: str | None = None  # for changes that the gates would hold back
 
     @property
     def is_success(self) -> bool:

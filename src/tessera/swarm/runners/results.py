@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from typing import Any, Final
 
 import msgspec
 
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
-from tessera.core.safe_text import visible
 from tessera.plans.identity import source_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
@@ -32,7 +30,7 @@ from tessera.swarm.lifecycle.work import (
     title_of,
     work_in,
 )
-from tessera.swarm.runners import commit_check, commit_message
+from tessera.swarm.runners import commit_check, commit_message, ignored_files
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
 from tessera.swarm.runners.commit_hooks import Rejected, RunCommand
 from tessera.swarm.runners.finishing import commit_work
@@ -41,12 +39,6 @@ from tessera.user_tasks.calls import CALL_KIND, JSON_BLOCK, call_in
 from tessera.worker import Context
 
 CHECKPOINT_RESERVE_BYTES: Final = 1_000  # for the short fields that finishing adds
-_IGNORED: Final = "tessera-ignored-at-start"  # in a worktree's git directory
-
-
-def record_ignored_files(worktree: Worktree) -> None:
-    """Record which git-ignored files exist after setup, to tell them apart from the agent's files."""
-    (worktree.git_dir / _IGNORED).write_bytes(os.fsencode("\0".join(worktree.ignored_files())))
 
 
 def finish(
@@ -108,9 +100,9 @@ def finish(
     blockers.resolve(context)
     if commit != place.base:
         _share(repository, context, place.base, commit, title, say)
-    elif not call.is_read_only and (ignored := _new_ignored_files(worktree)):
-        example = visible(ignored[0])
-        say(f"{title}: nothing to land. The worktree has only files that git ignores, such as {example}")
+    if not call.is_read_only and (warning := ignored_files.warning(worktree, place.base, commit)):
+        say(f"warning: {title}: {warning}")
+        context.note(recording.of(context).redact(warning))
     saved.finished = Finished(saved.answer, commit, fitted(message, room), saved.outcome)
     saved.answer = None
     saved.save(context)
@@ -131,8 +123,7 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
         ticks = repository.landing.tick and source_in(lease.brief)
         matters = finished.outcome == "done" or ticks or returned or origin_in(lease.brief)
         if lands and matters and not delivery.is_exempt(store, store.task(lease.task_id)):
-            locks = commit_check.alone_of(store, lease.task_id)
-            landing_tasks.enqueue_landing(store, lease.queue, lease.task_id, title, locks)
+            _enqueue_landing(context)
         elif lands and ticks:
             landing_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, place.base)
         return {"answer": finished.answer, "branch": None, "outcome": finished.outcome}
@@ -142,11 +133,10 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
         place.branch, finished.commit, place.base, tuple(saved.other_bases), includes, finished.message
     )
     if lands:
-        locks = commit_check.alone_of(store, lease.task_id)
-        landing_tasks.enqueue_landing(store, lease.queue, lease.task_id, title, locks)
+        _enqueue_landing(context)
     return output_for(
         git, work, finished.answer, recording.of(context).redact if repository.landing.gates else str
-    )
+    ) | ({"justification": saved.justification} if saved.justification else {})
 
 
 def resubmit(context: Context, returned: Returned) -> dict[str, Any]:
@@ -154,17 +144,17 @@ def resubmit(context: Context, returned: Returned) -> dict[str, Any]:
     store, lease = context.store, context.lease
     earlier = reversed(landing_tasks.lineage_of(store, store.task(lease.task_id)))
     outputs = filter(work_in, (stored_output(store, task.task_id) for task in earlier))
-    title = title_of(context.handover.title, lease.brief) or lease.task_id
-    locks = commit_check.alone_of(store, lease.task_id)
-    landing_tasks.enqueue_landing(store, lease.queue, lease.task_id, title, locks)
+    _enqueue_landing(context)
     work = {name: getattr(returned, name) for name in Work.__struct_fields__}
     return next(outputs, None) or {"answer": returned.summary, **work}
 
 
-def _new_ignored_files(worktree: Worktree) -> list[str]:
-    record = worktree.git_dir / _IGNORED
-    known = set(os.fsdecode(record.read_bytes()).split("\0")) if record.exists() else set()
-    return [name for name in worktree.ignored_files() if name not in known]
+def _enqueue_landing(context: Context) -> None:
+    store, lease = context.store, context.lease
+    title = title_of(context.handover.title, lease.brief) or lease.task_id
+    landing_tasks.enqueue_landing(
+        store, lease.queue, lease.task_id, title, commit_check.alone_of(store, lease.task_id)
+    )
 
 
 def _share(

@@ -5,16 +5,16 @@ from __future__ import annotations
 import json
 import textwrap
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from tessera.plans.identity import SOURCE
 from tessera.queue.models import Handover, Lease, Outcome
-from tessera.swarm import blockers, gates
-from tessera.swarm.config import Landing
+from tessera.swarm import gates
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.lifecycle.origin import ORIGIN
-from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
+from tessera.swarm.lifecycle.work import Cause, split_brief, title_of, work_in
 from tessera.swarm.permissions.rules import TOOL_SERVER
+from tessera.swarm.spec import WorkerSpec
 from tessera.user_tasks.acceptance import REPORT
 from tessera.user_tasks.calls import CALL, call_in
 
@@ -22,19 +22,26 @@ OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
 DONE: Final = "DONE"
 COMMANDS_STOPPED: Final = "Any commands that you left running were stopped, so their files may be incomplete."
 _PLACE: Final = """\
-You work alone, in a git worktree of your own: {path}, on the branch {branch}.
+You have a git worktree of your own: {path}, on the branch {branch}.
 Change files only there. You need not commit: Tessera commits the remaining changes when you finish.
+Other tasks may change the same files meanwhile, so avoid unrelated edits.
 Files that git ignores are discarded. If one belongs to the result, add it with `git add --force`.
 Never add an ignored file that was there when you started, such as `.env`.
 Do not push, switch branches or use `git stash`.
 If git rejects a commit because files belong to another task, undo your changes to those files.
 Remove your scratch files, such as logs and backups, before you finish.
 {landing}"""
+_READ_ONLY: Final = """\
+You have a temporary git worktree: {path}. You may run commands there. Any changes are discarded.
+"""
+_ASKING: Final = """\
+Decide details yourself, and state your assumptions. Ask a person only if the task and the repository
+do not settle a choice, and a wrong guess would waste the work or be hard to undo.
+"""
 _TOOLS: Final = """\
 The MCP server `{server}` has tools for this task ({task_id}):
 - `note` leaves a note for others.
-- `ask` asks a person a question while you continue. The task cannot finish before they answer.
-- `park` suspends your work until a person answers.
+- `overview` lists the queue's tasks. The work of a `done` task may not be merged yet.
 - `split` divides this task into smaller tasks.
 - `match_reflex`, `search_nouns` and `read_noun` look up saved procedures, failed tasks and shared documents.
 """
@@ -56,10 +63,28 @@ _KEPT: Final = "Your worktree has the earlier work on this task, and what has la
 _RESTARTED: Final = """\
 Your worktree starts from the current target branch. Earlier work on this task may be in it, or may have been
 reverted: check with `git log`."""
-FOR_COMMANDS: Final = _PLACE + _COMMAND_END
-FOR_AGENTS: Final = _PLACE + _TOOLS + REMINDER
-FOR_LIVE_SESSIONS: Final = (
-    FOR_AGENTS + "\nA person may talk to you here. The task stays yours until you report."
+
+
+class Rules(NamedTuple):
+    """The templates for the last section of a task's first prompt."""
+
+    writing: str
+    read_only: str
+
+
+FOR_COMMANDS: Final = Rules(
+    _PLACE + _ASKING + _COMMAND_END,
+    _READ_ONLY + "Print your findings. If you cannot, end with a line that starts with `NEED INPUT:` and asks"
+    " a question, or with `FAILED:` and gives the reason.",
+)
+FOR_AGENTS: Final = Rules(
+    _PLACE + _TOOLS + _ASKING + REMINDER,
+    _READ_ONLY + "As your last action, call the `report` tool of `{server}` with the outcome `done` and your"
+    " findings, `need_input` and a question, or `gave_up` and the reason.\n"
+    "If you do not have that tool, end your message with a line that is only `DONE`.",
+)
+FOR_LIVE_SESSIONS: Final = Rules(
+    *(f"{text}\nA person may talk to you here. The task stays yours until you report." for text in FOR_AGENTS)
 )
 
 
@@ -67,19 +92,24 @@ def first(
     lease: Lease,
     handover: Handover,
     place: TaskBranch,
-    rules: str,
-    preamble: str,
+    rules: Rules,
+    spec: WorkerSpec,
     situation: Sequence[str],
-    landing: Landing,
-    lessons: str,
+    sections: Sequence[str],
 ) -> str:
     """Return the first prompt that an agent receives for a task.
 
-    `preamble` is the `prompt` setting from `swarm.toml`, which goes at the top. `situation` has paragraphs
-    about the worktree's state, and the instructions and messages. `lessons` is the section on similar work.
+    `situation` has paragraphs about the worktree's state, and the instructions and messages. `sections` has
+    further background, such as earlier answers and similar work.
     """
     brief, returned = split_brief(lease.brief)
-    parts = [preamble, f"# Your task: {title_of(handover.title, brief) or lease.task_id}", text_of(brief)]
+    call, title = call_in(brief), title_of(handover.title, brief) or lease.task_id
+    # The text of a plan's item starts with a copy of its title. Any other text is the user's own.
+    text = text_of(brief).removeprefix(f"{title}\n\n" if SOURCE in brief else "")
+    parts = [spec.agents.prompt if spec.agents else "", f"# Your task: {title}", text]
+    if call.is_read_only and (work := work_in(call.after)) and work.base:
+        span = f"{work.base[:12]}..{'HEAD' if work.commit == place.base else work.commit[:12]}"
+        parts.append(f"Your worktree has the work that this task is about: `git diff {span}` shows it.")
     parts += [request for request in returned.requests if request != returned.why] if returned else []
     if returned is not None and returned.cause == Cause.REDO:
         parts += [returned.why, _KEPT if returned.branch else _RESTARTED]
@@ -88,31 +118,39 @@ def first(
             "This task was done before, and your worktree has that work. But the work could not be merged."
             f" Fix this problem:\n\n{returned.why}"
         )
-    if earlier := call_in(brief).prompts:
+    if earlier := call.prompts:
         parts.append(
             quoted("This follows earlier requests, whose work your worktree has:", "\n\n".join(earlier))
         )
-    parts += situation
-    # Indenting keeps an agent's note from passing for a person's message.
-    if notes := ["\n    ".join(note.text.splitlines()) for note in handover.notes if note.kind != "message"]:
-        parts.append("# Notes from others\n\n" + bullets(notes))
-    if answers := [
-        f"{asked.question}\n  Answer: {_as_text(asked.answer)}"
-        for asked in handover.questions
-        if asked.answered_at and not asked.withdrawn_at and blockers.kind_of(asked) is None
-    ]:
-        parts.append("# Answered questions\n\n" + bullets(answers))
-    parts += _outcomes("Results of this task's subtasks", lease.children)
-    parts += _outcomes("Results of the tasks that this one depends on", lease.dependencies)
-    check = f"Your work is merged only if this check passes: `{landing.check}`\n" if landing.check else ""
-    rules = rules.format(
-        landing=check + (f"{gates.RULES}\n" if landing.gates else ""),
+    template = rules.read_only if call.is_read_only else rules.writing
+    how = template.format(
+        landing=_landing_rules(spec),
         path=place.path,
         branch=place.branch,
         task_id=lease.task_id,
         server=TOOL_SERVER,
     )
-    return "\n\n".join(part for part in [*parts, lessons, f"# How you work\n\n{rules}"] if part)
+    parts += [
+        *situation,
+        section(
+            "Notes from others", (indented(note.text) for note in handover.notes if note.kind != "message")
+        ),
+        section("Results of this task's subtasks", map(_result, lease.children)),
+        section("Results of the tasks that this one depends on", map(_result, lease.dependencies)),
+        *sections,
+        f"# How you work\n\n{how}",
+    ]
+    return "\n\n".join(filter(None, parts))
+
+
+def _landing_rules(spec: WorkerSpec) -> str:
+    lines = (
+        spec.workspace.setup and "The project's setup command, which installs dependencies, has already run.",
+        spec.landing.check
+        and f"Run the check before you report. Your work is merged only if it passes: `{spec.landing.check}`",
+        spec.landing.gates and gates.RULES,
+    )
+    return "".join(f"{line}\n" for line in lines if line)
 
 
 def resumed(news: Sequence[str]) -> str:
@@ -131,6 +169,8 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
         f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
     )
     if returned is None:  # a workflow's follow-up
+        if call_in(lease.brief).is_read_only:
+            worktree = "Your worktree was created again at the same path."
         return "\n\n".join([text_of(lease.brief), worktree, *situation, "Report the outcome as before."])
     ending = "Make these changes, and report the outcome as before."
     return "\n\n".join(
@@ -152,7 +192,7 @@ def text_of(brief: dict[str, Any]) -> str:
     """Format `brief`, the task's input, as text, omitting metadata about its source plan or issue."""
     is_report = brief.get(REPORT) is True
     hidden = (SOURCE, ORIGIN, CALL, REPORT) if is_report else (SOURCE, ORIGIN, CALL)
-    text = _as_text({name: value for name, value in brief.items() if name not in hidden})
+    text = as_text({name: value for name, value in brief.items() if name not in hidden})
     return f"{text}\n\nThis task asks for a report. Put it in your final message." if is_report else text
 
 
@@ -171,14 +211,21 @@ def last_line(answer: str) -> str:
     return answer.rstrip().rpartition("\n")[2].lstrip(" *`_#")
 
 
-def _outcomes(heading: str, outcomes: Iterable[Outcome]) -> list[str]:
-    items = [
-        f"{task.task_id} ({task.state}): {_as_text(task.output)[:OUTPUT_CHARS_MAX]}" for task in outcomes
-    ]
-    return [f"# {heading}\n\n{bullets(items)}"] if items else []
+def section(heading: str, items: Iterable[str]) -> str:
+    """Format items as a Markdown list under a heading. Return an empty string if there are none."""
+    return f"# {heading}\n\n{listed}" if (listed := bullets(items)) else ""
 
 
-def _as_text(document: Any) -> str:
+def indented(text: str) -> str:
+    """Indent an agent's text as a list item, which keeps it from passing for a person's message."""
+    return "\n    ".join(text.splitlines())
+
+
+def _result(task: Outcome) -> str:
+    return f"{task.task_id} ({task.state}): {as_text(task.output)[:OUTPUT_CHARS_MAX]}"
+
+
+def as_text(document: Any) -> str:
     """Format a JSON value for a prompt: a string unchanged, anything else as indented JSON.
 
     An object with a single field is replaced by that field's value.

@@ -40,6 +40,7 @@ class ToolSocket:
     Attributes:
         path: The socket's path.
         access: Read access to the socket's directory, to be granted to the agent's sandbox.
+        requests: Handles what the agent sends.
         command: What the agent program runs as its MCP server: a script that forwards stdio to the socket.
     """
 
@@ -51,7 +52,7 @@ class ToolSocket:
         self.access = Access(read=(directory,))
         relay = shutil.copyfile(tools_relay.__file__, directory / "relay.py")
         self.command = [os.path.realpath(sys.executable), "-I", "-S", str(relay), str(self.path)]
-        self._requests = ToolRequests()
+        self.requests = ToolRequests()
         self._connections = 0
         self._closed = asyncio.Event()
         self._listener = socket.socket(socket.AF_UNIX)
@@ -75,11 +76,11 @@ class ToolSocket:
         Outside the `with` block, the tools are still listed, but every call is refused. `on_report`
         receives the calls of the `report` tool.
         """
-        self._requests.context, self._requests.on_report = context, on_report
+        self.requests.context, self.requests.on_report = context, on_report
         try:
             yield
         finally:
-            self._requests.context = self._requests.on_report = None
+            self.requests.context = self.requests.on_report = None
 
     def environment(self, launcher: Launcher, store_env: Mapping[str, str]) -> dict[str, str]:
         """Return the environment variables that an agent's `tessera` and `git` commands need.
@@ -97,7 +98,7 @@ class ToolSocket:
 
     def close(self) -> None:
         """Stop listening and close all connections. A request that has reached the store may still finish."""
-        self._requests.context = None
+        self.requests.context = None
         with suppress(RuntimeError):  # already closed
             self._loop.call_soon_threadsafe(self._closed.set)
 
@@ -117,7 +118,7 @@ class ToolSocket:
         try:
             with suppress(OSError, ValueError, asyncio.CancelledError):
                 while is_admitted and (line := await reader.readline()):
-                    if line.strip() and (response := await self._requests.respond(line)):
+                    if line.strip() and (response := await self.requests.respond(line)):
                         writer.write(response + b"\n")
                         await writer.drain()
                 writer.close()

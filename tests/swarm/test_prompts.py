@@ -1,0 +1,59 @@
+"""Each round's prompt and worktree give the agent what it needs."""
+
+from __future__ import annotations
+
+from tessera.plans.identity import SOURCE
+from tessera.user_tasks.calls import CALL, CALL_KIND
+from tests.swarm.project import AGENT, Project
+from tests.swarm.shell_swarm import QUEUE, Swarm
+from tests.swarm.test_outcomes import answer, prompts
+
+
+def test_later_rounds_get_earlier_answers_and_summaries(project: Project, swarm: Swarm) -> None:
+    rounds = [f"echo {number} > port; echo Summary {number}." for number in range(3)]
+    swarm.task("a", "echo NEED INPUT: Which port?", *rounds)
+    swarm.work()
+    answer(project, "a", "Use 8080.")
+    for other in "xy":
+        swarm.work()
+        project.commit("port", other)
+        swarm.land()
+    swarm.work()
+    for text in ("Which port?", "Use 8080.", "Summary 0.", "Summary 1."):
+        assert swarm.prompts("a")[3].count(text) == 1
+
+
+def test_a_read_only_run_starts_at_the_commit_of_the_work(project: Project, swarm: Swarm) -> None:
+    swarm.task("a", "echo mine > README")
+    swarm.work()
+    work = {name: project.outputs("a")[0][name] for name in ("branch", "commit", "base")}
+    project.commit("README", "conflicting")
+    steps = f"> sh test $(git rev-parse HEAD) = {work['commit']}\n> write scratch 1\n> report no_change Fine."
+    brief = {"prompt": steps, CALL: {"is_read_only": True, "after": work}}
+    project.store.enqueue(queue=QUEUE, kind=CALL_KIND, brief=brief, task_id="review", title="Review")
+
+    swarm.work({"gates": True}, program=AGENT)
+
+    assert [(each["answer"], each["branch"]) for each in project.outputs("review")] == [("Fine.", None)]
+    (prompt,) = prompts(project, "review")
+    assert f"git diff {work['base'][:12]}..HEAD" in prompt
+    assert not [word for word in ("Resolve", "`split`", "commit message") if word in prompt]
+    assert project.branches() == ["main", work["branch"]]
+
+
+def test_the_first_prompt_has_other_tasks_and_one_way_to_ask(project: Project, swarm: Swarm) -> None:
+    project.task("running")
+    project.store.claim(QUEUE, "other")
+    project.task("first", "write a 1")
+    brief = {"do": "Add tax\n\nDetails.", SOURCE: {}}
+    project.store.enqueue(queue=QUEUE, kind="code", brief=brief, task_id="a", title="Add tax")
+    swarm.workspace = {"setup": "true"}
+
+    swarm.work({"check": "make"}, program=AGENT)
+
+    assert "- Add tax (queued)" in prompts(project, "first")[0]
+    prompt = prompts(project, "a")[0]
+    assert "- Do running (running)\n- Do first (not merged yet)" in prompt
+    for text in ("Add tax", "has already run", "Run the check", "`need_input`", "Decide details"):
+        assert prompt.count(text) == 1
+    assert not [text for text in ("`ask`", "`park`", "work alone") if text in prompt]
