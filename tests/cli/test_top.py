@@ -134,8 +134,7 @@ def test_a_pipe_gets_one_snapshot(cli, swarm: Tessera) -> None:
     assert "code 1 0 0 1 0 1.25" in lines
 
 
-def test_status_suggests_resume_for_a_parked_task(cli, swarm: Tessera) -> None:
-    """A question whose task keeps running can be answered only by its id."""
+def test_status_suggests_one_command_for_all_questions(cli, swarm: Tessera) -> None:
     swarm.define_queue("docs")
     swarm.enqueue(queue="docs", kind="report", brief={}, task_id="report-1")
     swarm.claim("docs", "w")
@@ -143,8 +142,16 @@ def test_status_suggests_resume_for_a_parked_task(cli, swarm: Tessera) -> None:
 
     shown = " ".join(cli("status").stdout.split())
 
-    assert "tessera resume report-1 true --park 1 # or false" in shown
-    assert "tessera questions answer q_" in shown
+    assert shown.count("tessera questions answer q_") == 2
+    cli(*re.findall(r"tessera (questions answer \S+ true) # or false", shown)[0].split())
+    assert swarm.task("report-1").state == "ready"
+
+
+def test_the_agents_of_one_worker_have_distinct_names(cli, swarm: Tessera) -> None:
+    swarm.enqueue(queue="code", kind="code", brief={})
+    swarm.claim("code", "claude-1")
+
+    assert re.findall(r"claude-1 #\d", cli("status").stdout) == ["claude-1 #1", "claude-1 #2"]
 
 
 def test_blocked_tasks_share_a_row_and_hide_no_question(cli, swarm: Tessera) -> None:

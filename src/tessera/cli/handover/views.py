@@ -58,8 +58,6 @@ def answer_command(question: models.Question) -> str:
     schema = None if question.answer_schema is None else json_text(question.answer_schema)
     shape = template(schema)
     answer, remark = ("true", "  # or false") if shape == "true|false" else (shlex.quote(shape), "")
-    if question.park is not None and not question.timed_out:
-        return f"tessera resume {shlex.quote(question.task_id)} {answer} --park {question.park}{remark}"
     return f"tessera questions answer {question.question_id} {answer}{remark}"
 
 

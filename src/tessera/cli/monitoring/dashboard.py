@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+import re
 import shlex
 import shutil
 import sys
@@ -218,7 +219,9 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
 
 
 def _without_suffix(row: Row, suffix: str) -> Row:
-    return structs.replace(row, cells=tuple(cell.removesuffix(suffix) for cell in row.cells))
+    return structs.replace(
+        row, cells=tuple(re.sub(rf"{re.escape(suffix)}(?=( #\d+)?$)", "", cell) for cell in row.cells)
+    )
 
 
 def _killed(root: Path | None) -> Iterator[Row]:
@@ -379,11 +382,11 @@ def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) 
     """Yield a row for each leased task and each unresponsive worker. A task's row shows its cost so far."""
     for worker in workers:
         name = worker.worker
-        for task in worker.tasks:
+        for number, task in enumerate(worker.tasks, 1):
             percent = "" if task.fraction is None else f"{task.fraction:.0%} "
             costs = [job.cost_usd for job in store.jobs(task.task_id, limit=PAGE_MAX).jobs]
             cells = (
-                name,
+                f"{name} #{number}" if len(worker.tasks) > 1 else name,
                 _short(task.title or task.kind),
                 _age(task.claimed_at, now_us),
                 _short(percent + (task.progress or "")),
