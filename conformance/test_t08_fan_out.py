@@ -127,6 +127,19 @@ def test_a_parent_that_died_of_its_children_is_requeued_with_them(bench: Bench, 
     audit(bench)
 
 
+def test_a_handled_child_is_not_requeued_with_its_parent(bench: Bench) -> None:
+    """The parent's failure lists it in `handled`."""
+    queue = bench.queue()
+    parent = bench.enqueue(queue)
+    a, b = fan_out(bench, bench.claim(queue), "ab")
+    kill(bench, queue, "a")
+    kill(bench, queue, "b")
+    kill(bench, queue, "work", {**FAILED_CHILDREN, "handled": [a]})
+
+    assert set(bench.client.requeue_tasks([parent]).requeued) == {parent, b}
+    audit(bench)
+
+
 def test_children_in_other_queues_need_access_or_the_lease(bench: Bench) -> None:
     """A key for the parent's queue alone reads the children only while it holds the parent's lease."""
     queue, other = bench.queue(), bench.queue()

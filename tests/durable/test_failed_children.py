@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
+
 import pytest
 
 import tessera
@@ -98,3 +101,48 @@ def test_an_approval_does_not_cover_a_child_with_new_arguments(store: tessera.Te
     list(iter(app.worker().run_once, None))
 
     assert handle.result(timeout=0) is None
+
+
+@pytest.mark.parametrize(
+    ("way", "retried"),
+    [("gather", "bc"), ("group", "b"), ("sequence", "b"), ("own error", ""), ("collected", "ab")],
+)
+def test_a_handled_failure_is_kept(store: tessera.Tessera, way: str, retried: str) -> None:
+    app, ran = tessera.App(store, queue="q"), []
+
+    @app.task(retries=0)
+    def child(name: str) -> None:
+        ran.append(name)
+        if name != "good":
+            raise ConnectionError
+
+    @app.task(retries=0)
+    async def parent(context: tessera.TaskContext) -> None:
+        async def handles() -> None:
+            with suppress(tessera.TaskFailed):
+                await context.call(child, "a")
+
+        async def fails(name: str) -> None:
+            await context.call(child, name)
+            raise Failed("not approved", retry=False)
+
+        if way == "sequence":
+            await handles()
+            await fails("b")
+        elif way == "group":
+            async with asyncio.TaskGroup() as group:
+                group.create_task(handles())
+                group.create_task(fails("b"))
+        elif way == "collected":
+            await context.map(child, "ab", return_exceptions=True)
+            raise Failed("some have failed", retry=False)
+        await asyncio.gather(handles(), *map(fails, retried or ["good"]))
+
+    handle = parent.enqueue()
+    list(iter(app.worker().run_once, None))
+    for _ in range(2):
+        ran.clear()
+        store.requeue(store.task(handle.task_id, follow=True).task_id)
+        list(iter(app.worker().run_once, None))
+
+        assert sorted(ran) == list(retried)

@@ -107,7 +107,7 @@ class DryRun:
         """Return the problem that a worker with this code would have with a task, if any."""
         with suppress(NotFound):  # it has ended and was removed
             view = self._store.task(task.task_id)
-            if view.state in _UNFINISHED and (found := self._find_problem(view)):
+            if view.state in (*_UNFINISHED, task.state) and (found := self._find_problem(view)):
                 return Problem(task.task_id, task.title, task.kind, *found, _NEXT_STEPS[found[0]])
         return None
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from tessera.core.errors import TaskFailed, TesseraError
+from tessera.core.names import CALL_KIND
 from tessera.durable.dispatch import Dispatcher
 from tessera.durable.errors import (
     ApprovalTimeout,
@@ -23,11 +24,13 @@ from tessera.durable.errors import (
 from tessera.durable.execution import Execution
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import CONTINUED, digest
+from tessera.durable.history.log import Record
 from tessera.durable.inputs.display import both_values
 from tessera.durable.pauses import leaves
 from tessera.durable.stored.exceptions import text_of
-from tessera.durable.waits.kinds import Children, Wait
+from tessera.durable.waits.kinds import Children, Wait, describe_brief
 from tessera.worker import reports
+from tessera.worker.children import causes
 from tessera.worker.guarded_tasks import as_failure
 from tessera.worker.outcomes import Failed, Suspend
 
@@ -64,13 +67,9 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     if calls.is_plain:
         return execution.result, execution.error
     if isinstance(changed := execution.interruption, CodeChanged) and execution.mismatch:
-        key, now = execution.mismatch
-        if (was := await execution.journal.recorded_input(key)) and (
-            values := both_values(was, now, changed.difference)
-        ):
-            execution.interruption = CodeChanged(
-                execution.held.lease.task_id, f"{changed.difference}. {values}"
-            )
+        with suppress(TesseraError):  # a child may have been removed
+            difference = await _describe_change(execution, *execution.mismatch, changed.difference)
+            execution.interruption = CodeChanged(execution.held.lease.task_id, difference)
     if execution.policy.is_dry_run:
         return None, execution.interruption or _unexpected_error(execution) or EndOfHistory()
     if calls.assumed_patches or isinstance(execution.result, ContinueAsNew):
@@ -79,6 +78,19 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     with suppress(*(() if error is None else (TesseraError,))):  # the function's own error is more useful
         await execution.journal.flush()
     return result, error
+
+
+async def _describe_change(execution: Execution, replaced: Record, now: str | None, difference: str) -> str:
+    """Add the old and the new value to a `difference`, and name an agent's call by its title."""
+    was, store = None, execution.held.link.store
+    if replaced.name == CALL_KIND and replaced.start:
+        child = await store.task(replaced.start.output[0])
+        call = f"the agent call {(await store.handover(child.task_id)).title!r} ({child.task_id})"
+        was, difference = describe_brief(child.brief), f"{call} has changed since an earlier attempt"
+    elif now and replaced.end:
+        was = await execution.journal.recorded_input(replaced.end.key)
+    values = was and now and both_values(was, now, "" if replaced.name == CALL_KIND else difference)
+    return f"{difference}. {values}" if values else difference
 
 
 async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
@@ -185,12 +197,32 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
         return await calls.waits.suspension(siblings, until_all=True), None
     if history.results and not (execution.has_run_step or history.setbacks or isinstance(error, Failed)):
         error.add_note(_REPLAY_NOTE.format(held.lease.task_id))
+    held.handled_children = _handled_children(execution, error)
     history.withdraw(history.setbacks & ~_unrelated_timeouts(execution, error) | _outdated_waits(execution))
     if history.has_progressed and held.lease.failures:
         await calls.waits.send(reset_failures=True)
         held.lease = structs.replace(held.lease, failures=0)
     history.append(events.AttemptFailed())
     return None, error
+
+
+def _handled_children(execution: Execution, error: BaseException) -> tuple[str, ...]:
+    """Return the ids of the failed children that cannot have led to `error`, or to another branch's error.
+
+    Either a later effect relies on such a failure, or only branches that raised nothing have seen it.
+    """
+    behind = list(causes(error))
+    blamed = 0 if any(id(each) in execution.escaped for each in behind) else execution.root.observe()
+    for _, seen in execution.escaped.values():
+        blamed |= seen
+    blamed = blamed & execution.history.setbacks | sum(
+        {each.bit for each in _entries_behind(execution, execution.error or error)}
+    )
+    return tuple(
+        failure.task_id
+        for failure, entry in execution.errors.values()
+        if isinstance(failure, TaskFailed) and not entry.bit & blamed
+    )
 
 
 async def _running_children(calls: Dispatcher) -> list[Wait]:

@@ -87,7 +87,7 @@ class Execution:
         unawaited: The error for a call that was discarded without `await`, or None.
         needs_cleanup: True if the function tried to start a step or a wait while it was being unwound.
         redone: The changes to their inputs that were repeated for steps in threads, by position.
-        mismatch: The key of the entry whose step now has other inputs, and a description of these.
+        mismatch: The first recorded call that was replaced, and a description of the new call's inputs.
         running: The steps whose functions are running, with their asyncio tasks.
         lines: The steps that wait for limits, by their resources.
         awaits_limit: True if the task is being suspended while a step waits for a limit.
@@ -97,10 +97,11 @@ class Execution:
         skippable: The clean-up calls that return None if they are postponed, instead of raising.
         collected: The failures after which a loop has only moved on to its next items.
         errors: The exceptions that the function has received from its calls, by id.
+        escaped: The exceptions that have ended branches, by id, with what the first such branch had seen.
     """
 
     replay: Replay
-    mismatch: tuple[str, str] | None = None
+    mismatch: tuple[Record, str | None] | None = None
     awaits_limit = False
     result: Any = None
     error: BaseException | None = None
@@ -127,6 +128,7 @@ class Execution:
         self.skippable: set[Call] = set()
         self.stalls = StallGuard(worker, self.submit)
         self.errors: dict[int, tuple[BaseException, Entry]] = {}
+        self.escaped: dict[int, tuple[BaseException, int]] = {}
         self.sleeps: list[Call] = []  # those that follow an open setback
         self.elapsed_us = self.held.link.runtime.elapsed_us
         self._start_us = self.elapsed_us()
@@ -198,8 +200,8 @@ class Execution:
     def replace(self, replaced: Record, call: Call) -> None:
         """Let a call run in place of a recorded one if the task allows that, or else raise `CodeChanged`."""
         if self.policy.on_change != "rerun":
-            if replaced.end and replaced.name == call.name and (text := call.describe_inputs()):
-                self.mismatch = self.mismatch or (replaced.end.key, text)
+            inputs = call.describe_inputs() if replaced.name == call.name else None
+            self.mismatch = self.mismatch or (replaced, inputs)
             self.changed(self.replay.describe_change(call, replaced))
         self.replay.diverge(replaced)
         self.emit(replaced.identity.key, replaced.name, None)

@@ -43,3 +43,10 @@ class SavedState(Row, frozen=True):
     checkpoints: int
     has_steps: int
     step_blobs: int
+
+
+class LastOutput(Row, frozen=True):
+    """The output of the failure that made a task dead."""
+
+    serial: int
+    output: str

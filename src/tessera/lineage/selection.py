@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, json
 from msgspec.structs import replace
 
 from tessera.access import grants
@@ -165,7 +165,8 @@ class Selection:
     def add_needed_children(self) -> None:
         """Also select the children that must run again when their parent is requeued.
 
-        - If the parent died because children failed, select all its dead and cancelled children.
+        - If the parent died because children failed, select its dead and cancelled children, except those
+          whose failure it has handled.
         - Otherwise select the children that were cancelled because the parent died or was cancelled.
         """
         parents = list(self.selected.values())
@@ -177,7 +178,10 @@ class Selection:
                 for link in parent.prerequisites
                 if link.is_child
                 and link.task.state in FAILED
-                and (parent.source.serial in blaming or _cancelled_together(parent.source, link.task))
+                and (
+                    _is_blamed(link.task, blaming.get(parent.source.serial))
+                    or _cancelled_together(parent.source, link.task)
+                )
             ]
             self._load(child.serial for child, _ in children)
             origin = self.links.lineages.origin
@@ -198,14 +202,15 @@ class Selection:
         """
         return self._without_prerequisite() | self._left_behind()
 
-    def _died_of_children(self, parents: Iterable[Selected]) -> set[int]:
+    def _died_of_children(self, parents: Iterable[Selected]) -> dict[int, set[str]]:
+        """Map each parent that died of its children to the ids of those whose failure it has handled."""
         serials = [
             each.source.serial for each in parents if each.source.state == DEAD and each.source.children
         ]
-        if not serials:
-            return set()
-        rows = self._tx.all("died_with_output", serials=json_text(serials), output=json_text(FAILED_CHILDREN))
-        return {row.value for row in rows}
+        start = json_text(FAILED_CHILDREN).removesuffix("}")
+        rows = self._tx.all("died_with_output", serials=json_text(serials), start=start) if serials else []
+        listed = {row.serial: json.decode(row.output).get("handled", []) for row in rows}
+        return {serial: set(map(str, ids)) for serial, ids in listed.items() if isinstance(ids, list)}
 
     def _without_prerequisite(self) -> dict[str, str]:
         origin = self.links.lineages.origin
@@ -295,6 +300,10 @@ def _warning(waiter: TaskRow, requeued_id: str) -> str:
         f"Task {waiter.task_id} is already {STATES[waiter.state]} and will not get the new result of "
         f"{requeued_id}.{advice}"
     )
+
+
+def _is_blamed(child: TaskRow, handled: set[str] | None) -> bool:
+    return handled is not None and child.task_id not in handled
 
 
 def _cancelled_together(parent: TaskRow, child: TaskRow) -> bool:

@@ -61,10 +61,10 @@ select r.serial as value from json_each(:serials) j cross join results r on r.se
 where r.ok = 1 and r.output = '';
 
 -- name: died_with_output
--- row: Scalar
--- List the tasks in `serials` (a JSON array) that a failed result with this output dead-lettered.
-select r.serial as value from json_each(:serials) j cross join results r on r.serial = j.value
-where r.state = 4 and r.output = :output;
+-- row: LastOutput
+-- List the tasks in `serials` (a JSON array) that a failed result dead-lettered whose output starts with `start`.
+select r.serial, r.output from json_each(:serials) j cross join results r on r.serial = j.value
+where r.state = 4 and substr(r.output, 1, length(:start)) = :start;
 
 -- name: inherit_checkpoints
 -- Give each successor in `task_ids` (a JSON array) its predecessor's checkpoint.

@@ -38,11 +38,11 @@ select r.serial as value from results r
 where r.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and r.ok = 1 and r.output = '';
 
 -- name: died_with_output
--- row: Scalar
--- List the tasks in `serials` (a JSON array) that a failed result with this output dead-lettered.
-select r.serial as value from results r
+-- row: LastOutput
+-- List the tasks in `serials` (a JSON array) that a failed result dead-lettered whose output starts with `start`.
+select r.serial, r.output from results r
 where r.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
-  and r.state = 4 and r.output = :output;
+  and r.state = 4 and substr(r.output, 1, length(:start)) = :start;
 
 -- name: inherit_checkpoints
 -- Give each successor in `task_ids` (a JSON array) its predecessor's checkpoint.

@@ -16,7 +16,6 @@ from tessera.core import errors
 from tessera.core.canonical_json import canonical, receipt_hash
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.model_documents import encode_with_models
-from tessera.core.names import FAILED_CHILDREN
 from tessera.core.runtime import Runtime
 from tessera.queue.models import Lease, Receipt
 from tessera.triage.causes import truncate_error
@@ -349,7 +348,9 @@ class Attempt:
             text = tracebacks.formatted(traced)
             why += tracebacks.advice(text)
             await self.held.store_traceback(text)
-        output = FAILED_CHILDREN if children.caused(error, self.held.lease) else None
+        output = (
+            children.blame(self.held.handled_children) if children.caused(error, self.held.lease) else None
+        )
         return replace(await self._submit_failure(why, retry=retry, output=output), traceback=text)
 
     async def _submit_failure(self, why: str, *, retry: bool = True, output: Any = None) -> Report:

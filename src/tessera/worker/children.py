@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import NotFound, TaskFailed
-from tessera.core.limits import LEASE_OUTPUTS_BYTES_MAX
+from tessera.core.limits import LEASE_OUTPUTS_BYTES_MAX, OUTPUT_BYTES_MAX
+from tessera.core.names import FAILED_CHILDREN
 from tessera.queue.models import Lease, Outcome
 from tessera.worker.outcomes import Failed
 
@@ -51,6 +52,12 @@ def caused(error: BaseException, lease: Lease) -> bool:
     if isinstance(error, Failed) and not error.retry and error.__cause__ is None:
         return any(child.state in ("dead", "cancelled") for child in lease.children)
     return any(isinstance(each, TaskFailed) for each in causes(error))  # it may have ended during this lease
+
+
+def blame(handled: Sequence[str]) -> Mapping[str, object]:
+    """Return the output of a failure after which a requeue runs the failed children, except `handled`."""
+    output = {**FAILED_CHILDREN, "handled": list(handled)}
+    return output if handled and len(msgspec.json.encode(output)) <= OUTPUT_BYTES_MAX else FAILED_CHILDREN
 
 
 def causes(error: BaseException) -> Iterator[BaseException]:

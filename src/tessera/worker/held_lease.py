@@ -83,9 +83,11 @@ class HeldLease:
         is_patient: Retry requests for as long as an outage lasts, instead of until the lease expires.
             This does not apply to a program's result, whose loss `tessera work` reports in its exit code.
         will_retry: Set for a durable task. Tells whether an error after so many failures leads to a retry.
+        handled_children: The ids of the failed children that have no part in a durable task's failure.
     """
 
     is_patient = False
+    handled_children: tuple[str, ...] = ()
     will_retry: Callable[[BaseException, float], bool] | None = None
 
     def __init__(self, link: Link, lease: models.Lease, slot: Slot | None = None) -> None:

@@ -105,5 +105,7 @@ class Branches:
     def _finished(self, task: Task) -> None:
         branch = self.by_task.pop(task)
         self._execution.labels.pop(branch.label, None)
+        if (error := task._exception) is not None:  # `exception()` would mark it as read
+            self._execution.escaped.setdefault(id(error), (error, branch.observe()))
         branch.finish(task)
         self.on_finish()

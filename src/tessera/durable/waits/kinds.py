@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from tessera import models
@@ -14,7 +15,7 @@ from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
 from tessera.durable.history.log import History, Record
-from tessera.durable.inputs import Inputs
+from tessera.durable.inputs import Inputs, display
 from tessera.library import Tessera
 
 REJECTED: Final = "\n\nThe previous answer was not accepted: "
@@ -161,6 +162,10 @@ class Children(Wait):
             record.end = record.end if all(record.end.output) else None
         return super().adopt(record, history)
 
+    def describe_inputs(self) -> str | None:
+        """Return the input of an only child for people to read."""
+        return describe_brief(self.specs[0]["brief"]) if len(self.specs) == 1 else None
+
     def conclude(self, outcomes: Mapping[str, Any]) -> None:
         """Set the wait's outcome from those of its children, by id."""
         listed = [outcomes[each] for each in self.ids]
@@ -169,6 +174,11 @@ class Children(Wait):
 
     def _describe(self, event: events.Started, execution: Execution) -> dict[str, Any]:
         return {"output": self.ids}
+
+
+def describe_brief(brief: dict[str, Any]) -> str | None:
+    """Return a child's input as JSON without secrets. Its first field is the first to be compared."""
+    return display.describe(partial(dict), dict(reversed(brief.items())))
 
 
 def child_outcome(child: models.ChildResult) -> dict[str, Any]:

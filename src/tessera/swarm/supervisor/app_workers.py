@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing
+from typing import Any, Final
 
 import msgspec
 
 from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
+from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.supervised_process import Part
 from tessera.durable import App, Task
+from tessera.durable.dry_run import DryRun, ReadOnlyTransport, unfinished
 from tessera.library import Tessera
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.runners.programs import TESSERA
+from tessera.triage.models import FoundTask
+
+REPLAY_SECONDS: Final = 30
 
 
 class AppWorkers:
@@ -53,7 +59,10 @@ class AppWorkers:
         )
 
     def start(self, store: Tessera, say: Callable[[str], object], runtime: Runtime) -> list[str]:
-        """Create and return the app's queues. Start the workflow, or continue it. A dead one is retried."""
+        """Create and return the app's queues. Start the workflow, or continue it. A dead one is retried.
+
+        Raise `InvalidRequest` if the app's code no longer fits an unfinished workflow.
+        """
         with self._app.using(store):
             self._app.setup()
             if self.task is not None:
@@ -62,10 +71,14 @@ class AppWorkers:
                         file.write(runtime.new_id("t_").encode())
                 self.task_id = self._file.read_text()
                 if self.task.options(task_id=self.task_id).enqueue(**self._arguments).state() == "dead":
-                    store.requeue(store.task(self.task_id, follow=True).task_id)
-                say(f"running {self.task.name} as the task {store.task(self.task_id, follow=True).task_id}")
-            else:
-                say(f"waiting for these tasks to be enqueued or scheduled: {', '.join(self._app.tasks)}")
+                    dead = store.task(self.task_id, follow=True).task_id
+                    self._replay(store, store.find_tasks(id_prefix=dead, limit=1).tasks, say)
+                    store.requeue(dead)
+        self._replay(store, unfinished(store, self._app.queues), say)
+        if self.task is not None:
+            say(f"running {self.task.name} as the task {store.task(self.task_id, follow=True).task_id}")
+        else:
+            say(f"waiting for these tasks to be enqueued or scheduled: {', '.join(self._app.tasks)}")
         return self._app.queues
 
     def has_ended(self, store: Tessera) -> bool:
@@ -79,10 +92,31 @@ class AppWorkers:
             show(msgspec.json.encode(store.result(task.task_id, timeout=0)).decode())
         elif task.state != "cancelled":
             problem = f"failed: {task.last_error}" if task.state == "dead" else "has not finished."
-            return (
-                f"{task.kind} {problem}\nRun this command again to continue with its finished work. To start"
-                f" afresh, first delete {self._file}"
-                + ("" if task.state == "dead" else f" and cancel {task.task_id}")
+            has_changed = "reuse_changed=True" in problem  # that error has its own advice
+            again = "" if has_changed else "Run this command again to continue with its finished work. "
+            return f"{task.kind} {problem}\n{again}To start afresh, first delete {self._file}" + (
+                "" if task.state == "dead" else f" and cancel {task.task_id}"
             )
         self._file.unlink(missing_ok=True)
         return None if task.state == "done" else f"{task.kind} was cancelled: {task.cancel_reason}"
+
+    def _replay(self, store: Tessera, tasks: Iterable[FoundTask], say: Callable[[str], object]) -> None:
+        """Raise `InvalidRequest` if a task's calls have changed, or it would fail and cancel its children."""
+        own = (each for each in tasks if not each.task_id.startswith(CLEANUP_PREFIX))
+        read_only = Tessera(ReadOnlyTransport(store.door))
+        with self._app.using(read_only), closing(DryRun(self._app, REPLAY_SECONDS)) as run:
+            for problem in filter(None, map(run.check, own)):
+                task = store.task(problem.task_id)
+                is_at_work = any(
+                    store.task(each, follow=True).state not in ENDED_STATES for each in task.children
+                )
+                if problem.code == "not_checked":
+                    say(f"warning: could not check {task.task_id} against the current code: {problem.reason}")
+                elif problem.code == "code_changed" or (is_at_work and problem.code != "unknown_task"):
+                    steps = [] if task.state == "dead" else [f"run `tessera cancel {task.task_id} REASON`"]
+                    steps += [f"delete {self._file}"] if self.task else []
+                    raise InvalidRequest(
+                        f"{task.kind} ({task.task_id}) cannot continue with this code: {problem.reason}\n"
+                        "No agent was started, and nothing was cancelled. Choose one:\n"
+                        f"- Undo the edit.\n- {problem.next_step}\n- To start afresh, {' and '.join(steps)}"
+                    )
