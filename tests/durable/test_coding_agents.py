@@ -146,3 +146,12 @@ def test_mistakes_are_explained():
         run(blocking)
     with pytest.raises(AssertionError, match="pass `fake_agent`"):
         run(lands_a_report)
+
+
+def test_follow_ups_and_landings_take_a_title():
+    async def flow(context):
+        for name, title in (("a", None), ("b", "Repair\nb")):
+            work = await (await coder.run(f"Reproduce {name}")).follow_up("Fix it", title=f"Fix {name}")
+            assert await work.land(title=title) == await work.land(title="Too late")
+
+    assert run(flow, fake_agent="Done.").landed == ["Fix a", "Repair b"]

@@ -1,6 +1,7 @@
 """Durable workflows call the swarm's agents, and decide what lands."""
 
 import json
+import re
 import shlex
 from pathlib import Path
 from types import SimpleNamespace
@@ -115,6 +116,47 @@ def test_the_budget_and_a_cancellation_reach_the_agents(project, tmp_path):
     ) == [*["cancelled"] * 3, "done"]
     assert not project.running()
     assert "first.txt" not in project.files()
+
+
+EDITED = """
+import asyncio, tessera
+app, coder = tessera.App(queue="workflows"), tessera.CodingAgent("fixes")
+
+@app.task
+async def flow():
+    draft, _ = await asyncio.gather(coder.run("Reproduce\\n> write a 1\\n> say Tested."), coder.run("Other"))
+    fix = await coder.run("Fix\\n> write a 2\\n> say Fixed.", after=draft)
+    return await (await fix.follow_up("> write a 3\\n> say Tidied.")).land(title="Repair a")
+"""
+
+
+def test_an_edited_workflow_is_refused_and_loses_nothing(project, tmp_path):
+    store, file = project.store, tmp_path / "edited.py"
+    command = ("up", "--app", f"{file}:flow")
+    project.write_config(landing={"strategy": "rebase"})
+    file.write_text(EDITED)
+    store.pause_queue("fixes")
+    with project.start(*command) as swarm:
+        until(lambda: store.tasks(state="waiting").tasks, "the calls")
+        swarm.terminate()
+        swarm.communicate()
+    store.resume_queue("fixes")
+    before = store.tasks().tasks
+
+    for old, new, reason in (
+        ("write a 1", "write b 10", r"agent call 'Reproduce.*prompt was .*write a 1.* is now .*write b 10"),
+        ("asyncio.gather", "gather", "raises NameError"),
+    ):
+        file.write_text(EDITED.replace(old, new))
+        output = project.run(*command, code=1)
+        assert re.search(reason, output), output
+        assert "command again" not in output
+        assert store.tasks().tasks == before
+
+    file.write_text(EDITED.replace("Tidied", "Cleaned"))  # this call has not started
+    output = project.run(*command)
+    assert len(set(re.findall(r"started: Fix.*", output))) == 2
+    assert project.git("log", "-1", "--format=%B").startswith("Repair a\n\nTested.\n\nFixed.\n\nCleaned.\n")
 
 
 def test_a_budget_counts_the_tokens_of_a_run_that_never_ends(project):

@@ -76,7 +76,7 @@ def test_failures_and_send_backs_move_down_the_list(project: Project, tmp_path: 
         worker.run(drain=True)
     assert [model for model, _ in logged(project, "again1:hard")] == ["large", "scripted"]
     assert trailers(project, "hard") == ["Agent: first", "Model: large"]
-    assert trailers(project, "again1:hard") == ["Agent: other", "Model: scripted"]
+    assert trailers(project, "again1:hard") == [*trailers(project, "hard"), "Repaired-By: other (scripted)"]
     assert trailers(project, "easy") == ["Agent: first", "Model: small"]
     assert [job.model for job in project.store.jobs("hard").jobs] == ["large"]
     assert switches(messages) == [

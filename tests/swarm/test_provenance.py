@@ -264,7 +264,7 @@ def test_people_and_the_reported_model_are_named(
         repository.remote.fetch("main")
         signer.record(candidate, Landed(merged, "main", "b", pull_request=record["url"], head=head))
         output = cli.run("verify", merged)
-        assert "Model        reported-model" in output
+        assert "Repaired by  sh (reported-model)" in output
         return [line.split(maxsplit=1)[1] for line in output.splitlines() if "Contributor" in line]
 
     assert contributors(commit(own, earlier, "Revise\n\nTask: a")) == ["Bob <bob@example.org>"]

@@ -169,11 +169,11 @@ class Work(Generic[Output]):
         return int(self.origin.get("unpriced", 0))
 
     @overload
-    async def follow_up(self, prompt: str) -> Work[str]: ...
+    async def follow_up(self, prompt: str, *, title: str | None = None) -> Work[str]: ...
     @overload
-    async def follow_up(self, prompt: str, *, output: type[T]) -> Work[T]: ...
+    async def follow_up(self, prompt: str, *, output: type[T], title: str | None = None) -> Work[T]: ...
     @_must_be_awaited
-    async def follow_up(self, prompt: str, *, output: Any = str) -> Work[Any]:
+    async def follow_up(self, prompt: str, *, output: Any = str, title: str | None = None) -> Work[Any]:
         """Give the same conversation another prompt, with the files as this work left them.
 
         If the conversation is not available or has moved on, a new one gets the earlier prompts too.
@@ -181,6 +181,7 @@ class Work(Generic[Output]):
         Args:
             prompt: What the agent should do next.
             output: The type of the result. Default: the answer as text.
+            title: The task's title and the subject of the whole change. Default: this work's title.
 
         Returns:
             New work that includes this work. Land only the last one.
@@ -188,7 +189,9 @@ class Work(Generic[Output]):
         Raises:
             TaskFailed: The agent gave up or failed in each attempt, was cancelled, or gave no valid output.
         """
-        return await _run(self.origin["queue"], self.origin["title"], prompt, output, self._next_call())
+        return await _run(
+            self.origin["queue"], title or self.origin["title"], prompt, output, self._next_call()
+        )
 
     @_must_be_awaited
     async def check(self) -> Check:
@@ -204,11 +207,14 @@ class Work(Generic[Output]):
         return Check(**await self._in_landing_queue(CHECK_KIND, "Check", brief))
 
     @_must_be_awaited
-    async def land(self) -> str | None:
+    async def land(self, *, title: str | None = None) -> str | None:
         """Land this work through the gates, the review and the merge queue or a pull request.
 
         If the work conflicts, fails the check or needs changes, it goes back to the agent first. Calling
         this again lands nothing twice.
+
+        Args:
+            title: The subject of the commit, and the title of a pull request. Default: this work's title.
 
         Returns:
             The commit on the target branch. None if that branch needed no change, which a person must accept
@@ -220,13 +226,16 @@ class Work(Generic[Output]):
         if call_in(self.origin["brief"]).is_read_only:
             raise Failed(f"{self.origin['title']!r} was read-only, so it has nothing to land", retry=False)
         async with _LANDING.setdefault((id(_context()), self.task_id), asyncio.Lock()):
-            return await self._land()
+            return await self._land(shortened(title or "", 2 * TITLE_CHARS))
 
-    async def _land(self) -> str | None:
-        origin, task_id = self.origin, self.task_id
+    async def _land(self, title: str) -> str | None:
+        chosen = {"title": title} if title else {}  # an empty one would change the input of recorded calls
+        origin, task_id = self.origin | chosen, self.task_id
         while True:
             landing_id = derived_id("land", task_id)
-            result = await self._in_landing_queue(LANDING_KIND, "Land", {"task": task_id}, task_id=landing_id)
+            result = await self._in_landing_queue(
+                LANDING_KIND, "Land", {"task": task_id, **chosen}, task_id=landing_id
+            )
             match stored.outcome_in(result):
                 case stored.Landed(commit):
                     return commit
@@ -242,8 +251,8 @@ class Work(Generic[Output]):
                     return None
 
     async def _in_landing_queue(self, kind: str, verb: str, brief: Any, **fields: str) -> Any:
-        queue, title = self.origin["queue"] + LANDING_QUEUE_SUFFIX, f"{verb}: {self.origin['title']}"
-        return await _child(kind, queue, title, brief, **fields)
+        title = f"{verb}: {brief.get('title', self.origin['title'])}"
+        return await _child(kind, self.origin["queue"] + LANDING_QUEUE_SUFFIX, title, brief, **fields)
 
     def _next_call(self) -> Call:
         """Return the options of a call that continues this work and its conversation."""

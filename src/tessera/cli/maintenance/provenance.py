@@ -105,6 +105,8 @@ def _details(signed: Signed) -> Iterator[tuple[str, str | None]]:
     yield "Pull request", facts.pull_request
     yield "Agent", facts.agent
     yield "Model", facts.model
+    yield from (("Continued by", name) for name in facts.continued_by)
+    yield from (("Repaired by", name) for name in facts.repaired_by)
     yield from (("Contributor", name) for name in facts.contributors)
     yield "Source", facts.source
     yield "Left out", facts.left_out

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.swarm.attestation import contributors, statement
@@ -14,10 +13,9 @@ from tessera.swarm.landing import advances
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Landed
-from tessera.swarm.lifecycle.work import Cause, Work, split_brief, stored_output, work_in
+from tessera.swarm.lifecycle.work import Work, stored_output, work_in
 from tessera.swarm.review import approvals
-from tessera.swarm.runners import checkpoint
-from tessera.swarm.runners.commit_message import trailers_of
+from tessera.swarm.runners import authorship
 from tessera.swarm.transcript import recording
 
 
@@ -45,7 +43,8 @@ def collect(repository: Repository, candidate: Candidate, landed: Landed, now: s
     span = ("--topo-order", commit, f"^{base}") if base else ("--max-count=1", commit)
     (_, tree), *others = map(str.split, git.text("log", "--format=%H %T", *span, "--").splitlines())
     task, source = _earlier_round(git, candidate, landed) if landed.left_out else (candidate.task, work)
-    agent, model = _author(store, task, source) if task and source else (None, None)
+    parts = authorship.contributions(store, task, stored_output(store, task.task_id) or {}) if task else []
+    author, continued_by, repaired_by = authorship.roles(parts)
     predicate = Predicate(
         method,
         landed.into,
@@ -54,8 +53,10 @@ def collect(repository: Repository, candidate: Candidate, landed: Landed, now: s
         commits=tuple(other for other, _ in others),
         source=source.commit if source and not candidate.is_unchanged else None,
         receipt=_receipt(store, task) if task else None,
-        agent=agent,
-        model=model,
+        agent=author.agent,
+        model=author.model,
+        continued_by=continued_by,
+        repaired_by=repaired_by,
         contributors=contributors.of(repository, candidate, landed, base) if landed.head and base else (),
         check=check,
         ci=tuple(run for run in runs if not run.tree),
@@ -95,24 +96,6 @@ def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[Task
         if work and landed.head and landed_as(git, work.commit, landed.head, *work.bases):
             return task, work
     return None, None
-
-
-def _author(store: Tessera, task: TaskView, work: Work) -> tuple[str | None, str | None]:
-    """Return the names of the agent program and the model that produced `work`.
-
-    The names are read from the task's checkpoint if possible. The commit's trailers are only a fallback,
-    because a git hook can rewrite them. A model that was not configured is taken from the reported usage.
-    """
-    for earlier in reversed(tasks.lineage_of(store, task)):
-        if (returned := split_brief(task.brief)[1]) and returned.cause == Cause.RESUMED:  # no agent has run
-            task = earlier
-    if saved := checkpoint.read(store.handover(task.task_id).checkpoint):
-        jobs = store.jobs(task.task_id, limit=PAGE_MAX).jobs
-        return saved.program, saved.model or (
-            jobs[-1].model if jobs and jobs[-1].model != saved.program else None
-        )
-    trailers = dict(trailers_of(work.message))
-    return trailers.get("Agent"), trailers.get("Model")
 
 
 def _receipt(store: Tessera, task: TaskView) -> Receipt | None:

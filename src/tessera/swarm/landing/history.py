@@ -13,7 +13,14 @@ from tessera.swarm.git.worktree import SIGNING_SECONDS, Worktree
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.lifecycle.work import Cause
-from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS, compose, trailers_of, with_trailers
+from tessera.swarm.runners.commit_message import (
+    INTERIM_SUBJECTS,
+    compose,
+    trailers_of,
+    with_subject,
+    with_trailers,
+    without_ci_markers,
+)
 
 FILES_SHOWN_MAX: Final = 50
 
@@ -62,23 +69,25 @@ class History:
         tree, message = worktree.git.text("write-tree"), message_of(candidate)
         included = [c for c in work.includes if c not in squashed and not self._git.is_ancestor(c, onto)]
         sources = [(provenance.SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
-        if strategy in (None, "merge") and not squashed and self._is_signed_enough(onto, work.commit):
+        if strategy in (None, "merge") and not squashed and self._can_keep_commits(onto, work.commit):
             subject = "" if strategy else f"Merge {work.branch}\n\n"
             tip = self.commit(tree, [onto, work.commit], subject + message)
         elif tree == self._git.tree(onto):
             return onto
         else:
             trailers = [*trailers_of(message), *sources]
+            # The first commits of repaired work did not work, and one title needs one commit.
+            is_one_commit = candidate.causes or "title" in candidate.context.lease.brief
             rebased = (
                 self._rebase(worktree, onto, f"{start}..{work.commit}", tree, trailers)
-                if strategy == "rebase" and not candidate.causes  # its first commits did not work
+                if strategy == "rebase" and not is_one_commit
                 else None
             )
             tip = rebased or self.commit(tree, [onto], with_trailers(message, sources))
         if (worktree.path / submodules.FILE).exists():
             worktree.reset(tip)
-            if why := submodules.check_out(worktree, onto):
-                return NeedsChanges(why)
+            if problem := submodules.check_out(worktree, onto):
+                return NeedsChanges(problem)
         return tip
 
     def commit(
@@ -92,7 +101,7 @@ class History:
     ) -> str:
         """Write a commit and return its id. It is signed if the user's settings ask for that."""
         args = ["commit-tree", tree, *(word for parent in parents for word in ("-p", parent))]
-        stdin = message.encode(errors="replace").replace(b"\0", b"")
+        stdin = without_ci_markers(message).encode(errors="replace").replace(b"\0", b"")
         if sign and self._signs:
             try:
                 return self._git.text(*args, "--gpg-sign", stdin=stdin, env=env, timeout=SIGNING_SECONDS)
@@ -104,13 +113,13 @@ class History:
                 self._say(f"warning: commits land unsigned, because git cannot sign them: {error}")
         return self._git.text(*args, "--no-gpg-sign", stdin=stdin, env=env)
 
-    def _is_signed_enough(self, onto: str, commit: str) -> bool:
-        """Return True if signing is off, or if every commit in `onto..commit` is signed."""
+    def _can_keep_commits(self, onto: str, commit: str) -> bool:
+        """Return True unless a commit in `onto..commit` switches CI off, or lacks a required signature."""
         self.check_signer(onto)
-        if not self._signs:
-            return True
-        commits = self._git.fields("rev-list", "--header", f"{onto}..{commit}", "--")
-        return all("\ngpgsig" in text.partition("\n\n")[0] for text in commits)
+        return all(
+            text == without_ci_markers(text) and (not self._signs or "\ngpgsig" in text.partition("\n\n")[0])
+            for text in self._git.fields("rev-list", "--header", f"{onto}..{commit}", "--")
+        )
 
     def _rebase(
         self, worktree: Worktree, onto: str, commits: str, tree: str, trailers: Sequence[tuple[str, str]]
@@ -162,7 +171,9 @@ def message_of(candidate: Candidate) -> str:
     """Return the commit message to use when merging `candidate`, an agent's finished branch.
 
     If the agent stored no message, as in older releases, one is composed from the task's title and the
-    agent's final reply.
+    agent's final reply. A title that a workflow has given to `land` replaces the subject.
     """
     answer = str(candidate.output.get("answer") or "")
-    return candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.task.task_id)])
+    message = candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.task.task_id)])
+    title = candidate.context.lease.brief.get("title")
+    return without_ci_markers(with_subject(message, title) if title else message)

@@ -19,6 +19,7 @@ from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.lifecycle import checkpoint, delivery, resolution, tasks
+from tessera.swarm.lifecycle.listing import with_id
 from tessera.swarm.lifecycle.outcomes import (
     Accepted,
     Landed,
@@ -293,4 +294,5 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
         with suppress(TesseraError):
             costs += [job.cost_usd for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs]
     cost = total_text(f", ${sum(filter(None, costs)):,.2f}", costs.count(None)) if any(costs) else ""
-    return f"landed: {candidate.title} ({files:,} file{'' if files == 1 else 's'}{cost})"
+    title = with_id(candidate.title, candidate.task)
+    return f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"

@@ -8,15 +8,17 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
+from tessera.core.names import CALL_KIND
 from tessera.core.paging import all_pages
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
+from tessera.queue.models import Lease, TaskView
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import title_of
 from tessera.triage.models import FoundTask
 
 TITLE_CHARS: Final = 100
+ID_CHARS: Final = 10
 
 
 def tasks_in(store: Tessera, queue: str, state: str) -> Iterator[TaskView]:
@@ -29,6 +31,12 @@ def find_all(store: Tessera, queue: str, **filters: Any) -> Iterator[FoundTask]:
     """Yield all tasks of a queue that match the filters of `find_tasks`, oldest first."""
     for page in all_pages(store.find_tasks, queue=queue, sort="oldest", limit=PAGE_MAX, **filters):
         yield from page.tasks
+
+
+def with_id(title: str, task: TaskView | Lease) -> str:
+    """Add the start of the task's id to the title of a workflow's call, since many calls share a title."""
+    short_id = landing_tasks.original_id(task.task_id)[:ID_CHARS]
+    return f"{title} [{short_id}]" if task.kind == CALL_KIND else title
 
 
 def read_title(store: Tessera, task_id: str) -> str:

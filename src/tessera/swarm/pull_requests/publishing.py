@@ -30,6 +30,7 @@ from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.addressing import ACCEPT, PREFIX
 from tessera.swarm.pull_requests.visit import Visit
 from tessera.swarm.review import approvals
+from tessera.swarm.runners import authorship
 from tessera.swarm.runners.commit_message import compose, summary_of, trailers_of
 from tessera.swarm.runners.task_costs import used_by
 
@@ -132,7 +133,10 @@ def _message_of_fix(visit: Visit) -> str:
     # Commit conventions, which CI may enforce, often apply to the start of the subject.
     prefix = _SUBJECT_PREFIX.match(message)
     subject = prefix[0] + purpose if prefix else purpose[0].upper() + purpose[1:]
-    return compose(subject, [str(visit.candidate.output.get("answer") or "")], trailers_of(message))
+    own = authorship.contributions(visit.context.store, visit.candidate.task, visit.candidate.output)[-1]
+    names = {"Agent": own.agent, "Model": own.model, "Continued-By": None, "Repaired-By": None}
+    trailers = [*(each for each in trailers_of(message) if each[0] not in names), *names.items()]
+    return compose(subject, [str(visit.candidate.output.get("answer") or "")], trailers)
 
 
 def report_round(visit: Visit, seen: Activity) -> None:

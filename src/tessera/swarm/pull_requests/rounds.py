@@ -17,6 +17,7 @@ from tessera.swarm.pull_requests.addressing import ACCEPT, PREFIX, RETRY
 from tessera.swarm.pull_requests.ci import Problem
 from tessera.swarm.pull_requests.reconcile import Progress
 from tessera.swarm.pull_requests.visit import Visit
+from tessera.swarm.runners.authorship import RESOLVES_CONFLICTS
 
 ANSWER_SCHEMA: Final = {"enum": [RETRY, ACCEPT]}
 CONFLICT: Final = "it conflicts with the target"
@@ -25,7 +26,7 @@ QUEUE: Final = "CI has failed in the merge queue"
 FREE_REPLIES_MAX: Final = 10  # further replies count as rounds, which ends a dialogue with an auto-responder
 NOTICES_MAX: Final = 3  # about comments that arrive after the last round
 _PURPOSES: Final = {
-    CONFLICT: "resolve conflicts",
+    CONFLICT: RESOLVES_CONFLICTS,
     CHECK: "fix the check",
     QUEUE: "fix CI",
     ci.FAILED: "fix CI",

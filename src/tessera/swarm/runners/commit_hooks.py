@@ -10,7 +10,7 @@ Only these two hooks are run, because a hook such as `post-commit` might push or
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +23,7 @@ from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.processes.launcher import CommandResult
-from tessera.swarm.runners.commit_message import SUBJECT_HINT
+from tessera.swarm.runners.commit_message import SUBJECT_HINT, with_subject
 from tessera.worker import Failed
 from tessera.worker.program import CANNOT_RUN
 
@@ -71,8 +71,10 @@ class CommitHooks:
         path = self._directory / hook
         return self._repository.landing.hooks is not False and path.is_file() and os.access(path, os.X_OK)
 
-    def run(self, message: str) -> str:
+    def run(self, message: str, subjects: Iterable[str]) -> str:
         """Run the hooks on the task's change. Return the commit message, which they may have edited.
+
+        If `commit-msg` rejects the message, it is tried with each of the other `subjects`.
 
         Files that the hooks fix are left staged. Raise `Rejected` if a hook rejects the change. Raise
         `Blocked` if a hook is broken and fails even without the change.
@@ -80,17 +82,22 @@ class CommitHooks:
         if not self.has_any():
             return message
         agent = self._worktree.agent
-        agent.write(_MESSAGE, message.encode(errors="replace"))
         with self._worktree.staged_since(self._place.base):
             failure = self._failure_of("pre-commit")
             if self._stage_fixes() and failure is not None:  # some formatters fail when they fix a file
                 failure = self._failure_of("pre-commit")
             if failure is not None:
                 self._reject("pre-commit", failure, is_broken=self._fails_without_change(failure))
-            if (failure := self._failure_of("commit-msg", str(agent.path / _MESSAGE))) is not None:
+            failure = self._objection_to(message)
+            if failure and all(self._objection_to(with_subject(message, each)) for each in subjects):
                 self._reject("commit-msg", failure, is_broken=failure.code in CANNOT_RUN, hint=SUBJECT_HINT)
+                return message
         edited = untrusted_files.read(agent.path, _MESSAGE, ref_files.TEXT_BYTES_MAX)
         return message if edited is None else edited.decode(errors="replace")
+
+    def _objection_to(self, message: str) -> CommandResult | None:
+        self._worktree.agent.write(_MESSAGE, message.encode(errors="replace"))
+        return self._failure_of("commit-msg", str(self._worktree.agent.path / _MESSAGE))
 
     def _failure_of(self, hook: str, *args: str) -> CommandResult | None:
         if not self.runs(hook):

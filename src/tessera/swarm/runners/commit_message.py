@@ -16,6 +16,12 @@ SUBJECT_HINT: Final = (
 )
 INTERIM_SUBJECTS: Final = ("Unfinished: ", "Unfinished work ")  # of Tessera's commits that only save work
 _SUBJECT: Final = re.compile(r"^[ *`]*Subject:[ *]*(\S.{0,200}?)[ *`]*$\n?", re.MULTILINE)
+# Such as [skip ci], [actions skip], [no ci], GitHub's trailer skip-checks, and Azure's ***NO_CI***.
+_SERVICE: Final = r"(?:ci|actions|azp|azpipelines|azurepipelines|appveyor|netlify|travis(?:[ -]?ci)?)"
+_CI_MARKER: Final = re.compile(
+    rf"\[\s*(?:(?:skip|no)[\s_-]*{_SERVICE}|{_SERVICE}[\s_-]*skip)\s*\]|skip-checks\s*:|\*{{3}}NO_CI\*{{3}}",
+    re.IGNORECASE,
+)
 _TRAILER_BLOCK: Final = re.compile(r"\n\n(?:[\w-]+: .*\n?)+\Z")
 
 
@@ -25,11 +31,26 @@ def compose(title: str, answers: Sequence[str], trailers: Iterable[tuple[str, st
     There are several answers, oldest first, if the agent has revised its work. A trailer without a value is
     omitted.
     """
-    subjects = [subject for text in answers for subject in _SUBJECT.findall(text)]
+    subjects = [subject for text in answers for subject in subjects_in(text)]
     summaries = dict.fromkeys(_SUBJECT.sub("", summary_of(text)).strip() for text in answers)
     paragraphs = [subjects[-1] if subjects else title, *filter(None, summaries)]
     # Tessera's trailers get their own paragraph, even if the summary ends in lines such as "Tests: 3 passed".
-    return "\n\n".join([*paragraphs, "\n".join(_lines(trailers))]).rstrip() + "\n"
+    return without_ci_markers("\n\n".join([*paragraphs, "\n".join(_lines(trailers))]).rstrip() + "\n")
+
+
+def subjects_in(answer: str) -> list[str]:
+    """Return the subjects that an agent has chosen in its final answer."""
+    return _SUBJECT.findall(answer)
+
+
+def with_subject(message: str, subject: str) -> str:
+    """Replace the first line of a commit message."""
+    return without_ci_markers(subject) + "\n" + message.partition("\n")[2]
+
+
+def without_ci_markers(text: str) -> str:
+    """Reword the markers with which a commit message switches CI off: "[skip ci]" becomes "(skip ci)"."""
+    return _CI_MARKER.sub(lambda marker: f"({marker[0].strip('[]*:')})", text)
 
 
 def summary_of(answer: str) -> str:

@@ -13,13 +13,15 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.lifecycle.work import title_of
-from tessera.swarm.runners import commit_check, squashing
+from tessera.swarm.runners import authorship, commit_check, squashing
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.commit_hooks import CommitHooks, Rejected, RunCommand
+from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS, subjects_in
 from tessera.worker import Context, Failed
 
 MEGABYTE: Final = 1_000_000
 FILES_SHOWN_MAX: Final = 20
+SUBJECTS_TRIED_MAX: Final = 10
 
 
 def commit_work(
@@ -64,16 +66,40 @@ def commit_work(
         title = title_of(context.handover.title, lease.brief) or lease.task_id
         say(f"warning: {title}: the result does not include the work that the agent left {where}")
     hooks = CommitHooks(repository, worktree, place, run, say)
+    subjects = _other_subjects(worktree, saved, context) if hooks.runs("commit-msg") else []
     has_committed = worktree.commit(message, sign=repository.signs, is_staged=bool(files))
     if worktree.head() == place.base:
         return message
     is_squashed = squashing.drop_unchecked_history(repository, worktree, saved, hooks.runs("pre-commit"))
     _reject_copied_files(worktree, place.base)
     _reject_large_files(worktree, place.base, repository.landing.max_file_mb)
-    final = hooks.run(message)
+    final = hooks.run(message, subjects)
     if is_squashed or final != message or (hooks.has_any() and worktree.staged_files()):
         worktree.commit(final, sign=repository.signs, amend=has_committed or is_squashed)
     return final
+
+
+def _other_subjects(worktree: Worktree, saved: Checkpoint, context: Context) -> list[str]:
+    """Return the subjects that agents have given this change, starting with that of its earlier round."""
+    log = (
+        "log",
+        "-z",
+        "--reverse",
+        "--ignore-missing",
+        "--no-merges",
+        "--first-parent",
+        "--format=%s",
+        "HEAD",
+    )
+    own = worktree.git.fields(
+        *log, *(f"^{commit}" for commit in (saved.worktree.base, *saved.includes)), "--"
+    )
+    subjects = [
+        each
+        for each in (authorship.earlier_subject(context, saved), *own)
+        if each and not each.startswith(INTERIM_SUBJECTS)
+    ]
+    return subjects[:SUBJECTS_TRIED_MAX] + subjects_in(saved.answer or "")[-1:]
 
 
 def _require_finished(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:

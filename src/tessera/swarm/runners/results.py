@@ -30,12 +30,12 @@ from tessera.swarm.lifecycle.work import (
     title_of,
     work_in,
 )
-from tessera.swarm.runners import commit_check, commit_message, ignored_files
+from tessera.swarm.runners import authorship, commit_check, ignored_files
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
 from tessera.swarm.runners.commit_hooks import Rejected, RunCommand
 from tessera.swarm.runners.finishing import commit_work
 from tessera.swarm.transcript import recording
-from tessera.user_tasks.calls import CALL_KIND, JSON_BLOCK, call_in
+from tessera.user_tasks.calls import call_in
 from tessera.worker import Context
 
 CHECKPOINT_RESERVE_BYTES: Final = 1_000  # for the short fields that finishing adds
@@ -60,21 +60,12 @@ def finish(
     """
     lease = context.lease
     title = title_of(context.handover.title, lease.brief) or lease.task_id
-    returned = split_brief(lease.brief)[1]
-    trailers = [
-        ("Task", (returned and returned.task) or lease.task_id),
-        ("Agent", saved.program),
-        ("Model", saved.model),
-    ]
     call = call_in(lease.brief)
-    summaries = [call.summary, returned.summary if returned else "", answer]
-    if lease.kind == CALL_KIND:
-        summaries = [JSON_BLOCK.sub("", text) for text in summaries]
-    message = commit_message.compose(title, summaries, trailers)
     saved.answer = saved.report = None
     room = max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
     place, saved.answer = saved.worktree, fitted(answer, room)  # the message gets the other half
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
+    message = authorship.message(context, saved, title, answer)
     try:
         if call.is_read_only:
             worktree.repair_link()

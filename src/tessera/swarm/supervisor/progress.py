@@ -15,7 +15,7 @@ from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.lifecycle.listing import TITLE_CHARS, read_title
+from tessera.swarm.lifecycle.listing import TITLE_CHARS, read_title, with_id
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.spec import WorkerSpec
 from tessera.worker import Context, Release, Report, reports
@@ -48,7 +48,7 @@ class TaskProgress:
 
         async def watched(lease: Lease, context: Context) -> Any:
             title = shortened(title_of(context.handover.title, lease.brief) or lease.task_id, TITLE_CHARS)
-            self._titles[lease.task_id] = title
+            self._titles[lease.task_id] = title = with_id(title, lease)
             open_kinds = {blockers.kind_of(one) for one in context.handover.questions if not one.answered_at}
             if open_kinds <= {None, blockers.Kind.DEPENDENCY}:  # a blocked task is retried every few seconds
                 has_only_waited = bool(lease.dependencies) and context.handover.checkpoint is None
