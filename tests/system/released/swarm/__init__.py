@@ -1,0 +1,1 @@
+"""A swarm that a release left half finished."""
