@@ -85,6 +85,18 @@ def test_a_pull_request_whose_changes_are_undone_needs_acceptance(
     assert reported.of_queue(project.store, QUEUE)[0].status == "finished without changes"
 
 
+def test_a_pull_request_that_loses_its_code_needs_acceptance(
+    project: Project, swarm: ForgeSwarm, cli: InProcess
+) -> None:
+    swarm.landing["gates"] = True
+    swarm.task("a", "echo pass > a.py; echo A >> README", "rm a.py")
+    pull = swarm.reach("a", "CI")
+    swarm.team.finish_ci(head(swarm, pull), passed=False)
+    swarm.run_until(lambda: project.store.questions(open=True).questions)
+    cli.run("accept", "a", "--refuse")
+    swarm.run_until(lambda: swarm.team.pull(pull["number"])["state"] == "closed")
+
+
 def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     project: Project, swarm: ForgeSwarm, lossy: LossyProxy, cli: InProcess
 ) -> None:

@@ -290,7 +290,7 @@ class TaskHandler(ABC):
         spec, request = self._settings.spec, task_prompt.text_of(split_brief(brief)[0])
         sections = [
             *task_context.earlier_rounds(context),
-            "" if call_in(brief).is_read_only else task_context.other_tasks(context, spec.queues),
+            "" if call_in(brief).is_read_only else task_context.other_tasks(context),
             lessons.section(context.store, lease.queue, _title(context), request),
         ]
         return task_prompt.first(
@@ -327,7 +327,7 @@ class TaskHandler(ABC):
             self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
 
     def _hint_at_sandbox(self, error: str) -> None:
-        """Print a hint if `error` suggests that the sandbox caused it. Each worker prints it only once."""
+        """Print a hint if `error` suggests that the sandbox caused it. Each worker prints it once."""
         if self._workspaces.sandbox is not None and (hint := hint_for(error)):
             self._say_once(f"hint: {hint.strip()}")
 

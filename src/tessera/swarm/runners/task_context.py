@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -39,19 +38,19 @@ def earlier_rounds(context: Context) -> list[str]:
     ]
 
 
-def other_tasks(context: Context, queues: Iterable[str]) -> str:
-    """Return the prompt's section on the other tasks in `queues` whose work may land first."""
-    own, items = tasks.original_id(context.lease.task_id), []
-    for queue in queues:
-        for name, state, label in (
-            (queue, "leased", "running"),
-            (queue, "ready", "queued"),
-            *((tasks.queue_for(queue), each, "not merged yet") for each in ("leased", "ready", "waiting")),
-        ):
-            with suppress(Forbidden, NotFound, ScopeDenied):
-                items += [
-                    f"{shortened(task.title.removeprefix(tasks.TITLE_PREFIX), TITLE_CHARS)} ({label})"
-                    for task in context.store.overview(name, state, limit=TASKS_PER_STATE_MAX).tasks
-                    if tasks.original_id(task.task_id) != own
-                ]
-    return section("Other tasks, which are not yours to do", dict.fromkeys(items))
+def other_tasks(context: Context) -> str:
+    """Return the prompt's section on the other tasks of the queue whose work may land first."""
+    queue, own, items = context.lease.queue, tasks.original_id(context.lease.task_id), []
+    for name, state, label in (
+        (queue, "leased", "running"),
+        (queue, "ready", "queued"),
+        *((tasks.queue_for(queue), each, "not merged yet") for each in ("leased", "ready", "waiting")),
+    ):
+        with suppress(Forbidden, NotFound, ScopeDenied):
+            items += [
+                f"{shortened(task.title.removeprefix(tasks.TITLE_PREFIX), TITLE_CHARS)} ({label})"
+                for task in context.store.overview(name, state, limit=TASKS_PER_STATE_MAX).tasks
+                if tasks.original_id(task.task_id) != own
+            ]
+    # In some agent programs, `@` attaches a file.
+    return section("Other tasks, which are not yours to do", dict.fromkeys(items)).replace("@", "")

@@ -19,6 +19,7 @@ from tessera.core import untrusted_files
 from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
 from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes.included_files import make_parents
@@ -63,7 +64,7 @@ def copy(repository: Repository, worktree: Worktree) -> None:
         _replace(area / "CLAUDE.md", b"\n\n".join(_instructions(checkout.root, area, tracked)))
 
     copies = {
-        name: _read(checkout.root / name)
+        name: content_of(checkout.root / name)
         for name in _untracked_extensions(checkout)
         if not os.path.lexists(worktree.path / name)
     }
@@ -122,7 +123,7 @@ def _instructions(root: Path, state: Path, tracked: set[str]) -> Iterator[bytes]
         if state.is_relative_to(directory) or directory == Path.home():
             continue
         for name in _INSTRUCTIONS:
-            if not (directory == root and name in tracked) and (content := _read(directory / name)):
+            if not (directory == root and name in tracked) and (content := content_of(directory / name)):
                 yield content
 
 
@@ -169,18 +170,10 @@ def _extend(document: dict[str, Any], key: str, items: object) -> None:
         document[key] = present + [item for item in items if item not in present]
 
 
-def _read(file: Path) -> bytes:
-    """Return a file's content, or empty bytes if it is missing or unreadable."""
-    try:
-        return file.read_bytes() if file.is_file() else b""
-    except OSError:
-        return b""
-
-
 def _read_json(file: Path) -> dict[str, Any]:
     """Return the JSON object in a file, or an empty one if the file is missing or invalid."""
     try:
-        document = json.loads(_read(file))
+        document = json.loads(content_of(file))
     except ValueError:
         return {}
     return document if isinstance(document, dict) else {}
@@ -197,6 +190,6 @@ def _replace(file: Path, content: bytes) -> None:
     """
     if not content:
         file.unlink(missing_ok=True)
-    elif content != _read(file):  # running sandboxes lose access to a file that is replaced
+    elif content != content_of(file):  # running sandboxes lose access to a file that is replaced
         with atomic_write(file, sync=False) as output:
             output.write(content)
