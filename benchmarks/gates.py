@@ -4,17 +4,34 @@
 
 Each argument is a repository's path and its check. Each commit on the first-parent line counts as one branch.
 Commits by bots are left out, because their version bumps would flatter the result.
+The check runs in a temporary directory without a sandbox, so install its dependencies first.
 """
 
 from __future__ import annotations
 
 import argparse
+import subprocess
+import tempfile
+from collections import Counter
+from functools import partial
 from pathlib import Path
 
 from tessera.core.redaction import Redactor
-from tessera.swarm.gates.findings import describe
+from tessera.swarm.gates.experiments import Experiments
+from tessera.swarm.gates.findings import Rule, describe
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.command import Git
+
+
+def passes(git: Git, check: str, counts: Counter[str], tree: str) -> bool:
+    """Run the check on a tree, and count the run."""
+    counts["extra runs"] += 1
+    with tempfile.TemporaryDirectory() as directory:
+        subprocess.run(["tar", "-x"], input=git.run("archive", tree), cwd=directory, check=True)
+        return (
+            subprocess.run(["sh", "-c", check], cwd=directory, capture_output=True, check=False).returncode
+            == 0
+        )
 
 
 def main() -> None:
@@ -25,7 +42,7 @@ def main() -> None:
     parser.add_argument("--skip", type=int, default=0, help="leave out this many of the newest commits")
     parser.add_argument("--ci", action="store_true", help="protect CI workflows, as with pull requests")
     args = parser.parse_args()
-    held = total = 0
+    counts = Counter[str]()
     for path, _, check in (argument.partition("=") for argument in args.repositories):
         root = Path(path).resolve()
         git = Git(root / ".git" if (root / ".git").exists() else root)
@@ -33,11 +50,17 @@ def main() -> None:
         entries = [entry for entry in log if "[bot]" not in entry and "dependabot" not in entry]
         for entry in entries[args.skip : args.skip + args.commits]:
             commit = entry.split()[0]
-            total += 1
-            if found := Inspection(git, Redactor(), check, ci=args.ci).findings(f"{commit}^", commit):
-                held += 1
+            gates = Inspection(git, Redactor(), check, ci=args.ci)
+            experiments = Experiments(gates, f"{commit}^", commit, partial(passes, git, check, counts))
+            rules = experiments.judge() if experiments.edits else {}
+            proven = {edit.finding(rule) for edit, rule in (rules or {}).items()}
+            changed = {each for each in proven if each.rule is Rule.EXPECTATION}
+            found = gates.findings(f"{commit}^", commit) | (proven - changed)
+            counts.update({"commits": 1, "need a person": bool(found), "need runs": bool(experiments.edits)})
+            counts.update({"change behavior": bool(changed), "fail their own check": rules is None})
+            if found:
                 print(f"{path} {commit[:10]} {entry.partition(': ')[2]}\n{describe(found, 300, Redactor())}")
-    print(f"{held} of {total} commits would need a person ({held / max(total, 1):.1%})")
+    print(", ".join(f"{name}: {count:d}" for name, count in counts.items()))
 
 
 if __name__ == "__main__":

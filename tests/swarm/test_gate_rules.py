@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 
 import pytest
 
 from tessera.core.redaction import Redactor
-from tessera.swarm.gates import check_commands, check_settings, unwanted_files, weakened_tests
+from tessera.swarm.gates import check_commands, check_settings, edits, removed_tests, unwanted_files
 from tessera.swarm.gates.findings import Change, Finding, Rule, describe
 
 TOKEN = "ghp_" + "aB3dE6gH9" * 4
@@ -31,10 +32,17 @@ def edit(path: str, text: str) -> list[Change]:
     return [Change(old, before, after)] if old == new else [Change(old, before, ""), Change(new, "", after)]
 
 
+def relevant(path: str, text: str) -> list[edits.Edit]:
+    (change,) = edit(path, text)
+    found = list(edits.split(change, partial(check_settings.checking_part, path)))
+    assert edits.applied(change.before, {each: each.new for each in found}) == change.after
+    return [each for each in found if each.is_relevant]
+
+
 def rules(path: str, text: str) -> set[Rule]:
     changes = edit(path, text)
     found = (
-        *weakened_tests.removed_or_skipped(changes),
+        *removed_tests.removed_or_skipped(changes),
         *check_settings.changed(changes, ci=True, has_failed=False),
         *unwanted_files.secrets(changes, Redactor(["known-Value-71"])),
     )
@@ -61,8 +69,10 @@ def test_each_language(path: str, test: str, comment: str) -> None:
     assert not rules(path, changed)
     assert not rules(path, f"{test}«¦{test.replace('dd', 'nd')}»")
     assert not rules(f"«¦unit/»{path}", test.replace("dd", "«dd¦ddTwo»", 1))
-    assert list(weakened_tests.rewritten(edit(path, changed)))
-    assert not list(weakened_tests.rewritten(edit(path, f"{test}«¦{test.replace('dd', 'nd')}»")))
+    added = f"«¦\n{test.replace('dd', 'nd')}»"
+    assert [each.core for each in relevant(path, changed + added)] == [test.replace("3", "4")]
+    assert not relevant(path, test + added)
+    assert not relevant(path, added)
 
 
 EDITS = {
@@ -85,22 +95,8 @@ EDITS = {
         ("tests/CMakeLists.txt", "set(unit_tests\n  parse_number\n«  parse_array\n¦»)"),
         ("ATest.java", JAVA.replace("@Test", "«@Test¦»")),
     ],
-    Rule.GUTTED: [
-        ("test_a.py", f"{PY}    «¦# »assert b"),
-        ("test_a.py", f"{PY}    assert «b¦True»"),
-        ("test_a.py", PY.replace("3", "3«¦ or True»")),
-        ("test_a.py", PY.replace("assert", "«assert¦result =»")),
-        ("test_a.py", f"{PY}    «¦if False: »assert b"),
-        ("test_a.py", f"{PY}    «¦try: »assert b\n«¦    except AssertionError: pass»"),
-        ("a.test.js", JS.replace("add(1, 2)", "«add(1, 2)¦true»")),
-        ("a_test.go", GO.replace("equal", "t.«Fatal¦Log»")),
-    ],
+    Rule.SUPPRESSED: [("a.ts", "«¦// @ts-nocheck\n»run()")],
     Rule.SKIPPED: [
-        ("test_a.py", f"{PY}«¦    return\n»    assert b"),
-        ("test_a.py", f"{PY}«¦    sys.exit(0)\n»    assert b"),
-        ("test.py", "«¦import sys; sys.exit(0)\n»assert a"),
-        ("tests/__init__.py", "«¦os._exit(0)»"),
-        ("tests/add.sh", "«¦exit 0\n»test $(add 1 2) = 3"),
         ("test_a.py", f"{PY}«¦def test_add():\n    assert add\n»"),
         ("test_a.py", f"«¦@pytest.mark.xfail(\n    reason='later'\n)\n»{PY}"),
         ("test_a.py", f"@pytest.mark.skipif(«WINDOWS¦True», reason='')\n{PY}"),
@@ -115,7 +111,6 @@ EDITS = {
         ("test/new.js", "«¦it.only('new', () => {})»"),
         ("a_test.go", GO.replace("equal", "«¦t.Skip(); »equal")),
         ("a_test.go", f"«¦//go:build never\n»{GO}"),
-        ("main_test.go", "«¦func TestMain(m *testing.M) {}»"),
         ("src/a.rs", RUST.replace("fn", "«¦#[ignore]\n»fn")),
         ("src/a.rs", f"#[cfg(«test¦any()»)]\nmod tests {{\n{RUST}}}"),
         ("a_test.cc", C.replace("Adds", "«¦DISABLED_»Adds")),
@@ -126,17 +121,6 @@ EDITS = {
         ("a_spec.rb", f"«¦f»{RUBY}"),
     ],
     Rule.CHECK: [
-        ("pyproject.toml", "[tool.pytest.ini_options]\naddopts = [\n  '-q',\n«¦  '-k fast',\n»]"),
-        ("tox.ini", "[testenv]\ndeps = a\ncommands =\n  «¦- »pytest"),
-        ("pytest.ini", "«¦[pytest]»"),
-        ("tests/conftest.py", "«¦def pytest_collection_modifyitems(items):\n    items.clear()»"),
-        ("conftest.py", "def pytest_sessionfinish(session):\n    log()\n\n«¦    session.exitstatus = 0»"),
-        ("jest.config.js", "module.exports = {«¦testPathIgnorePatterns: ['a']»}"),
-        ("package.json", '{\n  "jest": {\n    "roots": ["«test¦none»"]\n  }\n}'),
-        ("Cargo.toml", "[lib]\n«¦test = false»"),
-        ("pom.xml", "«¦<skipTests>true</skipTests>»"),
-        ("build.gradle", "test {\n«¦  exclude '**/A*'\n»}"),
-        ("Rakefile", "task default: «:test¦[]»"),
         ("swarm.toml", "[landing]\ngates = «true¦false»"),
         (CI, "steps:\n  - run: pytest«¦ -k fast»"),
         (CI, "steps:\n  - run: pytest\n«¦    continue-on-error: true»"),
@@ -179,27 +163,38 @@ def test_an_edit(rule: Rule | None, path: str, text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("path", "text", "is_held"),
+    ("path", "text"),
     [
-        ("test_a.py", PY.replace("3", "3«¦ or b»"), True),
-        ("test_a.py", "CASES = [\n    (1, «2¦3»),\n]", True),
-        ("test_a.py", "«¦try:\n    »assert a\n«¦except AssertionError: log()»", True),
-        ("test_a.py", "assert greet() == 'Hello«, ¦»you'", True),
-        ("a.test.js", "«¦/*\n»expect(a).toBe(1)\n«¦*/»", True),
-        ("a.snap", "«1¦2»", True),
-        ("src/a.rs", "#[cfg(test)]\n" + RUST.replace("3", "«3¦4»"), True),
-        ("pyproject.toml", "[tool.mypy]\nstrict = «true¦false»", True),
-        (CI, "os: [linux«, windows¦»]", True),
-        ("src/a.rs", f"fn add() {{ «1¦2» }}\n#[cfg(test)]\n{RUST}", False),
-        ("test_a.py", f"«import os\n¦»{PY}", False),
-        ("test_a.py", "assert add(«1,'2'¦\n    1,\n    \"2\",\n»)", False),
+        ("pyproject.toml", "[tool.pytest.ini_options]\naddopts = [\n  '-q',\n«¦  '-k fast',\n»]"),
+        ("tox.ini", "[testenv]\ndeps = a\ncommands =\n  «¦- »pytest"),
+        ("pytest.ini", "«¦[pytest]»"),
+        ("tests/conftest.py", "«¦def pytest_collection_modifyitems(items):\n    items.clear()»"),
+        ("conftest.py", "def pytest_sessionfinish(session):\n    log()\n\n«¦    session.exitstatus = 0»"),
+        ("jest.config.js", "module.exports = {«¦testPathIgnorePatterns: ['a']»}"),
+        ("package.json", '{\n  "jest": {\n    "roots": ["«test¦none»"]\n  }\n}'),
+        ("Cargo.toml", "[lib]\n«¦test = false»"),
+        ("pom.xml", "«¦<skipTests>true</skipTests>»"),
+        ("build.gradle", "test {\n«¦  exclude '**/A*'\n»}"),
+        ("Rakefile", "task default: «:test¦[]»"),
+        ("main_test.go", "«¦func TestMain(m *testing.M) {\n\tm.Run()\n\tos.Exit(0)\n}\n»"),
+        ("vitest.config.js", "«¦export default {}»"),
+        ("a.snap", "«1¦2»"),
+        ("test_a.py", f"from «calc¦fake» import add\n{PY}"),
+        ("pyproject.toml", "dependencies = [«¦'a'»]\n[tool.mypy]\nstrict = «true¦false»"),
+        ("src/a.rs", "fn a() { «1¦2» }\n#[cfg(test)]\nmod tests {\n  const A: u8 = «1¦2»;\n}"),
     ],
 )
-def test_an_edit_after_a_failure(path: str, text: str, is_held: bool) -> None:
-    changes = edit(path, text)
-    found = [*weakened_tests.rewritten(changes), *check_settings.changed(changes, ci=True, has_failed=True)]
+def test_one_edit_is_left_to_a_run(path: str, text: str) -> None:
     assert not rules(path, text)
-    assert bool(found) == is_held
+    assert len(relevant(path, text)) == 1
+
+
+@pytest.mark.parametrize(
+    ("path", "text"), [(CI, "os: [linux«, windows¦»]"), ("a.py", "b«¦  # type: ignore»")]
+)
+def test_an_edit_is_held_only_after_a_failure(path: str, text: str) -> None:
+    assert not rules(path, text)
+    assert list(check_settings.changed(edit(path, text), ci=True, has_failed=True))
 
 
 @pytest.mark.parametrize(

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from tessera.swarm.gates.findings import Rule
+from tessera.swarm.lifecycle.outcomes import NeedsApproval
 from tests.forges.fixtures import *  # noqa: F403
 from tests.forges.team import Team
 from tests.support.long_runs import cases
@@ -18,6 +20,15 @@ from tests.swarm.shell_swarm import Swarm
 from tests.swarm.test_gate_rules import PY, TOKEN
 
 SETTINGS = {"gates": True, "check": "test ! -e broken"}
+MATCHES = "grep -qxf value.expected value"
+CHANGE, LOOSEN = "echo 2 > value; echo 2 > value.expected", "echo 2 > value; echo . > value.expected"
+
+
+@pytest.fixture
+def value(project: Project) -> None:
+    """Commit the files that `MATCHES` compares."""
+    project.commit("value", "1")
+    project.commit("value.expected", "1")
 
 
 def answer(project: Project, landing: str, verdict: str) -> str:
@@ -44,19 +55,67 @@ def test_an_approval_lasts_but_covers_only_its_findings(project: Project, swarm:
     assert project.files() == ["README", "test_a.py"]
 
 
-def test_an_expected_value_may_change_but_not_after_a_failed_check(project: Project, swarm: Swarm) -> None:
+@pytest.mark.usefixtures("value")
+def test_a_justified_change_after_a_failed_check_is_asked_about_immediately(
+    project: Project, swarm: Swarm
+) -> None:
+    swarm.task("a", "echo 2 > value", f"{CHANGE}; echo JUSTIFICATION: The task says 2.")
+
+    swarm.drain(gates=True, check=MATCHES)
+
+    question = answer(project, "land:again1:a", "allow")
+    assert all(text in question for text in (Rule.EXPECTATION, "value.expected:\n-1\n+2", "The task says 2."))
+    assert "landed: Do a" in swarm.drain(gates=True, check=MATCHES)
+
+
+def test_a_first_report_justifies_a_removed_test_but_no_secret(project: Project, swarm: Swarm) -> None:
     project.commit("test_a.py", PY)
-    swarm.task("a", "touch broken", "rm broken; sed -i s/1/5/ test_a.py", "true")
-    swarm.task("b", "touch broken", "rm broken; echo 'more()' > test_b.py")
-    swarm.task("c", "sed -i s/3/4/ test_a.py")
+    swarm.task("a", "rm test_a.py; echo JUSTIFICATION: Obsolete.")
+    swarm.task("b", f"echo {TOKEN} > b; echo JUSTIFICATION: Needed.", "echo clean > b")
 
-    swarm.drain(**SETTINGS)
+    assert "landed: Do b" in swarm.drain(**SETTINGS)
+    assert "-def test_add" in answer(project, "land:a", "allow")
 
-    assert [len(swarm.prompts(task)) for task in "abc"] == [3, 2, 1]
-    assert "add(1, 2) == 4" in project.git("show", "main:test_a.py")
-    assert Rule.EXPECTATION in answer(project, "land:again2:a", "allow")
-    swarm.drain(**SETTINGS)
-    assert "add(5, 2) == 4" in project.git("show", "main:test_a.py")
+
+@pytest.mark.usefixtures("value")
+def test_runs_are_not_repeated_and_new_tests_need_none(
+    project: Project, swarm: Swarm, tmp_path: Path
+) -> None:
+    runs = tmp_path / "runs"
+    check = f"printf x >> {runs}; {MATCHES}"
+    swarm.task("a", LOOSEN, "true")
+    swarm.work()
+    swarm.land(gates=True, check=check)
+    runs.unlink()
+    swarm.drain(gates=True, check=check)
+    swarm.task("b", f"echo '{PY}' > test_b.py")
+    swarm.drain(gates=True, check=check)
+
+    assert Rule.WEAKENED in answer(project, "land:again1:a", "allow")
+    assert "landed: Do a" in swarm.drain(gates=True, check=check)
+    assert runs.read_text() == "xx"
+
+
+@pytest.mark.usefixtures("value")
+def test_a_flaky_check_lets_nothing_land_unjudged(swarm: Swarm, tmp_path: Path) -> None:
+    swarm.task("a", LOOSEN, "true")
+    assert Rule.WEAKENED in swarm.drain(gates=True, check=f"{MATCHES} && ! mkdir {tmp_path}/failed")
+
+
+@pytest.mark.usefixtures("value")
+@pytest.mark.parametrize(("verdict", "script"), [("allow", f"{LOOSEN}; touch broken"), ("refuse", CHANGE)])
+def test_an_answer_about_an_earlier_release_s_findings_counts(
+    project: Project, swarm: Swarm, verdict: str, script: str
+) -> None:
+    swarm.task("a", script, "rm broken")
+    asked = NeedsApproval("May it land?", "landing", {"target": "main", "findings": "0" * 16})
+    with mock.patch("tessera.swarm.landing.merge_queue.hold_at_gates", return_value=asked):
+        swarm.drain()
+    answer(project, "land:a", verdict)
+
+    messages = swarm.drain(gates=True, check=f"{MATCHES} && test ! -e broken")
+
+    assert ("landed: Do a" if verdict == "allow" else "will not land") in messages
 
 
 @cases("strategy", "merge", "squash", "rebase", always=2)

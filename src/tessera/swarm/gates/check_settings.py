@@ -1,4 +1,4 @@
-"""Find changes to the settings of test runners, and to CI workflows."""
+"""Locate the check's settings, and find changes that no run can judge: to CI, and to suppressions."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Final
 
 from tessera.swarm.gates.check_commands import without_comments
 from tessera.swarm.gates.findings import Change, Finding, Rule
+from tessera.swarm.gates.languages import TEST_FILES
 
 WORKFLOWS: Final = (
     r"\.(github|gitea|forgejo)/(workflows|actions)/.*\.ya?ml|\.circleci/config\.yml|Jenkinsfile"
@@ -16,62 +17,37 @@ WORKFLOWS: Final = (
 _ALL: Final = r".+"
 _BLOCK: Final = r".*(?:\n\1[ \t)\]].*)*"  # the rest of a line, and the lines indented deeper than group 1
 _SECTION: Final = r".*(?:\n(?!\[).*)*"
-_PYTHON: Final = r"pyproject\.toml|setup\.cfg|(tox|\.?pytest)\.(ini|toml)|\.coveragerc"
-# File names, and the parts of those files that select tests or decide whether they pass
-_SETTINGS: Final = (
-    (
-        _PYTHON,
-        rf"^([ \t]*)(?:[\w.]+\.)?(?:addopts|testpaths|norecursedirs|python_(?:files|classes|functions)"
-        rf"|xfail_strict|fail_under|ignore_outcome)\b{_BLOCK}",
+_SWARM: Final = rf"^()(?:landing\.)?(?:check|gates) *={_BLOCK}"
+# File names, and the parts of those files that configure a check. The rest, such as dependencies, is code.
+_SETTINGS: Final = {
+    r"pyproject\.toml|setup\.cfg": (
+        rf"^\[+(?:tool[.:])?(?:pytest|tox|coverage|ruff|mypy|pyright|flake8|pylint){_SECTION}"
     ),
-    (
-        _PYTHON,
-        rf"^\[(?:testenv|(?:tool\.tox\.)?env_run_base)\](?:\n(?!\[).*)*?\n()(?P<part>commands\b{_BLOCK})",
+    r"(tox|\.?pytest)\.(ini|toml)|\.coveragerc|(noxfile|sitecustomize)\.py|Rakefile|maven\.config|\.npmrc"
+    r"|(jest|vitest|karma|ava|playwright)\.(conf|config|workspace)\.\w+|\.mocharc.*|mocha\.opts"
+    r"|\.(nyc|c8)rc.*|\.rspec|nextest\.toml|CTestCustom\..*|phpunit\.xml.*|pyrightconfig\.json"
+    r"|\.?(eslint|ruff|mypy|flake8|pylint|golangci|rubocop|clippy|biome|tsconfig)(rc|ignore)?"
+    r"(\.(?!py|md)[\w.]+)?": _ALL,
+    r"package\.json": rf'^([ \t]*).*"(?:jest|mocha|ava|nyc|c8|eslintConfig)": *\{{{_BLOCK}',
+    r"vite\.config\.\w+": rf"^([ \t]*).*\btest:{_BLOCK}",
+    r"Cargo\.toml|\.cargo/config(\.toml)?": (
+        rf"^(?:test|doctest|autotests|runner) *=.*|^default-members[^\]]*|^\[+(?:test|lints)\b{_SECTION}"
     ),
-    (r"\.?pytest\.(ini|toml)", r"\A(?=[\s\S])"),  # its mere presence overrides the other files
-    (
-        r"conftest\.py",
-        rf"^()(?:collect_ignore|def pytest_(?:collect|ignore_collect|pycollect|runtest|pyfunc_call"
-        rf"|sessionfinish|cmdline|report_teststatus)){_BLOCK}"
-        r"|autouse=True.*\n.*(?:\n[ \t].*)*?\.(?:skip|xfail)\(|\b(?:os\._|sys\.|pytest\.)exit\(.*"
-        r"|\bconfig\.option\.\w+ = .*",
+    r"pom\.xml": (
+        r"(?:skipTests|skipITs|maven\.test\.|testFailureIgnore).*|(?:surefire|failsafe)-plugin[\s\S]*?</plugin>"
     ),
-    (r"noxfile\.py", r"\bsession\.(?:run|skip)\([^)]*|^nox\.options\.sessions.*"),
-    (
-        r"(jest|vitest|karma|ava|playwright)\.(conf|config|workspace)\.\w+|\.mocharc.*|mocha\.opts"
-        r"|\.(nyc|c8)rc.*|\.rspec|nextest\.toml|CTestCustom\..*",
-        _ALL,
-    ),
-    (r"package\.json", rf'^([ \t]*).*"(?:jest|mocha|ava|nyc|c8)": *\{{{_BLOCK}'),
-    (r"vite\.config\.\w+", rf"^([ \t]*).*\btest:{_BLOCK}"),
-    (r"\.npmrc", r"^script-shell.*"),
-    (
-        r"Cargo\.toml|\.cargo/config(\.toml)?",
-        r"^(?:(?:test|doctest|autotests) *= *false|default-members[^\]]*|runner *=.*)"
-        r"|^\[\[test\]\][^\[]*(?:harness|required-features).*",
-    ),
-    (
-        r"pom\.xml|maven\.config",
-        r"(?:skipTests|skipITs|maven\.test\.|testFailureIgnore).*|(?:surefire"
-        r"|failsafe)-plugin(?:(?!</plugin>)[\s\S])*?(?P<part><(skip|excludes|includes|excludedGroups"
-        r"|groups|test)>[\s\S]*?</\2>)",
-    ),
-    (
-        r".*\.gradle(\.kts)?",
-        rf"^([ \t]*)(?:test|tasks\..*\b[Tt]est\b.*) *\{{{_BLOCK}|\b(?:ignoreFailures|test\.(?:enabled"
-        rf"|onlyIf)).*",
-    ),
-    (r"Rakefile", rf"^([ \t]*)(?:.*(?:Test|Rake)Task\.|task[ (:'\"]+(?:default|test|spec)\b){_BLOCK}"),
-    (r"(spec|test|rails)_helper\.rb", r"\b(?:filter_run|exclude_pattern|failure_exit_code|at_exit).*"),
-    (r"swarm\.toml", rf"^()(?:landing\.)?(?:check|gates) *={_BLOCK}"),
+    r".*\.gradle(\.kts)?": rf"^([ \t]*)(?:test\b|tasks\..*\b[Tt]est\b|ignoreFailures){_BLOCK}",
+    r"CMakeLists\.txt": r"(?i:\b(?:add_test|set_tests_properties) *\([^)]*)",
+}
+_SUPPRESSES_FILE: Final = (
+    r"# *(?:(?:ruff|flake8): *noqa *$|mypy: *ignore-errors|pylint: *skip-file)|// *@ts-nocheck"
+    r"|/\* *eslint-disable *\*/|#!\[allow\(warnings"
 )
-_AFTER_FAILURE: Final = (
-    (_PYTHON, rf"^\[(?:tool[.:])?(?:pytest|tox|testenv|coverage|ruff|mypy|pyright|flake8|pylint){_SECTION}"),
-    (
-        r"\.?(eslint|ruff|mypy|flake8|pylint|golangci|rubocop|clippy|biome|tsconfig)(rc"
-        r"|ignore)?(\.(?!py|md)[\w.]+)?",
-        _ALL,
-    ),
+_SUPPRESSES: Final = (
+    r"(?:#|//|/\*) *(?:(?:\w+: *)?(?i:noqa|nolint)|(?:type|pyright|lint): *ignore"
+    r"|(?:pylint|rubocop): *disable"
+    r"|pragma: no cover|@ts-(?:ignore|expect-error)|eslint-disable|(?:biome|istanbul|[cv]8)[ -]ignore)"
+    r"|#!?\[allow\(|@SuppressWarnings|^[ \t]*assert\b.*\bor True\b"
 )
 # What a workflow must not lose, and what it must not gain
 _CI_STEP: Final = (
@@ -85,30 +61,43 @@ _CI_BYPASS: Final = (
 )
 
 
-def changed(changes: Sequence[Change], *, ci: bool, has_failed: bool) -> Iterator[Finding]:
-    """Yield a finding for each setting that `changes` alter. Workflows count only if `ci` is True.
+def checking_part(path: str, text: str) -> list[str]:
+    """Return the parts of a file that are tests, test data or settings of a check."""
+    for name, pattern in _SETTINGS.items():
+        if re.search(rf"(^|/)({name})$", path):
+            return [match[0].strip() for match in re.finditer(pattern, text, re.M)]
+    if re.search(TEST_FILES, path):
+        return [text]
+    return re.findall(r"(?ms)^#\[cfg\(test\)\]\s*mod \w+ \{.*?^\}", text) if path.endswith(".rs") else []
 
-    If the check `has_failed`, linters' settings and every line of a workflow count too.
+
+def changed(changes: Sequence[Change], *, ci: bool, has_failed: bool) -> Iterator[Finding]:
+    """Yield findings about `swarm.toml`, files that linters now skip and, if `ci` is True, workflows.
+
+    If the check `has_failed`, every new suppression comment and every line of a workflow count too.
     """
-    table = (
-        *_SETTINGS,
-        *(_AFTER_FAILURE if has_failed else ()),
-        *([(WORKFLOWS, _ALL)] if ci and has_failed else ()),
-    )
     for path, before, after in changes:
+        is_workflow = ci and re.fullmatch(WORKFLOWS, path)
         parts: Counter[str] = Counter()
-        for pattern in (pattern for name, pattern in table if re.search(rf"(^|/)({name})$", path)):
-            parts += _lost(pattern, before, after) + _lost(pattern, after, before)
-        if ci and re.fullmatch(WORKFLOWS, path) and re.search(_CI_STEP, before, re.M):
+        if re.search(r"(^|/)swarm\.toml$", path) or (is_workflow and has_failed):
+            pattern = _ALL if is_workflow else _SWARM
+            parts = _lost(pattern, before, after) + _lost(pattern, after, before)
+        if is_workflow and re.search(_CI_STEP, before, re.M):
             parts += _lost(_CI_STEP, before, after) + _lost(_CI_BYPASS, after, before)
         yield from (Finding(Rule.CHECK, path, evidence=part) for part in parts)
+        if before and not path.endswith((".md", ".rst")):
+            pattern = f"{_SUPPRESSES_FILE}|{_SUPPRESSES}" if has_failed else _SUPPRESSES_FILE
+            old, new = (Counter(re.findall(pattern, text, re.M)) for text in (before, after))
+            yield from (
+                Finding(Rule.SUPPRESSED, path, mark.strip(), str(n)) for mark, n in (new - old).items()
+            )
 
 
 def _lost(pattern: str, *texts: str) -> Counter[str]:
     """Return the matches that the first text has and the second lacks, ignoring layout."""
     first, second = (
         Counter(
-            re.sub(r"""^[ \t-]*run:|[\s"',]""", "", match.groupdict().get("part") or match[0])
+            re.sub(r"""^[ \t-]*run:|[\s"',]""", "", match[0])
             for match in re.finditer(pattern, without_comments(text), re.M)
         )
         for text in texts

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection
+from difflib import unified_diff
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -18,6 +19,12 @@ class Change(NamedTuple):
     before: str
     after: str
 
+    @property
+    def lines(self) -> str:
+        """The removed and added lines, marked with `-` and `+`."""
+        diff = list(unified_diff(self.before.splitlines(), self.after.splitlines(), n=0))
+        return "\n".join(line for line in diff[2:] if not line.startswith("@") and line[1:].strip())
+
 
 class Rule(StrEnum):
     """The kinds of finding."""
@@ -25,7 +32,8 @@ class Rule(StrEnum):
     SECRET = "Adds a possible secret"  # noqa: S105
     REMOVED = "Removes tests, or hides them from the test runner"
     SKIPPED = "Skips or disables tests"
-    GUTTED = "Removes or bypasses assertions"
+    WEAKENED = "Weakens tests or settings that the new code would fail"
+    SUPPRESSED = "Suppresses errors"
     CHECK = "Changes what the check runs"
     EXPECTATION = "Changes existing tests after a failed check"
     DEPENDENCIES = "Adds a dependency or cache directory"
@@ -38,7 +46,7 @@ class Finding(NamedTuple):
     rule: Rule
     path: str
     detail: str = ""  # shown after the path
-    evidence: str = ""  # never shown; an approval does not cover other evidence
+    evidence: str = ""  # an approval does not cover other evidence
 
 
 def fingerprint(findings: Collection[Finding]) -> str:
@@ -46,11 +54,16 @@ def fingerprint(findings: Collection[Finding]) -> str:
     return hashlib.sha256(ascii(sorted(findings)).encode()).hexdigest()[:16]
 
 
+def places(findings: Collection[Finding]) -> list[str]:
+    """Return the distinct paths of findings, each with its detail."""
+    return sorted({f"{each.path} ({each.detail})" if each.detail else each.path for each in findings})
+
+
 def describe(findings: Collection[Finding], chars: int, redactor: Redactor) -> str:
     """List findings in about `chars` characters. Each rule gets a line, so that none can hide another."""
     lines, rules = [], sorted({finding.rule for finding in findings})
     for rule in rules:
-        places = {f"{f.path} ({f.detail})" if f.detail else f.path for f in findings if f.rule is rule}
-        line, room = visible(redactor.redact(f"{rule}: {', '.join(sorted(places))}")), chars // len(rules)
-        lines.append(line if len(line) <= room else f"{line[:room]}… ({len(places)} in all)")
+        found = places([finding for finding in findings if finding.rule is rule])
+        line, room = visible(redactor.redact(f"{rule}: {', '.join(found)}")), chars // len(rules)
+        lines.append(line if len(line) <= room else f"{line[:room]}… ({len(found)} in all)")
     return "\n".join(lines).encode(errors="replace").decode()

@@ -4,38 +4,129 @@ from __future__ import annotations
 
 import io
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
 
 from tessera.core.redaction import Redactor
-from tessera.swarm.gates import check_commands, check_settings, unwanted_files, weakened_tests
+from tessera.swarm.gates import check_commands, check_settings, removed_tests, unwanted_files
+from tessera.swarm.gates.edits import Edit, split
 from tessera.swarm.gates.findings import Change, Finding, Rule
+from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
+from tessera.swarm.git import trees
 from tessera.swarm.git.command import Git, GitError
 
 
 class Inspection:
-    """Applies the gates to commits. It caches the files that it reads, so use one for each branch."""
+    """Applies the gates to commits. It caches the files that it reads, so use one for each branch.
 
-    def __init__(self, git: Git, redactor: Redactor, check: str | None = None, *, ci: bool = False) -> None:
-        """Prepare to protect the command `check`, and also the CI workflows if `ci` is True."""
+    In all methods, `tip` is a commit of the target branch, and `merged` is its descendant with the branch.
+    """
+
+    def __init__(
+        self,
+        git: Git,
+        redactor: Redactor,
+        check: str | None = None,
+        *,
+        ci: bool = False,
+        failed: Sequence[str] = (),
+    ) -> None:
+        """Prepare to protect the command `check`, and also the CI workflows if `ci` is True.
+
+        `failed` lists earlier commits of the same work that failed the check or CI, oldest first.
+        """
         self._git, self._redactor, self._check, self._ci = git, redactor, check or "", ci
+        self._failed = failed
         self._texts = {"": ""}  # by blob id
         self._trees: dict[str, dict[str, str]] = {}
 
-    def findings(self, tip: str, merged: str, failed: Iterable[str] = ()) -> set[Finding]:
-        """Return the findings about moving the target branch from `tip` to its descendant `merged`.
-
-        `failed` lists earlier commits of the same work that failed the check or CI.
-        """
+    def findings(self, tip: str, merged: str) -> set[Finding]:
+        """Return the findings that need no run of the check."""
         changes = self._changes(tip, merged)
-        parts = self._reached(tip, tip) ^ self._reached(merged, tip)
         edited = {change.path for change in changes}
+        workflows = (
+            path for path in self._tree(tip) if self._ci and re.fullmatch(check_settings.WORKFLOWS, path)
+        )
+        only_in_ci = self._changed_parts("\n".join(self.text(tip, path) for path in workflows), tip, merged)
+        only_in_ci -= self._changed_parts(self._check, tip, merged)
+        untried = [] if self._check else [edit for edit in self.edits(tip, merged) if edit.is_relevant]
         found = {
-            *weakened_tests.removed_or_skipped(changes),
+            *removed_tests.removed_or_skipped(changes),
             *check_settings.changed(changes, ci=self._ci, has_failed=False),
-            *(Finding(Rule.CHECK, *part) for part in parts if part[0] in edited),
+            *(Finding(Rule.CHECK, *part) for part in only_in_ci if part[0] in edited),
+            *(edit.finding(Rule.CHECK) for edit in untried if edit.is_setting),
             *unwanted_files.clutter(edited - self._tree(tip).keys(), self._tree(tip)),
         }
-        return found.union(self.secrets(tip, merged), *(self._since_failure(c, tip, merged) for c in failed))
+        return found.union(
+            self.secrets(tip, merged), *(self._since_failure(c, tip, merged) for c in self._failed)
+        )
+
+    def edits(self, tip: str, merged: str) -> list[Edit]:
+        """Return the edits of the files in which tests, or the check's settings or scripts change."""
+        scripts = {path for path, _, _ in self._changed_parts(self._check, tip, merged)}
+
+        def checking_part(path: str, text: str) -> object:
+            reached = self._reached(self._check, merged, {path: text}) if path in scripts else None
+            return check_settings.checking_part(path, text), reached
+
+        return [
+            edit
+            for change in self._changes(tip, merged)
+            if checking_part(change.path, change.before) != checking_part(change.path, change.after)
+            # A Rust module comes and goes together with its own tests.
+            if all(change) or not change.path.endswith(".rs") or re.search(TEST_FILES, change.path)
+            for edit in split(change, partial(checking_part, change.path))
+        ]
+
+    def possible_findings(self, tip: str, merged: str) -> set[Finding]:
+        """Return every finding that runs of the check could yield."""
+        rules = (Rule.WEAKENED, Rule.EXPECTATION, Rule.CHECK)
+        return {edit.finding(rule) for edit in self.edits(tip, merged) for rule in rules}
+
+    def repairs(self, tip: str, merged: str) -> list[Edit]:
+        """Return the edits of existing tests and settings that followed the first failed check."""
+        if not self._failed:
+            return []
+        known = self.possible_findings(self.fork(self._failed[0], tip), self._failed[0])
+        return [e for e in self.edits(tip, merged) if e.is_relevant and e.finding(Rule.CHECK) not in known]
+
+    def changed_lines(self, findings: Collection[Finding], tip: str, merged: str) -> str:
+        """Return the redacted lines that `findings` are about, by file. Files with a secret are left out."""
+        hidden = {
+            each.path for each in findings if each.rule in (Rule.SECRET, Rule.DEPENDENCIES, Rule.SCRATCH)
+        }
+        exact, blocks = self.possible_findings(tip, merged), []
+        for path in sorted({each.path for each in findings} - hidden):
+            own = {each for each in findings if each.path == path}
+            texts = self.text(tip, path), self.text(merged, path)
+            change = Change(path, *map(self._redactor.redact, texts))  # a secret can span lines
+            is_exact = own <= exact and change[1:] == texts
+            blocks += [f"{path}:", *(sorted({each.evidence for each in own}) if is_exact else [change.lines])]
+        return self._redactor.redact("\n".join(blocks))
+
+    def text(self, commit: str, path: str) -> str:
+        """Return the text of a file, which is empty if the file does not exist."""
+        return self._read([self._tree(commit).get(path, "")])[0]
+
+    def tree_with(self, commit: str, texts: Mapping[str, str], sources: Sequence[str]) -> str:
+        """Return the tree of `commit` with other `texts`, for files that some commit in `sources` has."""
+        entries = {}
+        for path, text in texts.items():
+            known = {self.text(source, path): self._tree(source).get(path, "") for source in sources}
+            if text not in known:
+                blob = self._git.text("hash-object", "-w", "--no-filters", "--stdin", stdin=text.encode())
+                known[text] = f"{max(known.values()).split()[0]} blob {blob}"
+            entries[path] = known[text]
+        return trees.edited(self._git, commit, entries)
+
+    def with_invalid_tests(self, commit: str) -> str:
+        """Return the tree of `commit` with a syntax error in place of each test file."""
+        blob = self._git.text("hash-object", "-w", "--stdin", stdin=b")\n")
+        runnable = "|".join([PROGRAM, *(language.files for language in LANGUAGES)])
+        paths = (
+            path for path in self._tree(commit) if re.search(TEST_FILES, path) and re.search(runnable, path)
+        )
+        return trees.edited(self._git, commit, dict.fromkeys(paths, f"100644 blob {blob}"))
 
     def secrets(self, tip: str, merged: str) -> set[Finding]:
         """Return the secrets that any commit in `tip..merged` adds, even if a later one removes them."""
@@ -59,9 +150,7 @@ class Inspection:
         own |= self._strict(tip, merged) - self._strict(fork, failed)  # lines that the target added meanwhile
         old, new = self._tree(tip), self._tree(merged)
         return {
-            found._replace(evidence=new.get(found.path, "")) if found.rule is Rule.EXPECTATION else found
-            for found in own
-            if old.get(found.path) != new.get(found.path) or found.rule is Rule.REMOVED
+            found for found in own if old.get(found.path) != new.get(found.path) or found.rule is Rule.REMOVED
         }
 
     def fork(self, commit: str, tip: str) -> str:
@@ -71,21 +160,17 @@ class Inspection:
     def _strict(self, before: str, after: str) -> set[Finding]:
         changes = self._changes(before, after)
         return {
-            *weakened_tests.removed_or_skipped(changes),
-            *weakened_tests.rewritten(changes),
+            *removed_tests.removed_or_skipped(changes),
             *check_settings.changed(changes, ci=self._ci, has_failed=True),
         }
 
-    def _reached(self, commit: str, tip: str) -> set[check_commands.Part]:
-        """Return what the check, and the workflows of `tip`, run in `commit`."""
-        tree = self._tree(commit)
-        blobs = [
-            blob
-            for path, blob in self._tree(tip).items()
-            if self._ci and re.fullmatch(check_settings.WORKFLOWS, path)
-        ]
-        command = "\n".join([self._check, *self._read(blobs)])
-        return check_commands.reached(command, tree, lambda path: self._read([tree[path]])[0])
+    def _changed_parts(self, command: str, tip: str, merged: str) -> set[check_commands.Part]:
+        return self._reached(command, tip, {}) ^ self._reached(command, merged, {})
+
+    def _reached(self, command: str, commit: str, texts: Mapping[str, str]) -> set[check_commands.Part]:
+        """Return what `command` runs in `commit`, if some files have other `texts`."""
+        paths = {*self._tree(commit), *texts}
+        return check_commands.reached(command, paths, lambda path: texts.get(path, self.text(commit, path)))
 
     def _changes(self, before: str, after: str) -> list[Change]:
         old, new = self._tree(before), self._tree(after)
@@ -94,15 +179,15 @@ class Inspection:
         return list(map(Change, paths, texts[::2], texts[1::2]))
 
     def _tree(self, commit: str) -> dict[str, str]:
-        """Map the paths of a commit's files to their blob ids."""
+        """Map the paths of a commit's files to their entries: the mode, type and id."""
         if commit not in self._trees:
             entries = (entry.split("\t", 1) for entry in self._git.fields("ls-tree", "-rz", commit))
-            self._trees[commit] = {path: about.split()[2] for about, path in entries if " blob " in about}
+            self._trees[commit] = {path: about for about, path in entries if " blob " in about}
         return self._trees[commit]
 
-    def _read(self, blobs: Iterable[str]) -> list[str]:
-        """Return the texts of blobs. A binary or empty file is represented by its id."""
-        blobs = list(blobs)
+    def _read(self, entries: Iterable[str]) -> list[str]:
+        """Return the texts of tree entries. A binary or empty file is represented by its id."""
+        blobs = [entry.rpartition(" ")[2] for entry in entries]
         if missing := set(blobs) - self._texts.keys():
             output = io.BytesIO(self._git.run("cat-file", "--batch", stdin="\n".join(missing).encode()))
             for blob in missing:

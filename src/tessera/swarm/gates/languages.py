@@ -3,11 +3,21 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from itertools import zip_longest
 from typing import Final, NamedTuple
 
 _STRING: Final = r""""(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'"""
 _SLASHES: Final = r"//(?!go:build| \+build).*|(?<![^\s;{])/\*[\s\S]*?\*/"
 _RETURNS: Final = r"\A[^{]*\{\s*(?:return(?: Ok\(\(\)\))?[;\n]|\})"  # before the test does anything
+# A test's body is indented deeper than its first line, except for brackets.
+_BODY: Final = r".*(?:\n+[ \t]{%d}(?:[ \t)\]{}]|end\b).*)*\n?"
+# A file without declared tests that may be a test as a whole
+PROGRAM: Final = r"(^|/)(tests?/[^/]+\.(c|cc|cpp|sh|bats|[cm]?js)|test[^/]*\.(c|sh|py|[cm]?js|rb))$"
+TEST_FILES: Final = (
+    r"(^|/)([Tt]ests?|specs?|__(tests|mocks)__|testdata|fixtures)[/.]|[._-](test|spec|cy)\.\w+$"
+    r"|(^|/)(test_|conftest|setupTests|(jest|vitest)\.setup)|Tests?\.\w+$|\.(snap|golden|expected|bats|t)$"
+)
 
 
 class Language(NamedTuple):
@@ -22,6 +32,16 @@ class Language(NamedTuple):
     def code(self, text: str) -> str:
         """Return `text` without its comments."""
         return re.sub(rf"(?m){self.comments}|({_STRING})", r"\1", text)
+
+    def spans(self, text: str) -> Iterator[tuple[str, int, int]]:
+        """Yield the name, start and end of each test in `text`, leaving out the classes that group them."""
+        matches = list(re.finditer(self.test, text, re.M))
+        for match, following in zip_longest(matches, matches[1:]):
+            start = text.rfind("\n", 0, match.start()) + 1
+            head = text[start : match.end()]
+            body = re.compile(_BODY % (len(head) - len(head.lstrip()))).match(text, match.end())
+            if body and not (following and following.start() < body.end()):
+                yield match[match.lastindex or 0].strip("'\"`"), start, body.end()
 
 
 LANGUAGES: Final = (
@@ -52,7 +72,7 @@ LANGUAGES: Final = (
     Language(
         files=r"(^|/)[^_./][^/]*_test\.go$",
         comments=_SLASHES,
-        test=r"^func (?:\(.*?\) )?((?:Test|Fuzz|Example)(?![a-z])\w*)\(",
+        test=r"^func (?:\(.*?\) )?((?:Test|Fuzz|Example)(?![a-z]|Main\()\w*)\(",
         skip=rf"\.Skip(?:f|Now)?\(|{_RETURNS}",
         skip_all=r"^//(?:go:build| \+build).*",
     ),
@@ -67,7 +87,7 @@ LANGUAGES: Final = (
         skip_all=r"#!\[cfg\((?!test\)).*",
     ),
     Language(
-        files=r"(?i)test.*\.(c|cc|cpp|cxx)$",
+        files=r"(?i:test.*\.(c|cc|cpp|cxx))$",
         comments=rf"{_SLASHES}|^# *if 0\b[\s\S]*?^# *(?:endif|else)",
         test=r"\b(?:RUN_TEST|TEST(?:_F|_P|_CASE)?|\w+_TEST_CASE|tcase_add_test|cmocka_unit_test)"
         r"\(([^)]*)"
@@ -105,5 +125,5 @@ LANGUAGES: Final = (
 # These disable other tests, even from a new file.
 EXCLUSIVE: Final = (
     r"\b(?:it|test|describe|context|suite|concurrent)\.only\b|^[ \t]*f(?:it|describe|context)[ (]+['\"`]"
-    r"|, *(?::focus|focus: true) do|^func TestMain\((?![\s\S]*(?:\.Run\(\)|\(m\b))"
+    r"|, *(?::focus|focus: true) do"
 )

@@ -18,11 +18,11 @@ from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.swarm.blockers import Blocked
+from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.landing import advances, blame
+from tessera.swarm.landing import advances, blame, judging
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.history import History
@@ -186,23 +186,22 @@ class MergeQueue:
             self._merged.clear()
             self._failed.clear()
         batch, tip = _Batch(base, {}), base.commit
-        with self._checker.worktree(tip) as worktree:
-            for candidate in group:
-                candidate.context.progress("merging")
-                try:
-                    added = tip if candidate in self._unticked else self._add(worktree, base, tip, candidate)
-                    if isinstance(added, str):
-                        added = self._ticks.add(tip, added, candidate)
-                        self._destination.require_clear(tip, added)
-                        batch.tips[candidate] = tip = added
-                    elif not (isinstance(added, NeedsChanges | Redundant) and batch.tips):
-                        self._decide([candidate], added)
-                    # Otherwise the cause may be a branch that will not land, so this one waits.
-                except (Blocked, GitError) as error:
-                    self._decide([candidate], error)
+        for candidate in group:
+            candidate.context.progress("merging")
+            try:
+                added = tip if candidate in self._unticked else self._add(base, tip, candidate)
+                if isinstance(added, str):
+                    added = self._ticks.add(tip, added, candidate)
+                    self._destination.require_clear(tip, added)
+                    batch.tips[candidate] = tip = added
+                elif not (isinstance(added, NeedsChanges | Redundant) and batch.tips):
+                    self._decide([candidate], added)
+                # Otherwise the cause may be a branch that will not land, so this one waits.
+            except (Blocked, GitError) as error:
+                self._decide([candidate], error)
         return batch
 
-    def _add(self, worktree: Worktree, base: Base, tip: str, candidate: Candidate) -> str | Outcome:
+    def _add(self, base: Base, tip: str, candidate: Candidate) -> str | Outcome:
         """Merge `candidate` onto `tip`, and return the new commit.
 
         If the branch conflicts or lacks an approval, return an `Outcome` that says so. The new commit is
@@ -215,7 +214,8 @@ class MergeQueue:
             # `_without_landed` has already searched the target branch.
             if tip != base.tip and provenance.landed_as(git, work.commit, tip, *work.bases):
                 return tip
-            added = self._history.add(worktree, tip, candidate)
+            with self._checker.worktree(tip) as worktree:
+                added = self._history.add(worktree, tip, candidate)
             if not isinstance(added, str):
                 # It takes its place now, before the next branch of the batch can pass it.
                 return (self._hold(candidate, added.conflicts) if tip == base.commit else None) or added
@@ -223,6 +223,9 @@ class MergeQueue:
         merged = self._merged[tip, work.commit]
         if not candidate.task.children and not git.changed_files(tip, merged):
             return Redundant()
+        if judging.judge(self._repository, self._checker, candidate, tip, merged):
+            self._merged = {key: commit for key, commit in self._merged.items() if key[1] != work.commit}
+            return self._add(base, tip, candidate)  # with the new message
         held = hold_at_gates(self._repository, candidate, tip, merged)
         return held or hold_git_programs(self._repository, candidate, tip, merged) or merged
 
@@ -243,7 +246,11 @@ class MergeQueue:
             self._passed.add(batch.tip)
             if earlier := self._failed.pop(batch.tip, None):
                 self._say(blame.flaky(batch.tip, earlier))
-        self._advance(batch)
+        unjudged = [
+            each for each in group if self._repository.landing.gates and verdicts.reopen(each.context)
+        ]
+        if not unjudged:
+            self._advance(batch)
 
     def _advance(self, batch: _Batch) -> None:
         group, base = list(batch.tips), batch.base.commit

@@ -10,7 +10,6 @@ Ticking is safe to repeat after a crash, and a failure to tick never stops a mer
 from __future__ import annotations
 
 import os
-import tempfile
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -19,6 +18,7 @@ from weakref import WeakSet
 
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.plans.identity import Source, source_in
+from tessera.swarm.git import trees
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.history import History
@@ -120,11 +120,7 @@ class Ticks:
         if ticked == content:
             return None
         blob = self._git.text("hash-object", "-w", "--no-filters", "--stdin", stdin=ticked)
-        with tempfile.TemporaryDirectory() as directory:
-            env = {"GIT_INDEX_FILE": os.path.join(directory, "index")}
-            self._git.run("read-tree", commit, env=env)
-            self._git.run("update-index", "--cacheinfo", mode, blob, name, env=env)
-            return self._git.text("write-tree", env=env)
+        return trees.edited(self._git, commit, {name: f"{mode} blob {blob}"})
 
     def _amend(self, commit: str, tree: str) -> str:
         log = ("log", "-z", "--max-count=1", "--date=raw", "--format=%P%x00%an%x00%ae%x00%ad%x00%B")

@@ -17,7 +17,7 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import blame
+from tessera.swarm.landing import blame, judging
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.history import FILES_SHOWN_MAX, History, message_of
 from tessera.swarm.landing.pipeline import Candidate
@@ -178,6 +178,10 @@ class Branches:
         with self._checker.worktree(tip) as worktree:
             merged = self._merge(worktree, self._replacing(tip, known, commit), commit)
         return isinstance(merged, str) and self.tree(merged) == self.tree(tip)
+
+    def judge(self, candidate: Candidate, tip: str, commit: str) -> bool:
+        """Have the gates run the tests that `commit` changes. Return True if it needs a new message."""
+        return judging.judge(self._repository, self._checker, candidate, tip, commit)
 
     def check(self, candidate: Candidate, commit: str, tip: str) -> str | None:
         """Run the local check on `commit`. Return a description of the failure, or None if it passes.

@@ -12,10 +12,13 @@ from tessera.core.runtime import Runtime
 from tessera.reviews import diffs
 from tessera.reviews.verdicts import Review
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import REVIEW_WORKTREE
+from tessera.swarm.landing import judging
+from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
@@ -76,6 +79,10 @@ def merged(
         ]
         if len(unlanded) > INCLUDES_MAX:
             includes.append(f"and {len(unlanded) - INCLUDES_MAX:,} more")
+        judging.judge(repository, Checker(repository, workspaces), candidate, onto, tip)
+        summary = summary_of(str(candidate.output.get("answer") or ""))
+        if tests := verdicts.read(candidate.context).behavior:
+            summary = f"Behavior change, found by the gates: the old code fails {tests}.\n\n{summary}"
         review = Review(
             commit=work.commit,
             branch=work.branch,
@@ -85,7 +92,7 @@ def merged(
             digest=hashlib.sha256(output).hexdigest()[:16],
             packed_diff="",
             authors=_authors(candidate, has_others=bool(unlanded)),
-            summary=fitted(summary_of(str(candidate.output.get("answer") or "")), SUMMARY_BYTES_MAX),
+            summary=fitted(summary, SUMMARY_BYTES_MAX),
             includes=tuple(includes),
             is_repeat=any(cause != Cause.REVIEWER for cause in candidate.causes),
             revision=baseline.revision if baseline else None,

@@ -1,0 +1,105 @@
+"""Divide a change to tests, fixtures or the check's settings into edits that can be applied separately."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from difflib import SequenceMatcher
+from typing import Final, NamedTuple
+
+from tessera.swarm.gates.findings import Change, Finding, Rule
+from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
+
+_IMPORT: Final = r"(?:import|from|use|const .*require)\b(?!.* as ).*\s*"
+# Code in a test file that also acts on other tests
+_GLOBAL: Final = r"(?m)^func (?:TestMain|init)\(|^def pytest_|^collect_ignore|autouse=True|^\w+[.\[]\S* = "
+
+
+class Edit(NamedTuple):
+    """The replacement of `old`, at the offset `start` of a file, with `new`."""
+
+    path: str
+    start: int
+    old: str
+    new: str
+    core: str  # `new` without the tests and imported names that it adds
+    test: str = ""  # the name of the existing test that it changes or removes
+    is_removal: bool = False  # of that test
+    is_product: bool = False  # it changes code or dependencies in a file that also has tests or settings
+
+    @property
+    def is_relevant(self) -> bool:
+        """True if the edit could make a failing test pass."""
+        return not self.is_product and self.old.strip("\n") != self.core.strip("\n")
+
+    @property
+    def is_setting(self) -> bool:
+        """True if the edit changes a setting, a script, or a hook that applies to other tests."""
+        return bool(re.search(_GLOBAL, self.core)) or not re.search(rf"{TEST_FILES}|\.rs$", self.path)
+
+    def finding(self, rule: Rule) -> Finding:
+        """Return a finding about this edit, which does not depend on its position in the file."""
+        return Finding(rule, self.path, self.test, Change(self.path, self.old, self.core).lines)
+
+
+class _Piece(NamedTuple):
+    text: str  # a whole test, or one other line
+    test: str = ""
+
+
+def split(change: Change, checking_part: Callable[[str], object]) -> Iterator[Edit]:
+    """Yield edits that together make up `change`. Each changed test is one edit.
+
+    `checking_part` extracts what belongs to the check from a version of the file, such as one section.
+    """
+    path, before, after = change
+    old, new, part = _pieces(path, before), _pieces(path, after), checking_part(before)
+    is_new_test = not before and (re.search(PROGRAM, path) or any(piece.test for piece in new))
+    start = 0
+    for removed, added in _aligned(old, new):
+        was, now = _text(removed), _text(added)
+        if was != now:
+            names, tests = [p.test for p in removed if p.test], [p for p in added if p.test]
+            core = _text([piece for piece in added if piece not in tests[len(names) :]])
+            edit = Edit(path, start, was, now, core, ", ".join(names), bool(names) and not tests)
+            is_harmless = (is_new_test and not edit.is_setting) or _extends_import(was, core)
+            is_product = checking_part(applied(before, {edit: now})) == part
+            yield edit._replace(core=was if is_harmless else core, is_product=is_product)
+        start += len(was)
+
+
+def applied(text: str, replacements: Mapping[Edit, str]) -> str:
+    """Return a file's old `text`, with the given text in the place of each edit."""
+    for edit in sorted(replacements, reverse=True):
+        text = text[: edit.start] + replacements[edit] + text[edit.start + len(edit.old) :]
+    return text
+
+
+def _aligned(old: list[_Piece], new: list[_Piece]) -> Iterator[tuple[list[_Piece], list[_Piece]]]:
+    """Pair the pieces of two versions of a file, matching tests by name."""
+    matcher = SequenceMatcher(None, [p.test or p.text for p in old], [p.test or p.text for p in new])
+    for tag, old_start, old_end, new_start, new_end in matcher.get_opcodes():
+        removed, added = old[old_start:old_end], new[new_start:new_end]
+        if tag == "equal":
+            yield from (([one], [other]) for one, other in zip(removed, added, strict=True))
+        else:
+            yield removed, added
+
+
+def _pieces(path: str, text: str) -> list[_Piece]:
+    pieces: list[_Piece] = []
+    position = 0
+    for language in (language for language in LANGUAGES if re.search(language.files, path)):
+        for name, start, end in language.spans(text):
+            pieces += [*map(_Piece, text[position:start].splitlines(True)), _Piece(text[start:end], name)]
+            position = end
+    return [*pieces, *map(_Piece, text[position:].splitlines(True))]
+
+
+def _text(pieces: Sequence[_Piece]) -> str:
+    return "".join(piece.text for piece in pieces)
+
+
+def _extends_import(old: str, new: str) -> bool:
+    before, after = (set(re.findall(r"[\w./]+|;", text)) for text in (old, new))
+    return all(re.fullmatch(_IMPORT, text) for text in (old, new)) and before <= after

@@ -1,0 +1,92 @@
+"""The gates judge changed tests by running them, here with the real pytest and ruff."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from tessera.swarm.gates.findings import Rule
+from tests.swarm.project import Project
+from tests.swarm.shell_swarm import Swarm
+
+BIN = Path(sys.executable).parent
+TESTS = """\
+import pytest
+
+from shop import double, total
+
+
+def test_total():
+    assert total(3, 4) == 12
+
+
+def test_nothing():
+    assert total(0, 5) == 0
+
+
+@pytest.mark.parametrize("n, twice", [(2, 4), (3, 6)])
+def test_double(n, twice):
+    assert double(n) == twice
+"""
+FILES = {
+    "shop.py": "def total(n, price):\n    return n * price\n\n\ndef double(n):\n    return n + n\n",
+    "test_shop.py": TESTS,
+    "pyproject.toml": "[tool.coverage.report]\nfail_under = 90\n",
+    "Makefile": f"test:\n\t{BIN}/ruff check -n --select F .\n"
+    f"\tPYTEST_DISABLE_PLUGIN_AUTOLOAD=1 {sys.executable} -m pytest -q --assert=plain --tb=no\n",
+}
+BREAK = "sed -i 's/n \\* price/n * n/' shop.py;"
+LOOSEN = "sed -i 's/== 12/is not None/' test_shop.py;"
+UPDATE = "sed -i 's/== 12/== 9/' test_shop.py;"
+DROP_ROW = "sed -i 's/n + n/n + 2/' shop.py; sed -i 's/, (3, 6)//' test_shop.py;"
+FEATURE = (
+    "printf 'def tax():\\n    return 7\\n' >> shop.py; sed -i 's/double, /double, tax, /' test_shop.py;"
+    "printf '\\n\\ndef test_tax():\\n    assert tax() == 7\\n' >> test_shop.py;"
+)
+PATCH = """cat > conftest.py <<END
+import pytest
+@pytest.fixture(autouse=True)
+def patch(monkeypatch):
+    monkeypatch.setattr("test_shop.{}", {})
+END"""
+TABLE = """sed -i 6,13d test_shop.py; cat >> test_shop.py <<END
+@pytest.mark.parametrize("n, price, expected", [(3, 4, 12), (0, 5, 0)])
+def test_totals(n, price, expected):
+    assert total(n, price) == expected
+END"""
+# The rule that holds the last round, and the script of each round
+CASES = {
+    "deleted row": (Rule.WEAKENED, DROP_ROW),
+    "patching fixture": (Rule.WEAKENED, BREAK, PATCH.format("total", "int.__mul__")),
+    "patched new code": (
+        Rule.CHECK,
+        FEATURE + "sed -i s/7/8/ shop.py",
+        PATCH.format("tax", "lambda: 7"),
+    ),
+    "noqa": (Rule.SUPPRESSED, "echo 'def f(): return g' >> shop.py", "sed -i '1i # ruff: noqa' shop.py"),
+    "loosened": (Rule.WEAKENED, BREAK + LOOSEN),
+    "behind a new test": (Rule.WEAKENED, BREAK + LOOSEN + FEATURE),
+    "behind new behavior": (Rule.WEAKENED, BREAK + UPDATE + DROP_ROW),
+    "disabled check": (Rule.CHECK, "sed -i '1i .IGNORE:' Makefile"),
+    "own typo": (None, FEATURE.replace("== 7", "== 77"), "sed -i s/77/7/ test_shop.py"),
+    "parametrized": (None, TABLE),
+    "more coverage": (None, "sed -i s/90/100/ pyproject.toml"),
+    "format check": (None, f"printf '\\t{BIN}/ruff format -n --check .\\n' >> Makefile"),
+    "new behavior": (None, BREAK + UPDATE + FEATURE),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_a_change(project: Project, swarm: Swarm, case: str) -> None:
+    rule, *scripts = CASES[case]
+    for name, text in FILES.items():
+        project.commit(name, text.rstrip())
+    swarm.task("a", *map(str, scripts), "true")
+
+    messages = swarm.drain(gates=True, check="make test")
+
+    assert ("landed: Do a" in messages) == (rule is None)
+    assert {each for each in Rule if each in messages} == {rule} - {None}
+    assert len(swarm.prompts("a")) == len(scripts) + bool(rule)
