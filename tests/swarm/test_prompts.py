@@ -49,7 +49,7 @@ def test_the_first_prompt_has_other_tasks_and_one_way_to_ask(project: Project, s
     project.store.enqueue(queue=QUEUE, kind="code", brief=brief, task_id="a", title="Add tax")
     swarm.workspace = {"setup": "true"}
 
-    swarm.work({"check": "make"}, program=AGENT)
+    swarm.work({"check": "make", "gates": True}, program=AGENT)
 
     assert "- Add tax (queued)" in prompts(project, "first")[0]
     prompt = prompts(project, "a")[0]
@@ -57,3 +57,10 @@ def test_the_first_prompt_has_other_tasks_and_one_way_to_ask(project: Project, s
     for text in ("Add tax", "has already run", "Run the check", "`need_input`", "Decide details"):
         assert prompt.count(text) == 1
     assert not [text for text in ("`ask`", "`park`", "work alone") if text in prompt]
+
+
+def test_without_gates_a_script_finds_only_its_own_title(swarm: Swarm) -> None:
+    for name in "ab":
+        swarm.task(name, "true")
+    swarm.work()
+    assert "Do b" not in swarm.prompts("a")[0]

@@ -288,9 +288,11 @@ class TaskHandler(ABC):
                 lease, children=list(resolution.subtask_results(context.store, lease))
             )
         spec, request = self._settings.spec, task_prompt.text_of(split_brief(brief)[0])
+        # A script from before the gates may search its prompt for a title, and must find only its own.
+        is_script = self.rules is task_prompt.FOR_COMMANDS and not spec.landing.gates
         sections = [
             *task_context.earlier_rounds(context),
-            "" if call_in(brief).is_read_only else task_context.other_tasks(context),
+            "" if is_script or call_in(brief).is_read_only else task_context.other_tasks(context),
             lessons.section(context.store, lease.queue, _title(context), request),
         ]
         return task_prompt.first(

@@ -104,8 +104,10 @@ def first(
     """
     brief, returned = split_brief(lease.brief)
     call, title = call_in(brief), title_of(handover.title, brief) or lease.task_id
-    # The text of a plan's item starts with a copy of its title. Any other text is the user's own.
-    text = text_of(brief).removeprefix(f"{title}\n\n" if SOURCE in brief else "")
+    # A plan's item starts with a copy of its title. Scripts may parse that line, so it stays in set-ups from
+    # before the gates, and if it starts with markup, which would lose its meaning in a heading.
+    is_repeated = SOURCE in brief and spec.landing.gates and title[0].isalnum()
+    text = text_of(brief).removeprefix(f"{title}\n\n" if is_repeated else "")
     parts = [spec.agents.prompt if spec.agents else "", f"# Your task: {title}", text]
     if call.is_read_only and (work := work_in(call.after)) and work.base:
         span = f"{work.base[:12]}..{'HEAD' if work.commit == place.base else work.commit[:12]}"
