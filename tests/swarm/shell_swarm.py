@@ -88,6 +88,8 @@ class Swarm:
         while True:
             self._work({}, landing)
             self._land(landing)
+            if self._recall():
+                self._land(landing)
             if not self._has_claimable(QUEUE):
                 return "\n".join(self._messages)
 
@@ -105,6 +107,16 @@ class Swarm:
         task = self._store.task(question.task_id)
         assert (task.state, task.failures) == ("ready", 0)
         return question.question
+
+    def _recall(self) -> bool:
+        """End the delays of landings that wait for another's repair, as a lander that keeps running does."""
+        ready = (task.task_id for task in self._store.find_tasks(queue=QUEUES[1], state="ready").tasks)
+        if waiting := {
+            each for each in ready if "lands_after" in (self._store.handover(each).checkpoint or ())
+        }:
+            self._store.edit_tasks(waiting, delay_seconds=0)
+            self._reporter.released -= waiting
+        return bool(waiting)
 
     def _begin(self) -> None:
         """Forget earlier messages, and end the delay of blocked tasks."""
