@@ -23,7 +23,7 @@ from msgspec.structs import astuple
 
 from tessera import models
 from tessera.client.retries import repeatable
-from tessera.core import key_files, retry_after, trace_context
+from tessera.core import key_files, lenient, retry_after, trace_context
 from tessera.core.errors import (
     REGISTRY,
     InvalidRequest,
@@ -438,10 +438,7 @@ _READERS: Final[dict[str, Callable[[bytes, type[Model]], Model]]] = {
 
 
 def _error_from_problem(content: bytes) -> TesseraError | None:
-    try:
-        problem = msgspec.json.decode(content, type=dict[str, Any])
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return None
+    problem = lenient.decode(content, dict[str, Any]) or {}
     return from_problem(problem) if problem.get("code") in REGISTRY else None
 
 

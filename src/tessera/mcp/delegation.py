@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 from msgspec import Struct
 
+from tessera.core import lenient
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.safe_text import shortened
 from tessera.core.user_name import user_name
@@ -119,7 +120,7 @@ class Delegation:
             progress.commit, progress.pull_request = chain.outcome.landed, chain.outcome.pull_request
         elif chain.landings:
             checkpoint = msgspec.json.encode(self.store.handover(chain.landings[-1].task_id).checkpoint)
-            if (saved := stored.decode(checkpoint, stored.Checkpoint)) and saved.pull_request:
+            if (saved := lenient.decode(checkpoint, stored.Checkpoint)) and saved.pull_request:
                 progress.pull_request = saved.pull_request.record.link
                 if chain.landing and not progress.finished:
                     progress.waits_for = saved.pull_request.waiting_for or ""

@@ -20,9 +20,9 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-import msgspec
 from msgspec import Struct
 
+from tessera.core import lenient
 from tessera.plans import numbering, vocabulary
 from tessera.plans.model import Item, Plan
 from tessera.plans.numbering import Kind
@@ -119,10 +119,7 @@ def id_of(name: str, number: int) -> str:
 
 def source_in(brief: object) -> Source | None:
     """Return the plan item reference stored in a task's input, or None if there is none."""
-    try:
-        return msgspec.convert(brief.get(SOURCE), Source) if isinstance(brief, dict) else None
-    except msgspec.ValidationError:
-        return None
+    return lenient.convert(brief, Source, key=SOURCE)
 
 
 def text_digest(text: str) -> str:

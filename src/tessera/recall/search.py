@@ -15,7 +15,7 @@ from msgspec import Raw
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core import text_slices
+from tessera.core import lenient, text_slices
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.limits import RECORD_BYTES_MAX, SIMILARITY_CANDIDATES_MAX, VERSIONS_SHOWN_MAX
@@ -268,7 +268,4 @@ def _warning(tx: Transaction, key: str, score: float) -> DeadEnd | None:
 def _value(tx: Transaction, store: str, key: str) -> dict[str, Raw] | None:
     """Return the fields of a record's value, or None if the record is missing or damaged."""
     row: ChunkRow | None = tx.one("record_bytes", store=store, key=key)
-    try:
-        return None if row is None else msgspec.json.decode(row.bytes, type=dict[str, Raw])
-    except (msgspec.MsgspecError, UnicodeDecodeError):
-        return None
+    return None if row is None else lenient.decode(row.bytes, dict[str, Raw])

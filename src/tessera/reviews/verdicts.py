@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final, Literal
 
-import msgspec
 from msgspec import Struct
 
+from tessera.core import lenient
 from tessera.core.errors import InvalidRequest
 from tessera.reviews import diffs
 from tessera.reviews.display import one_line
@@ -162,7 +162,4 @@ def without_diff(checkpoint: Any) -> Any:
 
 def review_in(checkpoint: Any) -> Review | None:
     """Return the review in a merge task's saved state (`checkpoint`), or None if it has none."""
-    try:
-        return msgspec.convert(checkpoint[CHECKPOINT_KEY], Review)
-    except (KeyError, TypeError, msgspec.ValidationError):
-        return None
+    return lenient.convert(checkpoint, Review, key=CHECKPOINT_KEY)

@@ -9,12 +9,11 @@ Why: docs/decisions/swarm.md#a-workflow-owns-the-tasks-of-its-calls
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from typing import Any, Final
 
-import msgspec
 from msgspec import Struct
 
+from tessera.core import lenient
 from tessera.core.names import CALL_KIND as CALL_KIND
 
 CHECK_KIND: Final = "tessera.check"  # in a landing queue: runs the check on the commit in its brief
@@ -36,6 +35,4 @@ class Call(Struct, frozen=True, omit_defaults=True):
 
 def call_in(brief: Any) -> Call:
     """Return the options in a task's input. An ordinary task or an agent's subtask has the defaults."""
-    with suppress(KeyError, TypeError, msgspec.ValidationError):
-        return msgspec.convert(brief[CALL], Call)
-    return Call()
+    return lenient.convert(brief, Call, key=CALL) or Call()

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import Struct, field
 
 from tessera.access.grants import Caller
+from tessera.core import lenient
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, FAILED
@@ -197,7 +198,7 @@ class CardMaker:
         started = [step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts]
         workers = {serial: row.worker for serial, row in by_serial(tx, "last_workers", started).items()}
         for serial, row in by_serial(tx, "progress_of_tasks", started).items():
-            if saved := stored.decode(row.checkpoint, stored.Checkpoint):
+            if saved := lenient.decode(row.checkpoint, stored.Checkpoint):
                 self.checkpoints[serial] = saved
         return [self._card(chain, position, titles, workers) for chain, position in entries]
 
@@ -240,7 +241,7 @@ class CardMaker:
         )
 
     def _brief(self, step: CardTask) -> _Brief:
-        return stored.decode(self._briefs.get(step.row.serial), _Brief) or _Brief()
+        return lenient.decode(self._briefs.get(step.row.serial), _Brief) or _Brief()
 
     def _pull_request(self, chain: Chain[CardTask]) -> stored.Record | None:
         for landing in reversed(chain.landings):
@@ -256,7 +257,7 @@ class CardMaker:
     def _titles(self, steps: Sequence[CardTask]) -> dict[str, str]:
         tx = self._loader.tx
         full = handover.titles_of(tx, sorted({step.row.serial for step in steps})) if steps else {}
-        briefs = {serial: stored.decode(text, object) for serial, text in self._briefs.items()}
+        briefs = {serial: lenient.decode(text, object) for serial, text in self._briefs.items()}
         return {
             step.task_id: short_title(full.get(step.row.serial, ""), briefs.get(step.row.serial))
             or step.task_id

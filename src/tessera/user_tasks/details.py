@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from tessera.access.grants import Caller
+from tessera.core import lenient
 from tessera.core.errors import NotFound
 from tessera.core.limits import SHOWN_CHARS_MAX
 from tessera.core.runtime import Runtime
@@ -65,7 +66,7 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     (card,) = maker.cards([(chain, stages.position(chain))])
     outputs = by_serial(tx, "last_outputs", [each for each in chain.tasks if each.row.state == DONE][-1:])
     briefs = by_serial(tx, "short_briefs_of_tasks", [first], chars=10 * SHOWN_CHARS_MAX)
-    brief = next((stored.decode(each.text, dict) for each in briefs.values()), None) or {}
+    brief = next((lenient.decode(each.text, dict) for each in briefs.values()), None) or {}
     return Details(
         card=card,
         text=text if isinstance(text := brief.get("do"), str) else "",

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.core import lenient
 from tessera.core.canonical_json import json_text
 from tessera.core.states import CANCELLED, DEAD, DONE, FAILED, LEASED, READY, STATES, WAITING
 from tessera.lineage.lineages import Lineages
@@ -158,7 +159,7 @@ class Loader:
         ids.update(step.task_id.removeprefix("land:") for step in steps)
         landings = (step for step in done if step.queue not in self.queues)
         for serial, output in by_serial(self.tx, "last_outputs", landings).items():
-            if outcome := stored.outcome_in(stored.decode(output.text, object)):
+            if outcome := stored.outcome_in(lenient.decode(output.text, object)):
                 self.outcomes[self.steps[serial].task_id] = outcome
                 if isinstance(outcome, stored.SentBack):
                     ids.add(outcome.sent_back_as)

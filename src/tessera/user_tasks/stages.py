@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core import old_markers
+from tessera.core import lenient, old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.states import CHILDREN, ENDED, INPUT
 from tessera.queue import handover, tasks
@@ -175,7 +175,7 @@ class Stages:
 
     def _landing(self, landing: CardTask, line: str) -> Position:
         progress, since = self._progress.get(landing.row.serial), landing.row.created_at
-        saved = stored.decode(progress.checkpoint if progress else None, stored.Checkpoint)
+        saved = lenient.decode(progress.checkpoint if progress else None, stored.Checkpoint)
         if saved and saved.lands_after and landing.state == "ready":
             return Position(
                 Stage.CHECKING, since, f'lands after "{saved.lands_after}", which changes the same files'

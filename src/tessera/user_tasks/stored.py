@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from enum import StrEnum
-from typing import Any, Final, TypeVar, get_args
+from typing import Any, Final, get_args
 
 import msgspec
 from msgspec import Struct
@@ -14,7 +14,6 @@ from tessera.reviews.verdicts import Review
 
 BRANCH_PREFIX: Final = "tessera-pr/"
 _WEB_URL: Final = re.compile(r"https?://(?![/\\])[!-~]+", re.IGNORECASE | re.ASCII)
-T = TypeVar("T")
 
 
 class Awaited(StrEnum):
@@ -148,14 +147,6 @@ class Checkpoint(Struct, frozen=True):
     pull_request: Publication | None = None
     advance: Advance | None = None
     lands_after: str = ""  # the title of a branch with the same files, for which the landing has waited
-
-
-def decode(document: bytes | str | None, kind: type[T]) -> T | None:
-    """Decode a JSON document. Return None if it is missing or has another shape."""
-    try:
-        return msgspec.json.decode(document or "", type=kind)
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
-        return None
 
 
 def outcome_in(output: Any) -> Outcome | None:

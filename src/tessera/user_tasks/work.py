@@ -8,8 +8,8 @@ from typing import Final
 
 from msgspec import Raw, Struct
 
+from tessera.core import lenient
 from tessera.reviews.diffs import Diff, File
-from tessera.user_tasks import stored
 
 DIFF_CHARS_SHOWN: Final = 80_000
 _SECTION: Final = re.compile(r"(?:\A|(?<=\n))diff --git ([^\n]*)\n")
@@ -45,7 +45,7 @@ def work_in(output: Raw | bytes | None) -> Work | None:
 
     Return None if the output did not come from a swarm's agent.
     """
-    found = stored.decode(bytes(output or b""), _Output)
+    found = lenient.decode(bytes(output or b""), _Output)
     if found is None:
         return None
     patch, cuts = _TRUNCATED.subn("", found.diff)

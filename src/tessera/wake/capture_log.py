@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from tessera.core import lenient
 from tessera.core.canonical_json import json_text
 from tessera.wake.rows import MessageRow
 from tessera.wake.store import Transaction
@@ -86,10 +87,8 @@ class Capture:
 
 def _message_id(line: bytes) -> str | None:
     """Return the `message_id` field of a JSON line, or None if the line is invalid or lacks it."""
-    try:
-        return msgspec.json.decode(line, type=_CapturedLine).message_id
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return None
+    captured = lenient.decode(line, _CapturedLine)
+    return captured.message_id if captured else None
 
 
 def newest_known(tx: Transaction, message_ids: Iterable[str]) -> int:

@@ -11,6 +11,7 @@ from typing import Final, Literal
 import msgspec
 from msgspec import Struct
 
+from tessera.core import lenient
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.library import Tessera
 from tessera.swarm.attestation import archive, dsse, keys, statement
@@ -177,10 +178,7 @@ class _Verifier:
                 f"it is signed by the untrusted key {key}."
                 " Pass that key to --trust only if its owner is someone you trust"
             )
-        try:
-            signed = msgspec.json.decode(payload, type=Statement)
-        except msgspec.DecodeError:
-            signed = None
+        signed = lenient.decode(payload, Statement)
         if not signed or (signed.type, signed.predicate_type) != (statement.TYPE, statement.PREDICATE_TYPE):
             raise _Invalid("the statement's format is unknown. Try a newer version of Tessera")
         if signed != statement.about(commit, tree, signed.predicate):

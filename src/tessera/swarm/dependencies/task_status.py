@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec import UNSET
 
+from tessera.core import lenient
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
@@ -102,7 +103,7 @@ def _chains(store: Tessera, queue: str, landings: str) -> list[Chain[FoundTask]]
         task.task_id: stored.outcome_in(
             stored_output(store, task.task_id)
             if task.output_json is UNSET
-            else stored.decode(task.output_json, object)
+            else lenient.decode(task.output_json, object)
         )
         for task in members
         if task.queue == landings and task.state == "done"

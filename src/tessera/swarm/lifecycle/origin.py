@@ -11,9 +11,9 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Final
 
-import msgspec
 from msgspec import Struct
 
+from tessera.core import lenient
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
@@ -36,10 +36,7 @@ class Origin(Struct, frozen=True):
 
 def origin_in(brief: Any) -> Origin | None:
     """Return the issue reference in `brief`, the task's input, or None if there is none."""
-    try:
-        return msgspec.convert(brief[ORIGIN], Origin)
-    except (KeyError, TypeError, msgspec.ValidationError):
-        return None
+    return lenient.convert(brief, Origin, key=ORIGIN)
 
 
 def is_wanted(issue: Issue, label: str) -> bool:

@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from tessera.core import lenient
 from tessera.core.errors import NotFound
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
@@ -94,10 +95,7 @@ def load(context: Context) -> State | None:
 
 def read(saved: Any) -> State | None:
     """Extract the pull request state from the task checkpoint `saved`. Return None if it has none."""
-    try:
-        return msgspec.convert(saved[KEY], State)
-    except (KeyError, TypeError, msgspec.ValidationError):
-        return None
+    return lenient.convert(saved, State, key=KEY)
 
 
 def inherited(task: TaskView) -> Record | None:

@@ -8,12 +8,11 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Annotated, Any, Final
 
-import msgspec
 from msgspec import Meta, Struct
 
+from tessera.core import lenient
 from tessera.swarm.permissions.rules import Request
 from tessera.swarm.runners.programs import Program
 from tessera.swarm.runners.usage_limits import MESSAGE_CHARS_MAX, LimitSignal
@@ -115,19 +114,19 @@ class TurnUsage:
 
     def _read_update(self, update: Any) -> None:
         meta = update.field_meta or {}
-        self.run.model = _parse(meta.get("_claude/model"), str) or self.run.model
-        if request := _parse(meta.get("_tessera/request"), _ModelRequest):
+        self.run.model = lenient.convert(meta.get("_claude/model"), str) or self.run.model
+        if request := lenient.convert(meta.get("_tessera/request"), _ModelRequest):
             self._count_request(request)
-        elif stop := _parse(meta.get("_tessera/limit"), _OpencodeLimit):
+        elif stop := lenient.convert(meta.get("_tessera/limit"), _OpencodeLimit):
             self.limit = LimitSignal(stop.resets_at, stop.message[:MESSAGE_CHARS_MAX])
             self.has_stopped_at_limit = True
-        elif state := _parse(meta.get("_claude/rateLimit"), _ClaudeLimit):
+        elif state := lenient.convert(meta.get("_claude/rateLimit"), _ClaudeLimit):
             is_reached = state.status == "rejected" and not state.is_using_overage
             self.limit = LimitSignal(state.resets_at) if is_reached else None
         elif not self._reports_requests:
             self._step_tokens = update.used
             if update.cost is not None and update.cost.currency == "USD":
-                self._count_cost(_parse(update.cost.amount, _Amount))
+                self._count_cost(lenient.convert(update.cost.amount, _Amount))
 
     def _count_request(self, request: _ModelRequest) -> None:
         self._reports_requests = True
@@ -154,10 +153,3 @@ class TurnUsage:
             more = round(session_usd - self._session_usd, 9)
             self.run.cost_usd = (self.run.cost_usd or 0) + (more if more >= 0 else session_usd)
             self._session_usd = session_usd
-
-
-def _parse(value: object, kind: Any) -> Any:
-    """Return `value` as the type `kind`, or None if it is not of that type."""
-    with suppress(msgspec.ValidationError):
-        return msgspec.convert(value, kind)
-    return None
