@@ -159,6 +159,37 @@ def test_an_edited_workflow_is_refused_and_loses_nothing(project, tmp_path):
     assert project.git("log", "-1", "--format=%B").startswith("Repair a\n\nTested.\n\nFixed.\n\nCleaned.\n")
 
 
+FAILING = """
+import asyncio, contextlib, tessera
+app, coder = tessera.App(queue="workflows"), tessera.CodingAgent("fixes")
+
+async def handles():
+    with contextlib.suppress(tessera.TaskFailed):
+        await coder.run("Hopeless\\n> report gave_up No.")
+
+@app.task()
+async def flow():
+    await asyncio.gather(handles(), coder.run("Needed\\n> report gave_up No."))
+"""
+
+
+def test_a_failed_workflow_is_replayed_and_retries_only_the_agent_that_ended_it(project, tmp_path):
+    file = tmp_path / "failing.py"
+    project.store.define_queue("fixes", max_attempts=1)
+    project.write_config()
+
+    def run(source):
+        file.write_text(source)
+        return project.run("up", "--app", f"{file}:flow", code=1)
+
+    run(FAILING)
+    edited = FAILING.replace("Needed", "Required")
+    assert "the agent call 'Needed'" in run(edited)
+    assert {task.state for task in project.store.tasks().tasks} == {"dead"}
+    output = run(edited.replace("task()", "task(reuse_changed=True)"))
+    assert re.findall(r"started: (\w+)", output) == ["Needed"]
+
+
 def test_a_budget_counts_the_tokens_of_a_run_that_never_ends(project):
     """A killed worker has only an estimate, which is charged as cached input."""
     store = project.store
