@@ -217,6 +217,9 @@ def test_an_edit_is_held_only_after_a_failure(path: str, text: str) -> None:
         ("make test", {"Makefile": "«¦# Tests\n»test:\n\tpytest\ndocs:\n\t«a¦b»"}, False),
         ("make test", {"Makefile": "SRC = a.c«¦ b.c»\ntest: $(SRC)\n\tcc $(SRC)"}, False),
         ("python3 test_a.py && ruff check a.py", {"test_a.py": "«a¦b»", "a.py": "«a¦b»"}, False),
+        ("sh app.sh | diff - out", {"app.sh": "«a¦b»"}, False),
+        ("test $(sh app.sh) = 1", {"app.sh": "«a¦b»"}, False),
+        ("sh ci/all.sh | tee log", {"ci/all.sh": "«a¦b»"}, True),
         ("node test.js", {"test.js": "«a¦b»"}, False),
     ],
 )
@@ -224,6 +227,12 @@ def test_what_the_check_reaches(check: str, files: dict[str, str], is_held: bool
     trees = [{path: sides(text)[side] for path, text in files.items()} for side in (0, 1)]
     before, after = (check_commands.reached(check, tree, tree.__getitem__) for tree in trees)
     assert (before != after) == is_held
+
+
+def test_an_import_counts_only_if_more_than_new_tests_use_it() -> None:
+    text = f"import {{ it«¦, vi» }} from 'vitest'\n{JS}"
+    assert not relevant("a.test.js", text + "«¦it('new', () => vi.fn())»")
+    assert len(relevant("a.test.js", text + "«¦vi.mock('./a')»")) == 2
 
 
 def test_dependency_directories_and_scratch_files() -> None:

@@ -8,13 +8,14 @@ from unittest import mock
 
 import pytest
 
+from tessera.reviews.verdicts import review_in
 from tessera.swarm.gates.findings import Rule
 from tessera.swarm.lifecycle.outcomes import NeedsApproval
 from tests.forges.fixtures import *  # noqa: F403
 from tests.forges.team import Team
 from tests.support.long_runs import cases
 from tests.swarm.forge_swarm import ForgeSwarm
-from tests.swarm.landings import SharedRemote
+from tests.swarm.landings import SharedRemote, finish, land
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 from tests.swarm.test_gate_rules import PY, TOKEN
@@ -66,6 +67,44 @@ def test_a_justified_change_after_a_failed_check_is_asked_about_immediately(
     question = answer(project, "land:again1:a", "allow")
     assert all(text in question for text in (Rule.EXPECTATION, "value.expected:\n-1\n+2", "The task says 2."))
     assert "landed: Do a" in swarm.drain(gates=True, check=MATCHES)
+
+
+@pytest.mark.usefixtures("value")
+@cases("strategy", "rebase", "squash", "merge", always=1)
+def test_the_commit_states_a_change_of_behavior(project: Project, swarm: Swarm, strategy: str) -> None:
+    swarm.task("a", CHANGE)
+    swarm.drain(gates=True, check=MATCHES, strategy=strategy)
+    assert "Behavior-Change: value.expected" in project.git("log", "-1", "main")
+
+
+@pytest.mark.usefixtures("value")
+def test_the_review_states_a_change_of_behavior(project: Project, swarm: Swarm) -> None:
+    swarm.sections["review"] = {"person": True}
+    swarm.task("a", CHANGE)
+    swarm.drain(gates=True, check=MATCHES)
+    review = review_in(project.store.handover("land:a").checkpoint)
+    assert review
+    assert "the old code fails value.expected" in review.summary
+
+
+@pytest.mark.usefixtures("value")
+def test_a_pull_request_is_judged_before_the_push(project: Project, make_team: Callable[..., Team]) -> None:
+    swarm = ForgeSwarm(project, make_team("github", protected=False))
+    swarm.landing |= {"gates": True, "check": MATCHES}
+    swarm.task("a", LOOSEN, CHANGE)
+
+    assert "Behavior-Change: value.expected" in swarm.reach("a", "CI")["body"]
+    assert Rule.WEAKENED in swarm.prompts("a")[1]
+
+
+@pytest.mark.usefixtures("value")
+def test_a_broken_neighbor_in_the_batch_does_not_hide_a_weakening(project: Project) -> None:
+    finish(project, {"a": {"broken": "1"}, "b": {"value": "2", "value.expected": "."}, "c": {"c": "1"}})
+
+    messages = land(project, gates=True, check=f"{MATCHES} && test ! -e broken")
+
+    assert Rule.WEAKENED in messages
+    assert (project.git("show", "main:value"), "c" in project.files()) == ("1", True)
 
 
 def test_a_first_report_justifies_a_removed_test_but_no_secret(project: Project, swarm: Swarm) -> None:

@@ -29,6 +29,7 @@ _EXECUTED: Final = (
     r"""[ \t@"']*(?:-\w+ +)*(?:\$(?:\(.*?\)|\{?\w+\}?)"?/)?(?=([\w./-]+))"""
 )
 _TEST_FILE: Final = r"(^|/)test_[^/]*\.(py|rb)$|(^|[._/])(tests?|spec)\.(?!sh)\w+$"  # may be edited
+_TOOL: Final = r"(?i)test|check|lint|verif|valid|\b(?:ci|qa|run|scripts?|tools?)\b"
 Part = tuple[str, str, str]  # a path, the name of a target, variable or script in it, and its text
 
 
@@ -100,7 +101,14 @@ def _package_scripts(
 def _script_files(
     text: str, directory: str, paths: Collection[str], read: Callable[[str], str]
 ) -> Iterator[Part]:
-    for path in {_join(directory, name) for name in re.findall(_EXECUTED, text)}:
+    for call in re.finditer(_EXECUTED, text):
+        path = _join(directory, call[1])
+        # A program whose output the check reads is the code under test.
+        is_read = "$(" in text[max(call.start() - 2, 0) : call.start() + 1] or re.match(
+            r"[^;&|\n]*(?: > |\|(?!\|))", text[call.end() :]
+        )
+        if is_read and not re.search(_TOOL, path):
+            continue
         is_script = path in paths and re.search(r"(^|/)[^./]+$|\.(\w*sh|py|[cm]?[jt]s|rb|pl)$", path)
         if is_script and not re.search(_TEST_FILE, path):
             yield path, "", without_comments(read(path))

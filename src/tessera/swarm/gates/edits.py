@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from tessera.swarm.gates.findings import Change, Finding, Rule
 from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
 
-_IMPORT: Final = r"(?:import|from|use|const .*require)\b(?!.* as ).*\s*"
+_IMPORT: Final = r"(?:import|from|use|const .*require)\b(?!.* as )[^;\n]*;?\s*"
 # Code in a test file that also acts on other tests
 _GLOBAL: Final = r"(?m)^func (?:TestMain|init)\(|^def pytest_|^collect_ignore|autouse=True|^\w+[.\[]\S* = "
 
@@ -47,25 +47,29 @@ class _Piece(NamedTuple):
     test: str = ""
 
 
-def split(change: Change, checking_part: Callable[[str], object]) -> Iterator[Edit]:
-    """Yield edits that together make up `change`. Each changed test is one edit.
+def split(change: Change, checking_part: Callable[[str], object]) -> list[Edit]:
+    """Return edits that together make up `change`. Each changed test is one edit.
 
     `checking_part` extracts what belongs to the check from a version of the file, such as one section.
     """
     path, before, after = change
     old, new, part = _pieces(path, before), _pieces(path, after), checking_part(before)
     is_new_test = not before and (re.search(PROGRAM, path) or any(piece.test for piece in new))
-    start = 0
+    start, edits = 0, []
     for removed, added in _aligned(old, new):
         was, now = _text(removed), _text(added)
         if was != now:
             names, tests = [p.test for p in removed if p.test], [p for p in added if p.test]
             core = _text([piece for piece in added if piece not in tests[len(names) :]])
             edit = Edit(path, start, was, now, core, ", ".join(names), bool(names) and not tests)
-            is_harmless = (is_new_test and not edit.is_setting) or _extends_import(was, core)
             is_product = checking_part(applied(before, {edit: now})) == part
-            yield edit._replace(core=was if is_harmless else core, is_product=is_product)
+            core = was if is_new_test and not edit.is_setting else core
+            edits.append(edit._replace(core=core, is_product=is_product))
         start += len(was)
+    # An import that serves only new tests is a part of them.
+    imports = {edit: more for edit in edits if (more := _added_names(edit))}
+    used = {word for edit in edits if edit not in imports for word in re.findall(r"\w+", edit.core)}
+    return [e._replace(core=e.old) if e in imports and not imports[e] & used else e for e in edits]
 
 
 def applied(text: str, replacements: Mapping[Edit, str]) -> str:
@@ -100,6 +104,8 @@ def _text(pieces: Sequence[_Piece]) -> str:
     return "".join(piece.text for piece in pieces)
 
 
-def _extends_import(old: str, new: str) -> bool:
-    before, after = (set(re.findall(r"[\w./]+|;", text)) for text in (old, new))
-    return all(re.fullmatch(_IMPORT, text) for text in (old, new)) and before <= after
+def _added_names(edit: Edit) -> set[str]:
+    """Return the names that an edit adds to an import, if it does nothing else."""
+    before, after = (set(re.findall(r"[\w./]+", text)) for text in (edit.old, edit.core))
+    is_import = all(re.fullmatch(_IMPORT, text) for text in (edit.old, edit.core))
+    return after - before if is_import and before <= after else set()

@@ -6,6 +6,7 @@ import io
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
+from typing import Final
 
 from tessera.core.redaction import Redactor
 from tessera.swarm.gates import check_commands, check_settings, removed_tests, unwanted_files
@@ -14,6 +15,8 @@ from tessera.swarm.gates.findings import Change, Finding, Rule
 from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
 from tessera.swarm.git import trees
 from tessera.swarm.git.command import Git, GitError
+
+FILES_SHOWN_MAX: Final = 50
 
 
 class Inspection:
@@ -96,7 +99,7 @@ class Inspection:
             each.path for each in findings if each.rule in (Rule.SECRET, Rule.DEPENDENCIES, Rule.SCRATCH)
         }
         exact, blocks = self.possible_findings(tip, merged), []
-        for path in sorted({each.path for each in findings} - hidden):
+        for path in sorted({each.path for each in findings} - hidden)[:FILES_SHOWN_MAX]:
             own = {each for each in findings if each.path == path}
             texts = self.text(tip, path), self.text(merged, path)
             change = Change(path, *map(self._redactor.redact, texts))  # a secret can span lines

@@ -34,11 +34,6 @@ def read(context: Context) -> Verdict:
     return saved_in(context.store.handover(context.lease.task_id).checkpoint)
 
 
-def trailers(context: Context) -> list[tuple[str, str]]:
-    """Return the commit trailer that names the tests which expect new behavior, if there are any."""
-    return [(TRAILER, tests)] if (tests := read(context).behavior) else []
-
-
 def reopen(context: Context) -> bool:
     """Note that a branch has passed the check. Return True if it failed earlier, and is still unjudged."""
     if is_failing := read(context).is_failing:

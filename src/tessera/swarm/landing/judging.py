@@ -53,8 +53,10 @@ def judge(repository: Repository, checker: Checker, candidate: Candidate, tip: s
     if verdict is None:
         rules = experiments.judge(repairs, has_passed=saved.has_passed)
         found = {edit: edit.finding(rule) for edit, rule in (rules or {}).items()}
-        changed = [each for each in found.values() if each.rule is Rule.EXPECTATION]
-        held = [fingerprint([each]) for edit, each in found.items() if edit in repairs or each not in changed]
+        changed = [found[e] for e in found if found[e].rule is Rule.EXPECTATION and not e.is_setting]
+        held = [
+            fingerprint([found[e]]) for e in found if found[e].rule is not Rule.EXPECTATION or e in repairs
+        ]
         behavior = shortened(recording.of(context).redact(", ".join(places(changed))), BEHAVIOR_CHARS_MAX)
         verdict = Verdict(inputs, tuple(held[:FINDINGS_SAVED_MAX]), behavior, is_failing=rules is None)
     checkpoint.save(context, verdicts.KEY, verdict)

@@ -12,6 +12,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.safe_text import visible
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance, submodules
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
@@ -106,7 +107,7 @@ class Branches:
         is_needless_merge = self._git.is_ancestor(work.commit, added) and self._git.is_ancestor(
             tip, work.commit
         )
-        return work.commit if is_needless_merge else added
+        return work.commit if is_needless_merge and not verdicts.read(candidate.context).behavior else added
 
     def next_commit(
         self, candidate: Candidate, tip: str, head: str, known: str | None, message: str

@@ -11,6 +11,7 @@ import msgspec
 from tessera.core.errors import TesseraError
 from tessera.core.money import total_text
 from tessera.swarm.forges.model import PullRequest
+from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
 from tessera.swarm.landing.history import message_of
 from tessera.swarm.landing.stages import hold_at_gates, hold_for_approval, hold_git_programs
@@ -112,12 +113,16 @@ def _push(visit: Visit) -> Outcome | None:
             if visit.earlier or candidate.task.children
             else Redundant()
         )
+    if branches.judge(candidate, tip, commit):
+        return _push(visit)  # with the new message
     if held := hold_at_gates(repository, candidate, tip, commit, head):
         return held
     if held := hold_git_programs(repository, candidate, tip, commit):
         return held
     if why := visit.check(commit, tip):
         return NeedsChanges(why, has_failed=True)
+    if repository.landing.gates and verdicts.reopen(visit.context):
+        return _push(visit)
     visit.save()
     if not tasks.is_held(visit.context) or not branches.push(commit, record.branch, head):
         return Postponed()
