@@ -36,7 +36,7 @@ def test_logs_cover_the_whole_task_without_secrets(project: Project, swarm: Swar
 
     assert "Qq7" not in json.dumps(list(project.store.export()))
     assert swarm.errors("a") == ["no \x1b[2J\a[redacted]"]
-    assert swarm.prompts("a")[2].count("[redacted]") == 2
+    assert swarm.prompts("a")[2].count("[redacted]") == 3  # one is in the earlier summary
     logs = invoke(project, "logs", "a")
     shown = [line[22:] if line[:4].isdigit() else line for line in logs.splitlines()]
     expected = iter(
