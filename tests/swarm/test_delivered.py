@@ -43,7 +43,7 @@ def test_comments_are_told_from_code(path: str, before: str, after: str, expecte
     ("scripts", "reason"),
     [
         (["echo '- [x] Add tax (done)' > PLAN.md"], "or the plan"),
-        ([TODO], "only comments"),
+        ([f"{TODO}; echo '- Tax' > CHANGELOG.md"], "only comments"),
         ([f"{CODE}; echo Tax >> README", "rm tax.py"], "withdrew"),
     ],
     ids=["tick", "comment", "withdrawn"],

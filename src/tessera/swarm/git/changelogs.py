@@ -26,11 +26,16 @@ _MARKER: Final = re.compile(rb"[<|=>]{9}")
 _RELEASE: Final = re.compile(rb"\d+\.\d+")
 
 
+def is_changelog(path: str) -> bool:
+    """Return True if a file has one of the conventional names of a changelog."""
+    return bool(_NAME.fullmatch(path.rpartition("/")[2]))
+
+
 def resolve(git: Git, root: Path, name: str) -> bool:
     """Try to resolve and stage a conflicting file of the worktree `root`. Return True if that worked."""
     path = f":(literal){name}"
     if not (
-        _NAME.fullmatch(name.rpartition("/")[2])
+        is_changelog(name)
         and git.fields("check-attr", "-z", "merge", "--", name)[-1] == "unspecified"
         and git.succeeds("checkout", "--conflict=diff3", "--", path)
         and (text := untrusted_files.read(root, name, FILE_BYTES_MAX))

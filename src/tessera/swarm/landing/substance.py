@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tessera.plans.identity import source_in
+from tessera.swarm.git.changelogs import is_changelog
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import delivery, tasks
@@ -52,7 +53,9 @@ def _edits(repository: Repository, candidate: Candidate, work: Work) -> Iterator
     """Classify each file that `work` changes. Yield nothing if its commit is no longer available."""
     git, plan = repository.clone.git, source_in(candidate.task.brief)
     if work.base and repository.obtain(work.commit):
-        for path in git.changed_files(work.base, work.commit):
+        paths = git.changed_files(work.base, work.commit)
+        # A changelog only describes the other changes, if there are any.
+        for path in [each for each in paths if not is_changelog(each)] or paths:
             versions = (
                 git.run("cat-file", "blob", f"{commit}:{path}", exit_codes=(0, 128))
                 for commit in (work.base, work.commit)
