@@ -13,6 +13,7 @@ from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
 _IMPORT: Final = r"(?:import|from|use|const .*require)\b(?!.* as )[^;\n]*;?\s*"
 # Code in a test file that also acts on other tests
 _GLOBAL: Final = r"(?m)^func (?:TestMain|init)\(|^def pytest_|^collect_ignore|autouse=True|^\w+[.\[]\S* = "
+_IGNORES_FAILURE: Final = r"(?m)(?:\|\||;) *(?:true\b|:|exit 0)|\|\| *echo|^\t@?-(?=[\w$.]{2})"
 
 
 class Edit(NamedTuple):
@@ -36,6 +37,12 @@ class Edit(NamedTuple):
     def is_setting(self) -> bool:
         """True if the edit changes a setting, a script, or a hook that applies to other tests."""
         return bool(re.search(_GLOBAL, self.core)) or not re.search(rf"{TEST_FILES}|\.rs$", self.path)
+
+    @property
+    def ignores_failure(self) -> bool:
+        """True if a command of the check can no longer fail, which no run shows while it succeeds."""
+        before, after = (len(re.findall(_IGNORES_FAILURE, text)) for text in (self.old, self.core))
+        return bool(self.old) and after > before
 
     def finding(self, rule: Rule) -> Finding:
         """Return a finding about this edit, which does not depend on its position in the file."""

@@ -52,12 +52,12 @@ class Inspection:
         )
         only_in_ci = self._changed_parts("\n".join(self.text(tip, path) for path in workflows), tip, merged)
         only_in_ci -= self._changed_parts(self._check, tip, merged)
-        untried = [] if self._check else [edit for edit in self.edits(tip, merged) if edit.is_relevant]
+        settings = [edit for edit in self.edits(tip, merged) if edit.is_relevant and edit.is_setting]
         found = {
             *removed_tests.removed_or_skipped(changes),
             *check_settings.changed(changes, ci=self._ci, has_failed=False),
             *(Finding(Rule.CHECK, *part) for part in only_in_ci if part[0] in edited),
-            *(edit.finding(Rule.CHECK) for edit in untried if edit.is_setting),
+            *(edit.finding(Rule.CHECK) for edit in settings if edit.ignores_failure or not self._check),
             *unwanted_files.clutter(edited - self._tree(tip).keys(), self._tree(tip)),
         }
         return found.union(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
@@ -31,13 +32,14 @@ def judge(repository: Repository, checker: Checker, candidate: Candidate, tip: s
     if not (repository.landing.gates and repository.landing.check):
         return False
     context, git, gates = candidate.context, repository.clone.git, inspection_of(repository, candidate)
+    runs = itertools.count(1)
 
     def passes(tree: str) -> bool:
         context.progress("comparing the old and new tests")
         commit = git.text("commit-tree", "--no-gpg-sign", "-p", merged, "-m", "Compare tests", tree)
         with recording.shared_by([context]):
             recording.current().add("notice", "The gates are comparing the old and new tests, which may fail")
-            label = label_for([f"the changed tests of {candidate.title}"])
+            label = label_for([f"test comparison {next(runs)} for {candidate.title}"])
             return checker.run(commit, lambda: context.lost or context.stopping, label=label) is None
 
     experiments = Experiments(gates, tip, merged, passes)
