@@ -52,6 +52,15 @@ def test_only_a_repair_that_advances_holds_up_its_files(project, setback):
     assert outcome(project, "b")["sent_back_as"] == "again1:b"
 
 
+def test_a_branch_that_waits_for_a_repair_is_reported_once(project, swarm):
+    for name in "ab":
+        swarm.task(name, f"echo {name} > shared")
+    swarm.work()
+    project.commit("shared", "target\n")
+
+    assert (swarm.land() + swarm.land()).count('waiting: Do b: "Do a" changes the same files') == 1
+
+
 def test_losing_a_race_uses_up_no_round(project, swarm, monkeypatch):
     monkeypatch.setattr("tessera.swarm.landing.pipeline.SENT_BACK_MAX", 1)
     swarm.task("a", *["echo agent > shared"] * 4)

@@ -86,7 +86,7 @@ def create_worker(
     destination = destinations.for_repository(repository, say)
     review = review_stage(spec, store, workspaces, destination, say, runtime)
     stages: list[Stage] = [FetchWork(repository, destination)]
-    repairs = Repairs(store, runtime, has_agents=spec.is_supervised)
+    repairs = Repairs(store, runtime, say, has_agents=spec.is_supervised)
     # A pull request can stay open for days, so no other waits for it.
     hold: Hold = (lambda *_: None) if repository.uses_pull_requests else repairs.hold
     if repository.uses_pull_requests:

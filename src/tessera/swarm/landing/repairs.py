@@ -9,7 +9,7 @@ Why: docs/decisions/swarm.md#repairs-take-turns
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
@@ -39,9 +39,11 @@ _KEY: Final = "places"
 class Repairs:
     """Makes a branch wait while an earlier one is repaired, if either would invalidate the other's repair."""
 
-    def __init__(self, store: Tessera, runtime: Runtime, *, has_agents: bool) -> None:
+    def __init__(
+        self, store: Tessera, runtime: Runtime, say: Callable[[str], object], *, has_agents: bool
+    ) -> None:
         """Set `has_agents` if agents are known to run for as long as this lander does."""
-        self._store, self._runtime, self._has_agents = store, runtime, has_agents
+        self._store, self._runtime, self._say, self._has_agents = store, runtime, say, has_agents
         self._line: dict[str, Place] = {}  # by the id of the user's task
         self._postponed: dict[str, str] = {}  # the id of the waiting landing, likewise
         self._recall_at_us = 0
@@ -68,6 +70,7 @@ class Repairs:
         if saved != [own, ahead]:
             checkpoint.save(context, _KEY, [own, ahead])
             checkpoint.save(context, "lands_after", ahead.title)
+            self._say(f'waiting: {candidate.title}: "{ahead.title}" changes the same files and goes first')
         return Postponed(RECHECK_SECONDS)
 
     @property
