@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tessera.plans.identity import SOURCE
 from tessera.user_tasks.calls import CALL, CALL_KIND
+from tessera.user_tasks.names import RETURNED
 from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import QUEUE, Swarm
 from tests.swarm.test_outcomes import answer, prompts
@@ -64,3 +67,52 @@ def test_without_gates_a_script_finds_only_its_own_title(swarm: Swarm) -> None:
         swarm.task(name, "true")
     swarm.work()
     assert "Do b" not in swarm.prompts("a")[0]
+
+
+@pytest.mark.parametrize(
+    "work", ["true", "touch a", "touch a; git add a; git commit -m a", "touch a; git stash -u"]
+)
+def test_only_an_untouched_worktree_is_updated_after_an_answer(
+    project: Project, swarm: Swarm, work: str
+) -> None:
+    swarm.workspace = {"setup": "cp README installed"}
+    project.task("a", f"sh {work}", "report need_input Which?", "stop", "sh cp installed b")
+    swarm.work(program=AGENT)
+    project.commit("README", "newer")
+    answer(project, "a", "That one.")
+
+    swarm.work(program=AGENT)
+
+    (output,) = project.outputs("a")
+    assert "README" not in output["files"]
+    assert (
+        ("+newer" in output["diff"]) == ("while you waited" in str(prompts(project, "a"))) == (work == "true")
+    )
+
+
+@pytest.mark.parametrize("file", ["README", "untracked.md"])
+def test_the_prompt_says_if_the_plan_is_missing(project: Project, swarm: Swarm, file: str) -> None:
+    source = {"id": "a", "file": file, "title": "", "section": ""}
+    project.store.enqueue(queue=QUEUE, kind="code", brief={"do": "Add", SOURCE: source}, task_id="a")
+    swarm.scripts("a", "true")
+    swarm.work()
+    assert ("do not look for it" in swarm.prompts("a")[0]) == (file != "README")
+
+
+def test_a_follow_up_and_its_repair_know_the_order_of_the_work(project: Project, swarm: Swarm) -> None:
+    call: dict[str, object] = {}
+    for name in "ab":
+        brief = {"prompt": f"> write {name} 1\n> report done Added {name}.", CALL: call}
+        project.store.enqueue(queue=QUEUE, kind=CALL_KIND, brief=brief, task_id=name)
+        swarm.work(program=AGENT)
+        work = {key: project.outputs(name)[0][key] for key in ("branch", "commit", "base")}
+        call = {"after": work, "earlier": [name], "prompts": ["First request"]}
+    returned = work | {"task": "b", "times": 1, "summary": "Added b.", "why": "A problem"}
+    project.store.enqueue(queue=QUEUE, kind=CALL_KIND, brief=brief | {RETURNED: returned}, task_id="again1:b")
+
+    swarm.work(program=AGENT)
+
+    assert "correct what is no longer true" in prompts(project, "b")[0]
+    repair = prompts(project, "again1:b")[0]
+    assert "- Added a.\n- Added b." in repair
+    assert repair.index("First request") < repair.index("A problem")

@@ -46,7 +46,7 @@ class SideWork:
 
 def record_start(worktree: Worktree, branch: str) -> None:
     """Record HEAD, the other branches and the stash before an agent starts to work on `branch`."""
-    start = _Start(branch, worktree.head(), set(_local_commits(worktree)))
+    start = _Start(branch, worktree.head(), set(local_commits(worktree)))
     with atomic_write(worktree.git_dir / _RECORD, sync=False) as file:
         file.write(msgspec.msgpack.encode(start))
 
@@ -65,7 +65,7 @@ def save(worktree: Worktree, branch: str, branches: Branches) -> Iterator[SideWo
     if (start := _start_of(worktree, branch)) is None:
         return
     git, head = worktree.git, worktree.head()
-    new = [item for item in _local_commits(worktree).items() if item[0] not in {head, *start.commits}]
+    new = [item for item in local_commits(worktree).items() if item[0] not in {head, *start.commits}]
     for commit, source in new[:SAVED_COMMITS_MAX]:
         try:
             worktree.receive_commit(commit)
@@ -87,7 +87,7 @@ def _start_of(worktree: Worktree, branch: str) -> _Start | None:
     return start if start.branch == branch else None
 
 
-def _local_commits(worktree: Worktree) -> dict[str, str | None]:
+def local_commits(worktree: Worktree) -> dict[str, str | None]:
     """Map the tips of the agent's branches to their names, and the entries of its stash to None.
 
     A tip counts only if a reflog shows that it was created in this worktree, and not fetched or checked out.

@@ -76,6 +76,25 @@ class Attempts:
             news.append(f"Your worktree has moved to {worktree.path}. Work only there from now on.")
         return worktree
 
+    def fast_forward(self, lease: Lease, saved: Checkpoint, worktree: Worktree) -> list[str]:
+        """Move a worktree without any work to the target's tip, and return notes for the agent's prompt.
+
+        The caller prepares it again and saves the checkpoint. After a crash, this is safe to repeat.
+        """
+        will_write = saved.answer is None and not call_in(lease.brief).is_read_only
+        if not will_write or saved.includes or worktree.has_changes() or side_work.local_commits(worktree):
+            return []
+        tip = earlier_work.starting_point(self.repository)
+        if tip == saved.worktree.base or not worktree.git.is_ancestor(worktree.head(), tip):
+            return []
+        self.workspaces.release(worktree)
+        self.repository.clone.refresh()
+        worktree.refresh_agent()
+        worktree.git.run("reset", "--quiet", "--hard", tip)
+        saved.worktree = msgspec.structs.replace(saved.worktree, base=tip)
+        side_work.record_start(worktree, saved.worktree.branch)
+        return ["Your worktree now has what landed while you waited. Read a file again before you edit it."]
+
     def begin(
         self, context: Context, previous: Checkpoint | None, choice: Choice, author: Checkpoint | None
     ) -> tuple[Checkpoint, Worktree, list[str]]:

@@ -170,6 +170,7 @@ class TaskHandler(ABC):
         if returned and returned.cause == Cause.RESUMED:
             return await asyncio.to_thread(results.resubmit, context, returned)
         previous = await asyncio.to_thread(lambda: checkpoint.read(context.handover.checkpoint))
+        awaited_answer = previous is not None and previous.parks < lease.parks and previous.asked is None
         news = [] if previous is None else previous.take_answers(lease)
         if previous is not None and await asyncio.to_thread(self._attempts.is_finished, previous, lease):
             output = await asyncio.to_thread(self._output, context, previous)
@@ -194,6 +195,8 @@ class TaskHandler(ABC):
             )
         is_resumed, keep = kept is not None, False
         try:
+            if is_resumed and awaited_answer:
+                news += await asyncio.to_thread(self._attempts.fast_forward, lease, saved, worktree)
             news += await asyncio.to_thread(self._attempts.prepare, context, saved, worktree, is_resumed)
             outcome = _AGAIN
             while outcome is _AGAIN:

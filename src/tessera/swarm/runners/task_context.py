@@ -21,12 +21,14 @@ TASKS_PER_STATE_MAX: Final = 8
 def earlier_rounds(context: Context) -> list[str]:
     """Return the prompt's sections with the summaries and answered questions of all rounds so far."""
     store, returned = context.store, split_brief(context.lease.brief)[1]
-    summaries, questions = [returned.summary if returned else ""], []
+    summaries, questions = [], []
     for task in tasks.lineage_of(store, store.task(context.lease.task_id)):
         # Approvals are left out, because they do not carry over to another round.
         questions += [each for each in store.questions(task.task_id).questions if each.purpose == "general"]
         if task.state == "done" and isinstance(output := stored_output(store, task.task_id), dict):
             summaries.append(summary_of(str(output.get("answer") or "")))
+    if returned and returned.summary not in summaries:  # retention has removed the first round
+        summaries.insert(0, returned.summary)
     answers = {
         asked.question_id: f"{indented(asked.question)}\n  Answer: {as_text(asked.answer)}"
         for asked in (*questions, *context.handover.questions)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+import os
 import textwrap
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
-from tessera.plans.identity import SOURCE
+from tessera.plans.identity import SOURCE, source_in
 from tessera.queue.models import Handover, Lease, Outcome
 from tessera.swarm import gates
 from tessera.swarm.git.worktrees import TaskBranch
@@ -59,6 +60,9 @@ As your last action, call the `report` tool of `{TOOL_SERVER}` with a message an
 - `gave_up`: you cannot complete the task. Give the reason. Your changes will not be merged.
 If you do not have that tool, end your message with a line that is only `DONE` or `NO CHANGE`,
 or with one that starts with `NEED INPUT:` or `FAILED:`."""
+_REPORT_AGAIN: Final = """\
+Report the outcome as before. Your summary follows the earlier ones in the commit message, so say what the
+code now does differently, and correct what is no longer true. Do not mention reviews or merge conflicts."""
 _KEPT: Final = "Your worktree has the earlier work on this task, and what has landed since."
 _RESTARTED: Final = """\
 Your worktree starts from the current target branch. Earlier work on this task may be in it, or may have been
@@ -109,6 +113,12 @@ def first(
     is_repeated = SOURCE in brief and spec.landing.gates and title[0].isalnum()
     text = text_of(brief).removeprefix(f"{title}\n\n" if is_repeated else "")
     parts = [spec.agents.prompt if spec.agents else "", f"# Your task: {title}", text]
+    if earlier := call.prompts:
+        parts.append(
+            quoted("This follows earlier requests, whose work your worktree has:", "\n\n".join(earlier))
+        )
+    if (plan := source_in(brief)) and not os.path.lexists(os.path.join(place.path, plan.file)):
+        parts.append("The plan's file is not in your worktree, so do not look for it.")
     if call.is_read_only and (work := work_in(call.after)) and work.base:
         span = f"{work.base[:12]}..{'HEAD' if work.commit == place.base else work.commit[:12]}"
         parts.append(f"Your worktree has the work that this task is about: `git diff {span}` shows it.")
@@ -119,10 +129,6 @@ def first(
         parts.append(
             "This task was done before, and your worktree has that work. But the work could not be merged."
             f" Fix this problem:\n\n{returned.why}"
-        )
-    if earlier := call.prompts:
-        parts.append(
-            quoted("This follows earlier requests, whose work your worktree has:", "\n\n".join(earlier))
         )
     template = rules.read_only if call.is_read_only else rules.writing
     how = template.format(
@@ -170,14 +176,14 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
         f"Your worktree was created again at the same path, on the branch {place.branch}."
         f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
     )
-    if returned is None:  # a workflow's follow-up
-        if call_in(lease.brief).is_read_only:
-            worktree = "Your worktree was created again at the same path."
+    if returned is not None:
+        parts = ["Your work needs changes before it can land.", returned.why, worktree]
+    elif call_in(lease.brief).is_read_only:
+        worktree = "Your worktree was created again at the same path."
         return "\n\n".join([text_of(lease.brief), worktree, *situation, "Report the outcome as before."])
-    ending = "Make these changes, and report the outcome as before."
-    return "\n\n".join(
-        ["Your work needs changes before it can land.", returned.why, worktree, *situation, ending]
-    )
+    else:  # a workflow's follow-up
+        parts = [text_of(lease.brief), worktree]
+    return "\n\n".join([*parts, *situation, _REPORT_AGAIN])
 
 
 def unfinished_work(place: TaskBranch) -> str:
