@@ -160,7 +160,7 @@ def test_an_edited_workflow_is_refused_and_loses_nothing(project, tmp_path):
 
 
 FAILING = """
-import asyncio, contextlib, tessera
+import contextlib, tessera
 app, coder = tessera.App(queue="workflows"), tessera.CodingAgent("fixes")
 
 async def handles():
@@ -169,7 +169,8 @@ async def handles():
 
 @app.task()
 async def flow():
-    await asyncio.gather(handles(), coder.run("Needed\\n> report gave_up No."))
+    await handles()
+    await coder.run("Needed\\n> report gave_up No.")
 """
 
 
