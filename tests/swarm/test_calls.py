@@ -160,7 +160,7 @@ def test_an_edited_workflow_is_refused_and_loses_nothing(project, tmp_path):
 
 
 FAILING = """
-import contextlib, tessera
+import asyncio, contextlib, tessera
 app, coder = tessera.App(queue="workflows"), tessera.CodingAgent("fixes")
 
 async def handles():
@@ -169,8 +169,13 @@ async def handles():
 
 @app.task()
 async def flow():
-    await handles()
-    await coder.run("Needed\\n> report gave_up No.")
+    first = asyncio.create_task(handles())
+
+    async def fails_later():
+        await first
+        await coder.run("Needed\\n> report gave_up No.")
+
+    await asyncio.gather(first, fails_later())
 """
 
 

@@ -24,7 +24,7 @@ from tests.system.agents.wire import Request
 
 MIGRATE = ("tessera", "up", "--app", f"{ROOT}/examples/coding_agents/migrate.py:migrate")
 MODULES = [f"module{number}" for number in range(10 if long_runs.LONG else 3)]
-RIVALS = MODULES[:2]  # both create the file NEWS
+RIVALS = MODULES[:2]  # both create the file PORTED
 # Text in a process's command line. The empty string matches all processes, which are then killed together.
 VICTIMS = ("", "bin/tessera up", "worker_process work", "worker_process land", "main work")
 LIMIT_SECONDS = 6
@@ -65,7 +65,7 @@ class Migration:
     def _port(self, program: str, module: str) -> Steps:
         command = f"sed -i s/requests/httpx/ {module}.py"
         if module in RIVALS:
-            command += f" && echo {module} >> NEWS && grep ^module NEWS | sort -u -o NEWS"
+            command += f" && echo {module} >> PORTED && grep ^module PORTED | sort -u -o PORTED"
         while "exit 0" not in (yield shell(program, f"{command}; echo exit $?")):
             pass
         if module in RIVALS:
@@ -117,7 +117,7 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
         home.write(f"api/{module}.py", "import requests\n")
     home.run("sh", "-c", "git add . && git commit -m 'Add the modules'")
     agents = ("--agent", "claude", "--agent", "codex", "--count", "1")
-    home.run("tessera", "init", *agents, "--check", "! grep -s '<<<<' NEWS")
+    home.run("tessera", "init", *agents, "--check", "! grep -s '<<<<' PORTED")
 
     def result() -> list[str]:
         return re.findall(r'^\[".*\]$', log.read_text(), re.MULTILINE)
@@ -146,7 +146,7 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
         f"{commit} Port {module} to httpx" for commit, module in zip(commits, MODULES, strict=True)
     )
     assert {(home.project / f"{module}.py").read_text() for module in MODULES} == {"import httpx\n"}
-    assert (home.project / "NEWS").read_text().split() == RIVALS
+    assert (home.project / "PORTED").read_text().split() == RIVALS
     assert migration.repeated == []
     assert set(map(program_of, model.turns)) == {"claude", "codex"}
     assert PAUSED in output

@@ -33,7 +33,7 @@ If git rejects a commit because files belong to another task, undo your changes 
 Remove your scratch files, such as logs and backups, before you finish.
 {landing}"""
 _READ_ONLY: Final = """\
-You have a temporary git worktree: {path}. You may run commands there. Any changes are discarded.
+You have a git worktree of your own: {path}, where you may run commands. Any changes are discarded.
 """
 _ASKING: Final = """\
 Decide details yourself, and state your assumptions. Ask a person only if the task and the repository
