@@ -23,6 +23,7 @@ for message in map(json.loads, sys.stdin):
 EXPECTED = {
     "claude": {"claude_md", "claude_local_md", "shared_settings", "local_settings", "skill", "mcp_server"},
     "codex": {"agents_md", "codex_config"},
+    "opencode": {"agents_md", "skill"},
 }
 
 

@@ -53,8 +53,8 @@ class LiveView:
             os.environ.pop(size, None)
         self._console = Console(highlight=False, emoji=False, markup=False)
         self._window = Window()
-        self._elapsed_us = runtime.elapsed_us
-        self._due_us = self._elapsed_us() + REFRESH_US
+        self._runtime = runtime
+        self._due_us = self._runtime.elapsed_us() + REFRESH_US
         self._index = 0
         self._row = first.rows[0] if first.rows else _NO_ROW
         self._user_selected = False  # whether the user moved the selection since the last answer
@@ -83,7 +83,7 @@ class LiveView:
         with self._console.screen(), Keys(sys.stdin.fileno()) as keys:
             size: ConsoleDimensions | None = None  # the size that was last drawn
             while True:
-                if self._elapsed_us() >= self._due_us:
+                if self._runtime.elapsed_us() >= self._due_us:
                     self._refresh()
                     size = None
                 if size != self._console.size and not keys.has_more:
@@ -98,8 +98,8 @@ class LiveView:
                     return self._answer
                 if key == "m" and self._has_agent:
                     return self._tell
-                if key == "o" and self._session:
-                    return partial(open_session, self._store, self._root, self._session)
+                if key == "o" and (session := self._session):
+                    return partial(open_session, self._store, self._root, session, self._runtime)
                 if key:
                     self._message = ""
                     self._handle_key(key)
@@ -132,7 +132,7 @@ class LiveView:
         return queue in self._dashboard.paused or queue not in ("", approvals.QUEUE)
 
     def _refresh(self) -> None:
-        began_us = self._elapsed_us()
+        began_us = self._runtime.elapsed_us()
         try:
             self._dashboard = read_dashboard(self._store, self._root, self._monitor)
             if self._details is not None:
@@ -142,7 +142,7 @@ class LiveView:
         else:
             self._connection_error = ""
             self._keep_selection()
-        now_us = self._elapsed_us()
+        now_us = self._runtime.elapsed_us()
         self._due_us = now_us + max(REFRESH_US, BACKOFF_FACTOR * (now_us - began_us))
 
     def _keep_selection(self) -> None:
