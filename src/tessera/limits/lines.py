@@ -55,7 +55,7 @@ def counts(tx: Transaction, queue: int = 0) -> list[StepUsage]:
 
 
 class Calls:
-    """Tells tasks that their turn has come. The constructor only reads."""
+    """Notifies tasks that their turn has come. The constructor only reads."""
 
     def __init__(self, tx: Transaction, places: Iterable[Place]) -> None:
         self._places = [replace(place, due_at=tx.now) for place in places if place.due_at > tx.now]

@@ -27,7 +27,7 @@ from tessera.storage.port import Transaction
 ASSUMED_TOKENS: Final = 10_000  # of a step, until one has ended
 LINGER_SECONDS: Final = 1.0  # a shorter wait is not worth a suspension
 LINGERING_TASKS_MAX: Final = 16
-# Nothing calls a task when a worker dies or the tasks before it are cancelled, so it also checks by itself.
+# Nothing calls a task when a worker dies or the tasks before it are cancelled, so it also polls.
 RECHECK_SECONDS: Final = 30
 RECHECK_SECONDS_MAX: Final = 3_600
 

@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import Any, Final
 
 SETTLE_SECONDS: Final = 1.0  # how long an exiting worker waits for work that is not known to matter
-REPORT_SECONDS: Final = 5.0  # for the last requests, once the work has been told to end
+REPORT_SECONDS: Final = 5.0  # for the last requests, once the work has been asked to end
 
 
 class Background:
@@ -43,7 +43,7 @@ class Background:
         self._is_hurried = True
 
     async def finish(self, grace_seconds: float) -> None:
-        """Wait for the coroutines, tell them to end, and cancel those that do not."""
+        """Wait for the coroutines, ask them to end, and cancel those that do not."""
         await self._wait(SETTLE_SECONDS)
         self.exiting.set_result(None)
         while self._tasks and not self._is_hurried and (grace_seconds := grace_seconds - SETTLE_SECONDS) > 0:

@@ -1,4 +1,4 @@
-"""Tell source code from comments and prose, in any language that Pygments knows."""
+"""Distinguish source code from comments and prose, in any language that Pygments knows."""
 
 from __future__ import annotations
 
