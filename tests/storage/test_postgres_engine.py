@@ -113,7 +113,7 @@ def test_results_survive_a_power_cut() -> None:
         assert store.task(task).state == "ready"
         with psycopg.connect(dsn, autocommit=True) as other:
             other.execute("set synchronous_commit = off")
-            other.execute("update queues set weight = 77")
+            other.execute("update queues set weight = 77; update events set at = at")  # as any write does
             assert store.queues()[0].weight == 77
             server.end(signal.SIGQUIT)
         server.start()

@@ -21,7 +21,7 @@ def is_service(url: str) -> bool:
 
 def is_database(url: str) -> bool:
     """Return True if the store URL points to a PostgreSQL database."""
-    return url.startswith(("postgresql://", "postgres://"))
+    return bool(re.match(r"postgres(ql)?(\+\w+)?://", url))
 
 
 def is_d1(url: str) -> bool:

@@ -36,11 +36,17 @@ def diagnose(facts: Facts) -> Diagnosis:
 
 def _check_reachable(facts: Facts) -> Iterator[Advice]:
     if facts.refusal is not None:
-        fix = "start the server, check the URL, or choose another store with --store"
-        yield Advice("database", "act", facts.refusal, fix)
+        fix = "correct the cause on the server" if facts.server else "start the server, check the URL"
+        yield Advice("database", "act", facts.refusal, f"{fix}, or choose another store with --store")
     else:
         assert facts.server is not None
-        yield Advice("database", "fine", f"PostgreSQL {facts.server.version} is reachable")
+        route = (
+            "through a pooler (pool_mode=transaction)" if facts.is_pooled else "directly (pool_mode=session)"
+        )
+        syncs = (
+            "" if facts.has_wal_functions else "; it withholds the WAL functions, so each sync writes a row"
+        )
+        yield Advice("database", "fine", f"PostgreSQL {facts.server.version} is reachable {route}{syncs}")
 
 
 def _check_durability(server: Server) -> Iterator[Advice]:

@@ -43,6 +43,17 @@ class Cluster(Server):
         self.end(signal.SIGKILL)
         psutil.wait_procs(family[1:], EXIT_TIMEOUT_SECONDS)
 
+    def suspend_wal_writer(self) -> None:
+        """Keep asynchronous commits in memory, so that `kill` loses them as a power cut would."""
+        writer = "select pid from pg_stat_activity where backend_type = 'walwriter'"
+        until(lambda: self.ask(writer))
+        process = psutil.Process(self.ask(writer)[0][0])
+        while True:
+            process.suspend()
+            if self.ask(f"{writer} and wait_event_type = 'Activity'"):  # it is idle, and so holds no lock
+                return
+            process.resume()
+
     def follow(self, primary: Cluster) -> None:
         """Replace the data with a base backup of `primary` and stream from it under the name `standby`."""
         shutil.rmtree(self.data, ignore_errors=True)

@@ -93,7 +93,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         return cast(Session, Prepared(ENGINE["session"]).one(psycopg.RawCursor(self).execute, wanted))
 
     def finish_setup(self, dsn: Dsn, session: Session, settings: Mapping[str, str]) -> None:
-        """Detect a pooler, apply `settings`, and record whether the server accepts writes.
+        """Detect a pooler, apply `settings`, and record what the server allows.
 
         From now on, the connect timeout no longer applies: a query may be slow as long as the server is
         working on it.
@@ -111,6 +111,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         }
         if not self.is_pooled:
             self.run("configure", **self.configuration)
+        self.has_wal_functions = self._probe_wal()
         self.on_silence = self._check_alive
         self._statement_seconds = int(settings["statement_timeout"]) / 1_000 or QUERY_STATEMENT_SECONDS_MAX
         self._was_writable = not self._is_read_only()
@@ -122,6 +123,15 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
             target_session_attrs="any",
             connect_timeout=CONNECT_SECONDS_MAX,
         )
+
+    def _probe_wal(self) -> bool:
+        try:
+            return psycopg.RawCursor(self).execute(ENGINE["probe_wal"].text).fetchone() == (1,)
+        except psycopg.Error as error:
+            if is_lost(self, error):
+                raise
+            log.debug("the server refuses the functions of its write-ahead log: %s", error)
+            return False
 
     def scoped(self, sql: str) -> bytes:
         """Return `sql` with this store's class of advisory locks in place of the default class."""
@@ -312,6 +322,7 @@ _REJECTIONS: Final = (
     "no password",
     "does not exist",
     "no such database",
+    "user not found",
     "permission denied",
     "pg_hba.conf",
     "certificate",
@@ -358,13 +369,13 @@ _CONFLICTS = (
     errors.UniqueViolation,
     errors.DivisionByZero,
 )
+_NOT_RESPONDING: Final = "the database is not responding; try again"
 _SHARED_SESSION: Final = (
     "a connection pooler is sharing sessions: set pool_mode=transaction in the store's URL"
 )
 _MESSAGES: dict[type[Exception], str] = {
     errors.DuplicatePreparedStatement: _SHARED_SESSION,
     errors.InvalidSqlStatementName: _SHARED_SESSION,
-    errors.FeatureNotSupported: UPGRADED,  # a prepared statement's result columns changed
     errors.DiskFull: "the database's disk is full: free some space and try again",
     errors.InsufficientPrivilege: "permission denied: the database user must own the store's tables",
 }
@@ -374,6 +385,9 @@ _OUTAGES: dict[type[Exception], str] = {
     errors.TooManyConnections: "the database has too many connections; try again",
     errors.ReadOnlySqlTransaction: "the database is currently read-only; try again",
 }
+# The classes of SQLSTATE with which a working server declines a statement: unsupported, beyond a limit,
+# impossible in its configuration, or forbidden by a trigger or an extension.
+_REFUSALS: Final = ("0A", "54", "55", "P0")
 
 
 def conflict_of(error: Exception) -> Exception:
@@ -392,12 +406,19 @@ def translate_error(error: Exception) -> TesseraError:
         return InvalidRequest(
             "the request contains a character that is not valid in the database's encoding: remove it"
         )
+    if not isinstance(error, psycopg.Error):
+        return Unreachable(_NOT_RESPONDING, definite=True) if isinstance(error, Lost) else TesseraError()
+    if error.diag.source_function == "RevalidateCachedQuery":  # a prepared statement's result columns changed
+        return Unavailable(UPGRADED, definite=True)
+    said = ". ".join(filter(None, (error.diag.message_primary, error.diag.message_hint))) or None
     if detail := _MESSAGES.get(type(error)):
-        return Unavailable(detail, definite=True)
+        return Unavailable(detail, definite=True, inside=said)
     if detail := _OUTAGES.get(type(error)):
-        return Unreachable(detail, definite=True)
-    if isinstance(error, psycopg.OperationalError | psycopg.InterfaceError | Lost):
-        return Unreachable("the database is not responding; try again", definite=True)
+        return Unreachable(detail, definite=True, inside=said)
+    if (error.sqlstate or "").startswith(_REFUSALS):
+        return Unavailable("the database refused a statement", definite=True, inside=said)
+    if isinstance(error, psycopg.OperationalError | psycopg.InterfaceError):
+        return Unreachable(_NOT_RESPONDING, definite=True, inside=said)
     return TesseraError()
 
 

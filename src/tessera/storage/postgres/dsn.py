@@ -12,7 +12,10 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import CONNECT_SECONDS_MAX
 from tessera.storage.postgres.redacted import shown
 
-_OWN_PARAMETER: Final = re.compile(r"(?<=[?&])(schema|pool_mode)=([^&]*)&?")
+# Hosting providers add these to their URLs for other drivers. None of them affects security.
+_IGNORED: Final = "supa|workaround|pgbouncer|connection_limit|pool_timeout"
+_OWN_PARAMETER: Final = re.compile(rf"(?<=[?&])(schema|pool_mode|{_IGNORED})=([^&]*)&?")
+_DRIVER: Final = re.compile(r"^(\w+)\+\w+")  # as in SQLAlchemy's postgresql+psycopg://
 _SEARCH_PATH: Final = re.compile(r"(?<!\S)(?:-c\s*|--)search[_-]path=((?:\\.|\S)+)", re.IGNORECASE)
 
 
@@ -20,6 +23,7 @@ class Dsn:
     """A libpq URL with one or more hosts. `shown` is the URL without its password."""
 
     def __init__(self, url: str) -> None:
+        self.shown = shown(url)
         own: dict[str, str] = dict(_OWN_PARAMETER.findall(url))
         self.schema, self.pool_mode = own.get("schema"), own.get("pool_mode")
         if self.schema is not None and not re.fullmatch(r"(?!pg_)[\w-]{1,63}", self.schema, re.ASCII):
@@ -29,14 +33,17 @@ class Dsn:
             )
         if self.pool_mode not in (None, "session", "transaction"):
             raise InvalidRequest("invalid PostgreSQL URL: pool_mode must be session or transaction")
+        url = _DRIVER.sub(r"\1", _OWN_PARAMETER.sub("", url))
         try:
-            args = conninfo_to_dict(_OWN_PARAMETER.sub("", url))
+            args = conninfo_to_dict(url)
         except psycopg.Error:
             args = None
         if args is None:  # libpq's error message may contain part of the password
-            raise InvalidRequest("invalid PostgreSQL URL: expected postgresql://user@host:port/database")
+            raise InvalidRequest(f"invalid PostgreSQL URL: {_problem(url)}")
         self._secrets = [str(args[name]) for name in ("password", "sslpassword") if args.get(name)]
-        self.shown = shown(url)
+        if str(args.get("host")).endswith(".neon.tech") and "-pooler" not in url:
+            # Neon's proxy invents process ids as a pooler does, but pools only endpoints with this suffix.
+            self.pool_mode = self.pool_mode or "session"
         # The default is not sent on connecting, because PgBouncer would pass it on to unnamed clients.
         self.application_name = args.get("application_name", "tessera")
         self._options = str(args.get("options", ""))
@@ -71,3 +78,12 @@ class Dsn:
         for secret in self._secrets:
             text = text.replace(secret, "***")
         return text
+
+
+def _problem(url: str) -> str:
+    """Explain why libpq rejects a URL, without quoting anything that may be part of a password."""
+    known = {option.keyword.decode() for option in psycopg.pq.Conninfo.get_defaults()}
+    names = re.findall(r"[?&](\w+)=", url.rpartition("@")[2])
+    if "password=" not in url and (unknown := [name for name in names if name not in known]):
+        return f"PostgreSQL has no connection parameter named {', '.join(unknown)}; correct or remove it"
+    return "expected postgresql://user@host:port/database, with special characters percent-encoded"

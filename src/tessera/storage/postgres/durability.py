@@ -3,6 +3,7 @@
 Transactions commit asynchronously, so that the event log's lock is never held during a disk sync. A commit is
 therefore visible before it is on disk. Before returning a result that depends on such a commit, a thread
 forces a sync by running an empty synchronous transaction. Threads that wait at the same time share that sync.
+A version of the store that is known to be durable needs no further sync.
 
 With synchronous replication, PostgreSQL waits indefinitely for a standby to confirm a commit. Tessera gives
 up after a timeout and returns an error, but the write has already taken effect on the primary. For example, a
@@ -14,6 +15,7 @@ from __future__ import annotations
 
 import logging
 import threading
+from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -23,7 +25,7 @@ from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import CLOSING_DISK_SECONDS_MAX, CONNECT_SECONDS_MAX, DATABASE_WAIT_SECONDS_MAX
 from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, UnknownOutcome, connect
 from tessera.storage.postgres.dsn import Dsn
-from tessera.storage.postgres.rows import Opening, Reached
+from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import PendingResult, Pipeline
 
 log = logging.getLogger("tessera.storage")
@@ -32,48 +34,32 @@ NOT_REPLICATED = "committed, but not confirmed by the synchronous standby: retry
 READ_NOT_REPLICATED = "the synchronous standby has not confirmed the requested data; try again"
 NO_STANDBY = "nothing was changed: no synchronous standby is confirming commits; try again"
 
+_VERSIONS_KEPT = 32  # several, because threads confirm versions out of order
+# These statements are keyed by whether the server offers the functions of its write-ahead log (WAL).
+_VERSION = {True: Prepared(ENGINE["reached"]), False: Prepared(ENGINE["reached_without_wal"])}
+_SYNC = {True: Prepared(ENGINE["reach_disk"]), False: Prepared(ENGINE["reach_disk_without_wal"])}
+
 
 class Disk:
-    """Tracks the position up to which PostgreSQL's write-ahead log (WAL) is known to be durable."""
+    """Tracks which versions of the store are known to be durable."""
 
     def __init__(self, dsn: Dsn, closing: threading.Event) -> None:
         self._dsn = dsn
         self._closing = closing
-        self._reached, self._reach = Prepared(ENGINE["reached"]), Prepared(ENGINE["reach_disk"])
-        self._safe = 0  # the WAL is durable up to this position
-        self._safe_version: str | None = None  # the store's version at the last durable write
+        self._durable: deque[str] = deque(maxlen=_VERSIONS_KEPT)
         self.is_waiting = False  # a synchronous standby failed to confirm the last commit
         self._confirms_unseen = False  # commits are confirmed although no standby is visible
 
-    def query_position(self, pipeline: Pipeline) -> PendingResult:
-        """Queue a query for the current WAL position. Pass its result to `is_safe`."""
-        return pipeline.enqueue(self._reached)
+    def query_version(self, pipeline: Pipeline) -> PendingResult:
+        """Queue a query for the version of the store that the open transaction sees."""
+        return pipeline.enqueue(_VERSION[pipeline.connection.has_wal_functions])
 
-    def is_safe(self, wal_position: PendingResult) -> bool:
-        """Return True if all data is durable up to `wal_position`, which comes from `query_position`."""
-        reached = wal_position.only()
-        if reached.flushed >= reached.written:
-            self._is_safe_to(reached)
-        return bool(reached.written <= self._safe)
-
-    def await_durable(
-        self, pipeline: Pipeline, wal_position: PendingResult, opening: Opening, seconds: float | None = None
-    ) -> None:
-        """Wait until the rows that a transaction has read are safely on disk.
-
-        Commits are visible before they reach the disk, so a crash could otherwise undo a result that was
-        already returned. With synchronous replication, a standby must also confirm the data. Raises
-        `UnknownOutcome` if there are unconfirmed writes and no standby responds.
-        """
-        version = wal_position.only().version
-        is_known = version is not None and version == self._safe_version
-        if is_known and (opening.unseen or self.is_waiting):
-            return
-        try:
-            self.make_durable(pipeline, seconds)
-        except UnknownOutcome:
-            if not is_known:
-                raise
+    def is_safe(self, version: PendingResult) -> bool:
+        """Return True if `version`, which comes from `query_version`, is known to be durable."""
+        reached = version.only()
+        if reached.is_durable:
+            self._durable.append(reached.version)
+        return reached.version in self._durable
 
     def make_durable(self, pipeline: Pipeline, seconds: float | None = None) -> None:
         """Make all earlier commits durable, in the same round trip as any queued statements.
@@ -83,7 +69,7 @@ class Disk:
         """
         pipeline.connection.warnings.clear()
         with self.bounded(pipeline.connection, seconds):
-            reached = pipeline.run(self._reach).only()
+            version = pipeline.run(_SYNC[pipeline.connection.has_wal_functions]).only().value
         if pipeline.connection.warnings:
             if not self.is_waiting:
                 self.is_waiting = True
@@ -92,13 +78,7 @@ class Disk:
         if self.is_waiting:
             self.is_waiting = False
             log.warning("a standby is confirming commits again")
-        self._is_safe_to(reached)
-
-    def _is_safe_to(self, reached: Reached) -> None:
-        if reached.written >= self._safe:  # another thread may have recorded a later position
-            self._safe = reached.written
-            if reached.version is not None:
-                self._safe_version = reached.version
+        self._durable.append(version)
 
     def expects_confirmation(self, opening: Opening) -> bool:
         """Return False if commits need a synchronous standby (replica) that seems to be down.

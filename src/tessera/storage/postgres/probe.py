@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+import psycopg
 from msgspec import Struct
 
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime
 from tessera.storage.port import Verb
+from tessera.storage.postgres.connection import translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.migrate import is_part, migrations, version_of
@@ -22,6 +24,8 @@ class Facts(Struct, frozen=True):
     shown: str  # the URL, without its password
     refusal: str | None = None  # why the database cannot be used
     server: Server | None = None
+    is_pooled: bool = False
+    has_wal_functions: bool = True
     schema: int | None = None  # None if the database has no store
     schema_known: int = 0
     is_part: bool = False  # the store is an incomplete copy from a move
@@ -45,6 +49,7 @@ def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
     readers = Readers(database, provisional=True)
     try:
         with database.plain() as connection:
+            facts |= {"is_pooled": connection.is_pooled, "has_wal_functions": connection.has_wal_functions}
             facts["server"] = database.prepared["server"].one(connection.execute, {})
             facts["schema"] = version_of(connection)
             facts["is_part"] = facts["schema"] is not None and is_part(connection)
@@ -52,6 +57,8 @@ def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
             facts |= {"times": readers.read(times), "nouns": readers.read(nouns)}
     except TesseraError as refusal:
         facts["refusal"] = str(refusal)
+    except psycopg.Error as error:
+        facts["refusal"] = str(translate_error(error))
     finally:
         readers.close()
         database.close()

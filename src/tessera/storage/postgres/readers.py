@@ -36,16 +36,16 @@ _PAUSE_SECONDS = 0.1
 class PostgresSnapshot(ReadOnly):
     """A read-only view of the store: one snapshot and one timestamp."""
 
-    __slots__ = ("_pipeline", "_prepared", "now", "opening", "wal_position", "writable")
+    __slots__ = ("_pipeline", "_prepared", "now", "version", "writable")
 
     def __init__(self, database: Database, pipeline: Pipeline) -> None:
         self._prepared = database.prepared
         self._pipeline = pipeline
         pipeline.enqueue(self._prepared["begin_snapshot"])
         queued = pipeline.enqueue(self._prepared["opening"], (database.clock.scripted(),))
-        self.wal_position = database.disk.query_position(pipeline)
+        self.version = database.disk.query_version(pipeline)
         pipeline.flush()
-        self.opening = opening = queued.only()
+        opening = queued.only()
         self.writable = not (database.disk.is_waiting or opening.unseen)
         self.now = database.clock.instant(opening.now, opening.last)
 
@@ -102,8 +102,9 @@ class Readers:
                     self._close_idle()
                 losses += lost  # always retry the first loss, even after the deadline
                 if not lost or not self._pause_for_retry(until, losses == 1):
-                    log.log(logging.WARNING, "query failed: %s", type(error).__name__)
-                    raise translate_error(error) from error
+                    translated = translate_error(error)
+                    log.warning("query failed with %s: %s", type(error).__name__, translated)
+                    raise translated from error
             except Unavailable as rejection:
                 if pipeline is not None or not self._pause_for_retry(until):
                     log.log(logging.WARNING, "query failed: %s", rejection)
@@ -178,8 +179,8 @@ class Readers:
                 rejection = error
             pipeline.run(database.prepared["commit"])
             provisional = self._provisional or getattr(query, "provisional", False)
-            if not (database.disk.is_safe(tx.wal_position) or provisional):
-                self._await(tx, pipeline)
+            if not (database.disk.is_safe(tx.version) or provisional):
+                self._await(pipeline)
         except BaseException:
             self._rollback(pipeline)
             raise
@@ -187,8 +188,8 @@ class Readers:
             raise rejection
         return result
 
-    def _await(self, tx: PostgresSnapshot, pipeline: Pipeline) -> None:
-        """Wait until every commit visible to `tx` is on disk.
+    def _await(self, pipeline: Pipeline) -> None:
+        """Wait until every visible commit is on disk.
 
         Commits become visible before they are synced, so a query could otherwise return data that a crash
         then loses. With synchronous replication, raises `Unavailable` if no standby confirms the commits in
@@ -196,9 +197,7 @@ class Readers:
         """
         disk = self._database.disk
         try:
-            disk.await_durable(
-                pipeline, tx.wal_position, tx.opening, STANDBY_QUERY_SECONDS_MAX if disk.is_waiting else None
-            )
+            disk.make_durable(pipeline, STANDBY_QUERY_SECONDS_MAX if disk.is_waiting else None)
         except UnknownOutcome:
             raise Unavailable(READ_NOT_REPLICATED, definite=True) from None
 

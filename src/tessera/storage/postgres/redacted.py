@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from urllib.parse import unquote, urlsplit
+import re
+from urllib.parse import unquote
+
+# Unlike other URL parsers, libpq allows `?`, `#` and brackets in a password.
+_CREDENTIALS = re.compile(r"://([^:/?]*):[^/]*@")
 
 
 def shown(url: str) -> str:
     """Return a libpq URL without its passwords."""
-    parts = urlsplit(url)
-    user, _, hosts = parts.netloc.rpartition("@")
-    user = user.partition(":")[0]
-    named = [
-        pair for pair in parts.query.split("&") if pair and "password" not in unquote(pair.partition("=")[0])
-    ]
-    query = "?" * bool(named) + "&".join(named)
-    return f"{parts.scheme}://{user}{'@' * bool(user)}{hosts}{parts.path}{query}"
+    address, _, query = _CREDENTIALS.sub(r"://\1@", url, count=1).replace("://@", "://").partition("?")
+    named = [pair for pair in query.split("&") if pair and "password" not in unquote(pair.partition("=")[0])]
+    return address + "?" * bool(named) + "&".join(named)

@@ -23,11 +23,10 @@ class Session(Row, frozen=True):
 
 
 class Reached(Row, frozen=True):
-    """The written and flushed positions of PostgreSQL's write-ahead log, in bytes."""
+    """The version of the store that a transaction saw."""
 
-    written: int
-    flushed: int
-    version: str | None  # changes with every write to the store; None if not needed
+    version: str
+    is_durable: int  # 1 if the server has shown that this version is durable, 0 if that is unknown
 
 
 class Server(Row, frozen=True):

@@ -134,24 +134,42 @@ returning 1 / (:generation::bigint is null or :generation = (select generation f
   case when :news::text is not null then pg_notify(:channel, :news) end,
   case when :events::bigint > 0 then pg_advisory_xact_lock(1413829459, 2) end;
 
--- name: reach_disk
--- row: Reached
--- An empty synchronous transaction. Once it commits, all earlier commits are on disk and on the synchronous
--- standbys. Returns the WAL position that it covers.
-select (pg_logical_emit_message(true, 'tessera', '') - '0/0')::bigint as written, 0::bigint as flushed,
-  concat((select xmin from events order by seq desc limit 1), ' ', (select xmin from meta where name = 'last_instant')) as version;
+-- name: probe_wal
+-- row: Scalar
+-- Return 1 if `reached` and `reach_disk` can be used. Otherwise, return 0 or fail. Aurora does not recover from
+-- the write-ahead log (WAL), so its positions prove nothing even when it reports them.
+select case when exists (select from pg_settings where name = 'rds.extensions' and setting like '%aurora%') then 0
+  else (pg_current_wal_flush_lsn() <= pg_current_wal_insert_lsn() and (
+    select bool_and(has_function_privilege(oid, 'execute')) from pg_proc where proname = 'pg_logical_emit_message'))::int
+  end::bigint as value;
 
 -- name: reached
 -- row: Reached
--- The written and flushed WAL positions. With a synchronous standby, a local flush is not enough, so
--- `flushed` is 0. `version` then shows whether the store changed, since the WAL advances regardless: every
--- write appends an event or rewrites `last_instant`.
-select (pg_current_wal_insert_lsn() - '0/0')::bigint as written,
-  case when current_setting('synchronous_standby_names') = ''
-  then (pg_current_wal_flush_lsn() - '0/0')::bigint else 0 end as flushed,
-  case when current_setting('synchronous_standby_names') <> ''
-  then concat((select xmin from events order by seq desc limit 1), ' ', (select xmin from meta where name = 'last_instant'))
-  end as version;
+-- The store's version, which changes with every write, since each appends an event or rewrites `last_instant`.
+-- It is durable if the whole WAL is flushed, unless a synchronous standby must also confirm it.
+select concat((select xmin from events order by seq desc limit 1), ' ', (select xmin from meta where name = 'last_instant')) as version,
+  (current_setting('synchronous_standby_names') = '' and pg_current_wal_insert_lsn() = pg_current_wal_flush_lsn())::int::bigint as is_durable;
+
+-- name: reach_disk
+-- row: Text
+-- An empty synchronous transaction. Once it commits, all earlier commits are on disk and on the synchronous
+-- standbys. Returns the store's version.
+select concat((select xmin from events order by seq desc limit 1), ' ', (select xmin from meta where name = 'last_instant')) as value
+from pg_logical_emit_message(true, 'tessera', '');
+
+-- name: reached_without_wal
+-- row: Reached
+-- `reached`, for a server that withholds the WAL functions.
+select concat((select xmin from events order by seq desc limit 1), ' ', (select xmin from meta where name = 'last_instant')) as version,
+  0::bigint as is_durable;
+
+-- name: reach_disk_without_wal
+-- row: Text
+-- `reach_disk`, for a server that withholds the WAL functions. A commit waits for the disk only if its transaction
+-- wrote something, so this rewrites a marker that no other session uses.
+insert into marks (writer, number, at) values ('sync:' || pg_backend_pid(), 0, (extract(epoch from clock_timestamp()) * 1000000)::bigint)
+on conflict (writer, number) do update set at = excluded.at
+returning concat((select xmin from events order by seq desc limit 1), ' ', (select xmin from meta where name = 'last_instant')) as value;
 
 -- name: end_wait
 -- row: Text
@@ -233,8 +251,11 @@ begin isolation level repeatable read, read only;
 
 -- name: server
 -- row: Server
--- The server's version, settings and load, for `tessera doctor`.
-select current_setting('server_version') as version, (current_setting('fsync') = 'on')::int::bigint as syncs,
+-- The server's version, settings and load, for `tessera doctor`. Neon needs no `fsync`, because a commit waits for
+-- its storage service, which acts as the synchronous standby `walproposer`.
+select current_setting('server_version') as version,
+  (current_setting('fsync') = 'on' or (current_setting('synchronous_standby_names') = 'walproposer'
+    and current_setting('synchronous_commit') <> 'local'))::int::bigint as syncs,
   current_setting('max_connections')::bigint as connections_max,
   (select count(*) from pg_stat_activity where backend_type = 'client backend') as connections,
   (select coalesce(max(extract(epoch from clock_timestamp() - xact_start)), 0)::bigint from pg_stat_activity

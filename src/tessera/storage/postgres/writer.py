@@ -337,24 +337,25 @@ class Writer(Batching):
         """
         assert self.pipeline is not None
         disk = self.database.disk
-        wal_position = None if wrote else disk.query_position(self.pipeline)
+        version = None if wrote else disk.query_version(self.pipeline)
         commit = self.enqueue(self.prepared("commit"))
         try:
-            if wal_position is not None:
+            if version is not None:
                 self.flush()
-            if wal_position is None or not disk.is_safe(wal_position):
+            if version is None or not disk.is_safe(version):
                 since = self.runtime.elapsed_us()
-                if wal_position is None:
-                    disk.make_durable(self.pipeline)
-                else:
-                    disk.await_durable(self.pipeline, wal_position, self._opening)
+                disk.make_durable(self.pipeline)
                 self.database.counted.synced(self.runtime.elapsed_us() - since)
         except psycopg.Error as error:
-            if commit.is_skipped or not (wrote and is_lost(self.pipeline.connection, error)):
+            if commit.is_skipped or not wrote:
                 raise
+            # The commit may have succeeded, even if the server then refused the sync.
+            lost = is_lost(self.pipeline.connection, error)
             self._drop()
             if not committed(self.database, self._name, self._number):
-                raise LostRace("commit") from error
+                if lost:
+                    raise LostRace("commit") from error
+                raise
 
     def _rollback(self) -> bool:
         """Roll back the open transaction. Return True if the connection was lost."""
