@@ -13,6 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from tessera.cli.main import main
+from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
 from tessera.swarm.permissions.rules import Request, Rules
 from tessera.swarm.sandbox.landlock import Landlock
@@ -328,6 +329,33 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
         "uv sync --locked --all-extras",
         ".venv/bin/python -m pytest -m 'not online'",
     ),
+    **{
+        f"CI selects groups for {command}": (
+            {"pyproject.toml": "[tool.poetry]\nname = 'a'", "Makefile": "test:"}
+            | workflow("poetry install --with lint", "poetry run ruff check", name="a")
+            | workflow("poetry install --with docs -E 'a b'", command, name="b"),
+            f"{POETRY} --with=docs --extras=a --extras=b",
+            "make test",
+        )
+        for command in ("make test", "poetry run poe ci", "./scripts/run_tests.sh $SHARD")
+    },
+    "CI selects groups with uv run": (
+        UV | workflow("uv run --group docs just everything --extra other"),
+        "uv sync --locked --group=docs",
+        PYTEST,
+    ),
+    "CI defines CMake variables": (
+        {"CMakeLists.txt": "if(ENABLE_TESTS)\nenable_testing()\nendif()"}
+        | workflow("cmake .", name="a")
+        | workflow("cmake -DENABLE_TESTS=1 -DGUI=OFF -DCMAKE_C_COMPILER=icc -DA=$A .", "ctest", name="b"),
+        CMAKE_SETUP,
+        CTEST.format(" -DENABLE_TESTS=ON -DGUI=OFF"),
+    ),
+    "CI sets Meson options": (
+        {"meson.build": "test('a', a)"} | workflow("meson setup out -Dtests=enabled", "ninja -C out test"),
+        "meson setup meson-build -Dtests=enabled",
+        "meson compile -C meson-build && meson test -C meson-build --print-errorlogs",
+    ),
     "CI splits the tests": (
         UV | workflow("pytest a") | workflow("pytest b", name="b"),
         "uv sync --locked",
@@ -380,9 +408,25 @@ def test_what_the_check_leaves_out_is_listed(repository: Repository) -> None:
     assert "Not covered: the workflow 'team/shared/ci.yml'" in repository.init("--print")
 
 
+@pytest.mark.parametrize(
+    ("setting", "choices"),
+    [
+        ("effect_classes = ['x']", "Must be one of read, write"),
+        ("[landing]\nstrategy = 'SQUASH'", "landing.strategy: Must be one of merge, squash, rebase"),
+        ("[landing]\npreflight = false", "require, warn, skip"),
+        ("[sandbox]\nbackend = 'x'", "auto, bubblewrap"),
+        ("[sandbox]\nnetwork = 'x'", '"none" or a list of hosts'),
+        ("[forge]\nkind = 'x'", "github, gitea, forgejo"),
+    ],
+)
+def test_an_invalid_setting_lists_its_choices(setting: str, choices: str) -> None:
+    with pytest.raises(InvalidRequest, match=choices):
+        config.parse(f"[[agents]]\ncommand = 'a'\n{setting}".encode(), Path(config.FILE))
+
+
 def test_a_command_as_the_agent(repository: Repository) -> None:
     assert "do not apply to --command" in repository.init("--command", "a", "--live", agent=None, code=2)
-    assert "$.agents[0].command" in repository.init("--command", "", agent=None, code=1)
+    assert "agents[0].command" in repository.init("--command", "", agent=None, code=1)
     assert "not installed" not in repository.init("--command", 'A="b" ./fix', agent=None)
     assert [block.command for block in repository.swarm.agents] == ['A="b" ./fix']
 
@@ -544,7 +588,7 @@ def test_refusals(repository: Repository, tmp_path: Path, monkeypatch: pytest.Mo
     assert "has no remote 'origin'" in repository.init("--push", "origin", code=1)
     assert "as in sh=large" in repository.init("--agent", "codex", "--model", "large", code=2)
     assert "For a plain script, use --command" in repository.init("--agent", " ", code=1)
-    assert "$.agents[1].program" in repository.init("--agent", " ", code=1)
+    assert "agents[1].program" in repository.init("--agent", " ", code=1)
     assert not (repository.path / config.FILE).exists()
     repository.write({config.FILE: "mine"})
     assert "already exists: edit or remove it" in repository.init(code=1)

@@ -72,6 +72,8 @@ def expected(
         detail = f"Field '{missing[1]}' is missing {_field_list(model, path, elsewhere)}"
     elif kinds := _KIND.fullmatch(detail):
         detail = f"Expected {_kinds(kinds[1])}, got {_kinds(kinds[2])}"
+        if kinds[1].startswith("str") and (options := _options(model, path)):
+            detail += f" (choices: {', '.join(options)})"
     for pattern, form in _FORMS.items():
         detail = detail.replace(pattern, form)
     return detail, path

@@ -13,6 +13,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 from msgspec import Meta, Struct
 
+from tessera.core.decoding_errors import expected
 from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
 from tessera.core.names import SWARM_QUEUE
@@ -25,7 +26,7 @@ from tessera.swarm.permissions.rules import Rules
 FILE: Final = "swarm.toml"
 DEFAULT_QUEUE: Final = SWARM_QUEUE
 ANSWER_WAIT_SECONDS: Final = 60.0  # how long an agent keeps running while its permission question is open
-_NETWORK_HINT: Final = ': use "open", "none" or a list of hosts, such as ["pypi.org", "localhost:5432"]'
+_NETWORK_CHOICES: Final = 'Must be "open", "none" or a list of hosts, such as ["pypi.org", "localhost:5432"]'
 _LIKE_A_TOKEN: Final = re.compile(r"gh[opsu]_\w{30}|github_pat_\w{30}|[0-9a-f]{40}")
 
 NonBlank = Annotated[str, Meta(pattern=r"\S")]
@@ -459,8 +460,9 @@ def parse(content: bytes, path: Path) -> Swarm:
     try:
         swarm = msgspec.convert(parse_toml(decoded(content)), Swarm)
     except (msgspec.ValidationError, ValueError) as error:
-        hint = _NETWORK_HINT if str(error).endswith("`$.sandbox.network`") else ""
-        raise InvalidRequest(f"{path}: {error}{hint}") from None
+        detail, setting = expected(error, Swarm)
+        detail = _NETWORK_CHOICES if setting == "sandbox.network" else detail
+        raise InvalidRequest(": ".join(filter(None, (str(path), setting, detail)))) from None
     for queue in swarm.budgets:
         if queue not in swarm.queues:
             raise InvalidRequest(

@@ -5,8 +5,10 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
+from collections.abc import Sequence
 
 from tessera.swarm.init.toolchain import Directory, Toolchain
+from tessera.swarm.init.workflows import Job, definitions
 
 
 def cargo(directory: Directory) -> Toolchain | None:
@@ -50,17 +52,19 @@ def go(directory: Directory) -> Toolchain | None:
     )
 
 
-def meson(directory: Directory) -> Toolchain | None:
+def meson(directory: Directory, jobs: Sequence[Job]) -> Toolchain | None:
     """Return the directory's Meson toolchain, or None if it has no `meson.build`."""
     if "meson.build" not in directory.files:
         return None
     files = (name for name in directory.files if posixpath.basename(name) == "meson.build")
     has_tests = any(re.search(r"(?m)^\s*test\s*\(", directory.text(name)) for name in files)
+    values = definitions(jobs, r"\bmeson (setup|.*-D)")
+    options = "".join(f" -D{name}={value}" for name, value in values.items())
     return Toolchain(
         name="Meson",
         program="meson",
         manifest="meson.build",
-        setup=("meson setup meson-build",),  # Meson makes git ignore the directory
+        setup=(f"meson setup meson-build{options}",),  # Meson makes git ignore the directory
         check=("meson compile -C meson-build", "meson test -C meson-build --print-errorlogs"),
         gaps=() if has_tests else ("any tests: meson.build defines none, so the check only builds",),
     )

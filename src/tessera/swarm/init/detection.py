@@ -81,7 +81,7 @@ def detect(checkout: Checkout) -> Detected:
 def _toolchains(root: Directory, jobs: Sequence[workflows.Job]) -> list[Toolchain]:
     """Return the toolchains in the order in which their commands run."""
     found = [evidence.apply(toolchain, root, jobs) for toolchain in _toolchains_in(root)]
-    native = cmake.detect(root, jobs) or build_tools.meson(root)
+    native = cmake.detect(root, jobs) or build_tools.meson(root, jobs)
     if not found and not native:  # search for projects such as backend/ and frontend/
         names = {name.partition("/")[0] for name in root.files if name.partition("/")[2] in _MANIFESTS}
         found = [

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 
 from tessera.swarm.init.python import PIP, PYTHON
 from tessera.swarm.init.toolchain import Directory, Toolchain, table
-from tessera.swarm.init.workflows import DELIVERY, Job, JobCommand
+from tessera.swarm.init.workflows import DELIVERY, HOUSEKEEPING, Job, JobCommand, testing
 
 # Each replacement removes a difference between two ways to write the same command.
 _SPELLINGS: Final = (
     (r"\.venv/bin/", ""),
-    (r"^(uv|poetry|pipenv|pdm) run (--[\w=-]+ )*", ""),
+    (r"^(uv|poetry|pipenv|pdm) run (--(extra|group) \S+ |--[\w=-]+ )*", ""),
     (r"^python[\d.]* (-W ?\S+ |-X ?\S+ |-[bIu]+ )*", "python "),
     (r"^(python -m )?coverage run (--(source|rcfile|omit|include) \S+ |--\S+ |-[ap] )*", "python "),
     (r"^py\.?test\b", "python -m pytest"),
@@ -43,31 +43,40 @@ _REQUIREMENT: Final = re.compile(r"\.\[[\w,-]+\]|[A-Za-z][\w.-]*(\[[\w,-]+\])?([
 _CI_TOOL: Final = re.compile(
     r"(pip|wheel|uv|poetry|pipenv|tox|nox|build|twine|codecov|coveralls|flake8|ruff|black|mypy)\b"
 )
-_SELECTION: Final = re.compile(r"--all-(?:extras|groups)|--(?:extras?|group|with)[ =][\w,-]+")
+# For each package manager: its commands that install, and their options that select groups or extras.
+_SELECTION: Final = {
+    "uv": (r"uv (sync.*|run( --(extra|group) \S+| --\S+)*)", "--extra|--group"),
+    "poetry": (r"poetry (install|sync).*", "--extras|--with|-E"),
+}
 _VERIFIES: Final = re.compile(
     r"test|lint|check(?!out)|\b(mypy|pyright|ruff|flake8|black|isort|format|fmt|prettier|clippy|vet|tsc|types"
     r"|[tn]ox|pre-commit|e2e|valgrind|verify)\b"
 )
-_HOUSEKEEPING: Final = re.compile(
-    r"\b(install|sync|latest)\b|^(echo|export|cd|git|mkdir|cp|mv|rm|cat|(el)?if|for|curl|wget)\b|^\w+=\S*$"
-)
 
 
 def apply(toolchain: Toolchain, root: Directory, jobs: Sequence[Job]) -> Toolchain:
-    """Return `toolchain` with the setup, build and test commands of the first CI job that runs its tests."""
+    """Return `toolchain` with the setup, build and test commands of the first CI job that runs its tests.
+
+    If no job runs them directly, use one that runs tests by any other command, such as `make test`.
+    """
     is_python = "VIRTUAL_ENV" in toolchain.env
     if not is_python and toolchain.manifest != "package.json":
         return toolchain
     pattern, complete = (_PYTHON_TEST, _python) if is_python else (_SCRIPT_TEST, _javascript)
     commands = (_canonical(step.command) for job in jobs for step in job.steps)
     pytest_runs = {command for command in commands if command.startswith("python -m pytest")}
-    for job in jobs:
+    direct = [job for job in jobs if any(pattern.match(_canonical(step.command)) for step in job.steps)]
+    for job in direct or testing(jobs):
         steps = [step._replace(command=_canonical(step.command)) for step in job.steps]
-        if tests := [index for index, step in enumerate(steps) if pattern.match(step.command)]:
-            usable = [step for step in steps[: tests[-1] + 1] if step.is_portable]
-            if pytest_runs - {step.command for step in usable}:  # this job may run only a part of the tests
-                usable = [step for step in usable if step.command not in pytest_runs]
-            return replace(complete(toolchain, root, usable), workflow=job.file)
+        end = max(
+            (index + 1 for index, step in enumerate(steps) if pattern.match(step.command)), default=None
+        )
+        usable = [step for step in steps[:end] if step.is_portable]
+        if pytest_runs - {step.command for step in usable}:  # this job may run only a part of the tests
+            usable = [step for step in usable if step.command not in pytest_runs]
+        completed = complete(_with_selection(toolchain, job.steps[:end]), root, usable)
+        if direct or completed != toolchain:
+            return replace(completed, workflow=job.file)
     return toolchain
 
 
@@ -91,7 +100,7 @@ def not_covered(check: str, jobs: Sequence[Job]) -> Iterator[str]:
         for step in job.steps:
             command = _canonical(step.command)
             is_covered = command in covered or (uses_cmake and re.match(r"ctest|cmake|make test$", command))
-            if _VERIFIES.search(command) and not _HOUSEKEEPING.search(command) and not is_covered:
+            if _VERIFIES.search(command) and not HOUSEKEEPING.search(command) and not is_covered:
                 yield step.command
 
 
@@ -99,6 +108,28 @@ def _canonical(command: str) -> str:
     for pattern, replacement in _SPELLINGS:
         command = re.sub(pattern, replacement, command)
     return command
+
+
+def _with_selection(toolchain: Toolchain, steps: Sequence[JobCommand]) -> Toolchain:
+    """Add the dependency groups and extras that `steps` install to the setup of uv or Poetry."""
+    if toolchain.program not in _SELECTION:
+        return toolchain
+    installs, selects = _SELECTION[toolchain.program]
+    commands = " ".join(
+        found[0] for step in steps if step.is_portable and (found := re.search(installs, step.command))
+    )
+    options = re.findall(r"--all-(?:extras|groups|packages)", commands) + [
+        f"{option.replace('-E', '--extras')}={name}"
+        for option, names in re.findall(rf""" ({selects})[ =]("[^"]*"|'[^']*'|\S+)""", commands)
+        for name in re.findall(r"[\w.-]+", names)
+    ]
+    install, *others = toolchain.setup
+    install += "".join(f" {option}" for option in dict.fromkeys(options) if option not in install.split())
+    if "--all-extras" in install:  # it cannot be combined with single extras
+        install = re.sub(r" --extras?=\S+", "", install)
+    if "--all-groups" in install:
+        install = re.sub(r" --(with|group)=\S+", "", install)
+    return replace(toolchain, setup=(install, *others))
 
 
 def _python(toolchain: Toolchain, root: Directory, steps: Sequence[JobCommand]) -> Toolchain:
@@ -110,12 +141,6 @@ def _python(toolchain: Toolchain, root: Directory, steps: Sequence[JobCommand]) 
         ]
 
     setup = list(toolchain.setup)
-    for step in steps:
-        if step.command.startswith((f"{toolchain.program} sync", f"{toolchain.program} install")):
-            options = [option.replace(" ", "=") for option in _SELECTION.findall(step.command)]
-            setup[0] += "".join(f" {option}" for option in options if option not in setup[0].split())
-    if "--all-extras" in setup[0]:  # it cannot be combined with single extras
-        setup[0] = re.sub(r" --extras?[ =]\S+", "", setup[0])
     needed = [
         item
         for step in steps

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import configparser
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -17,10 +17,18 @@ _GITLAB: Final = ".gitlab-ci.yml"
 _WORKFLOW: Final = re.compile(r"\.(github|gitea|forgejo)/workflows/[^/]+\.ya?ml|\.gitlab-ci\.yml")
 _EVENTS: Final = frozenset(("push", "pull_request", "merge_group", "workflow_call"))
 _OTHER_SYSTEM: Final = re.compile(r"windows|macos", re.I)
+_CACHE_MISS: Final = re.compile(r"[${ ]*steps\.[\w-]+\.outputs\.cache-hit *!= *'true'[ }]*")
 _CONTEXT: Final = re.compile(r"(^|&&|;)\s*(if|for|while|until|case|cd|pushd)\b|<<|\{$", re.M)
 _LITERAL: Final = re.compile(r"""([\w ./=:,@+\[\]-]|'[\w ./=:,<>!~\[\]-]*'|"[\w ./=:,<>!~\[\]-]*")+""")
 _VARIABLES: Final = ("DJANGO_SETTINGS_MODULE", "PYTHONPATH")  # others may describe only the CI machine
 _RUNS_TOX: Final = re.compile(r"(python3? -I?m |uvx .*|(uv|poetry|pipx) run .*)?\btox( |$)")
+_RUNS_TESTS: Final = re.compile(
+    r"(\b|_)(py|c|run|unit)?test(s|ing)?(\b|_)|\b[tn]ox\b"
+    r"|(\b(make|just|task|poe|invoke)( -\S+)* |/)(all|check|ci|cov|coverage|verify)\b"
+)
+HOUSEKEEPING: Final = re.compile(
+    r"\b(install|sync|latest)\b|^(echo|export|cd|git|mkdir|cp|mv|rm|cat|(el)?if|for|curl|wget)\b|^\w+=\S*$"
+)
 
 
 class JobCommand(NamedTuple):
@@ -35,6 +43,7 @@ class Job(NamedTuple):
     """A CI job that verifies changes."""
 
     file: str
+    name: str
     steps: list[JobCommand]
     services: list[str]  # containers, such as a database
     calls: list[str]  # reusable workflows
@@ -52,10 +61,43 @@ def read(root: Directory) -> Iterator[Job]:
                     uses_tox = any(_RUNS_TOX.match(step.command) for step in steps)
                     yield Job(
                         file,
+                        name,
                         [*steps, *(_tox(root) if uses_tox else ())],
                         _strings(job.get("services")),
                         _strings(job.get("uses")),
                     )
+
+
+def testing(jobs: Sequence[Job]) -> list[Job]:
+    """Return the jobs whose name or commands show that they run tests, or else the only job."""
+    return [
+        job
+        for job in jobs
+        if len(jobs) == 1
+        or _RUNS_TESTS.search(job.name)
+        or any(
+            _RUNS_TESTS.search(step.command) and not HOUSEKEEPING.search(step.command) for step in job.steps
+        )
+    ]
+
+
+def definitions(jobs: Sequence[Job], configures: str) -> dict[str, str]:
+    """Return the literal `-DNAME=VALUE` options that all of CI's test builds share.
+
+    `configures` is a regular expression for the commands that configure a build.
+    """
+    builds = [
+        dict(re.findall(r""" ["']?-D ?([\w-]+)(?::\w+)?=["']?([\w+-]+)["']?(?= |$)""", step.command))
+        for job in testing(jobs) or jobs
+        for step in job.steps
+        if re.search(configures, step.command)
+    ]
+    return {
+        name: value
+        for build in builds
+        for name, value in build.items()
+        if all(other.get(name) == value for other in builds)
+    }
 
 
 def _jobs(file: str, workflow: dict[str, Any]) -> dict[str, Any]:
@@ -76,7 +118,8 @@ def _steps(workflow: dict[str, Any], job: dict[str, Any]) -> Iterator[JobCommand
     for step in map(table, listed):
         settings = table(workflow, "defaults", "run") | table(job, "defaults", "run") | step
         is_portable = (
-            not {"if", "continue-on-error"} & step.keys()
+            "continue-on-error" not in step
+            and ("if" not in step or bool(_CACHE_MISS.fullmatch(str(step["if"]))))
             and settings.get("working-directory", ".") in (".", "./")
             and not any(map(_OTHER_SYSTEM.match, _strings(job.get("runs-on"))))
             and not any(map(DELIVERY.search, _strings(step.get("name"))))
