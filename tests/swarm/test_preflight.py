@@ -105,6 +105,7 @@ def test_a_failing_check(project: Project, cli: InProcess) -> None:
     output = cli.run("up", "--drain", code=1)
     assert "1 failed\n(exit code 1)" in output
     assert "without your uncommitted changes" in output
+    assert "correct `setup` under [workspace] or `check`" in output
     assert 'To start anyway, set preflight = "warn"' in output
     project.write_config(
         COMMAND, landing={"check": "sleep 600", "timeout_seconds": 0.1, "preflight": "require"}

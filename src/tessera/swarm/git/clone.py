@@ -70,7 +70,7 @@ class Clone:
 
         With `hides_credentials`, the git config that agents inherit from the user excludes credentials.
         """
-        self._checkout = checkout
+        self.checkout = checkout
         self.runtime = runtime
         self.state = state_directory.ensure(checkout, runtime)
         self.areas = state_directory.areas(self.state)
@@ -95,10 +95,10 @@ class Clone:
 
         A failure to copy the branches and tags is ignored, because Tessera itself never reads the copies.
         """
-        source = self._checkout.git_dir
+        source = self.checkout.git_dir
         skipped = [f"^{prefix}*" for prefix in TASK_BRANCHES] + [f"^{HEADS}tessera"]
         with locked(self.state / "clone.lock"):
-            self._copy_settings(self._checkout.git.config())
+            self._copy_settings(self.checkout.git.config())
             with suppress(GitError):  # for example, the name of a new branch conflicts with a deleted one
                 wanted, present = (ref_files.listed(path, _COPIED_REFS) for path in (source, self.git_dir))
                 if not (wanted and present) or any(
@@ -110,14 +110,14 @@ class Clone:
         """Copy a commit from the user's repository if the clone lacks it. Return False if neither has it."""
         tips = ref_files.listed(self.git_dir, [HEADS]) or {}
         if commit not in tips.values() and self.git.resolve(commit) is None:
-            if self._checkout.git.resolve(commit) is None:
+            if self.checkout.git.resolve(commit) is None:
                 return False
-            self.git.fetch(self._checkout.git_dir, commit)
+            self.git.fetch(self.checkout.git_dir, commit)
         return True
 
     def export_commit(self, commit: str) -> None:
         """Copy a commit to the user's repository, without creating a ref."""
-        self._checkout.git.fetch(self.git_dir, commit)
+        self.checkout.git.fetch(self.git_dir, commit)
 
     def user_file(self, setting: str, default: str) -> bytes:
         """Return the content of a per-user git file, such as the global ignore file.
@@ -126,14 +126,14 @@ class Clone:
         """
         config_home = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
         name = dict(self.user_settings).get(f"core.{setting}") or Path(config_home, "git", default)
-        return content_of(self._checkout.root / os.path.expanduser(name))
+        return content_of(self.checkout.root / os.path.expanduser(name))
 
     def used_by_git(self, names: Iterable[str]) -> list[str]:
         """Return the files in `names` that git may run or load because of the user's git config.
 
         Examples are filter scripts, included config files and programs on the `PATH`.
         """
-        root, entries = self._checkout.root, self._checkout.git.config()
+        root, entries = self.checkout.root, self.checkout.git.config()
         files = [root / ".lfsconfig"]
         for _, origin, (key, value) in entries:
             files += (root / os.path.expanduser(word) for word in settings.words_of_command(key, value))
@@ -154,11 +154,11 @@ class Clone:
 
     def hooks(self) -> Iterator[tuple[str, bytes, int]]:
         """Yield the relative path, content and mode of each file in the user's `.git/hooks`."""
-        return files_in(self._checkout.common_dir / "hooks")
+        return files_in(self.checkout.common_dir / "hooks")
 
     def git_crypt_keys(self) -> Path | None:
         """Return the directory with the user's git-crypt keys, or None if there is none."""
-        candidates = (self._checkout.git_dir / "git-crypt", self._checkout.common_dir / "git-crypt")
+        candidates = (self.checkout.git_dir / "git-crypt", self.checkout.common_dir / "git-crypt")
         return next((path for path in candidates if path.is_dir()), None)
 
     def worktree_environment(self) -> dict[str, str]:
@@ -167,7 +167,7 @@ class Clone:
         Relative entries in `PATH`, `PYTHONPATH` and the like are resolved against the user's checkout, so
         that they cannot point to an agent's files.
         """
-        env, root = dict(self.git.env), self._checkout.root
+        env, root = dict(self.git.env), self.checkout.root
         for name in filter(env.get, _SEARCH_PATHS):
             env[name] = os.pathsep.join(str(root / entry) for entry in env[name].split(os.pathsep))
         return env
@@ -184,7 +184,7 @@ class Clone:
         env = {**self.git.env, "GIT_DEFAULT_REF_FORMAT": "files"}
         Git(None, self.state, env).run(
             *("-c", "protocol.file.allow=always", "clone", "--quiet", "--bare", "--no-hardlinks"),
-            *("--template=", "--origin=origin", "--", str(self._checkout.git_dir), str(partial)),
+            *("--template=", "--origin=origin", "--", str(self.checkout.git_dir), str(partial)),
             pass_fds=[lock],
         )
         # `_write_config` drops the remote, and `core.bare`, which would apply to every worktree.
@@ -194,7 +194,7 @@ class Clone:
 
     def _copy_settings(self, config: Config) -> None:
         """Copy the user's git config, ignore rules and attributes into the clone."""
-        checkout, present = self._checkout, self.git.config()
+        checkout, present = self.checkout, self.git.config()
         local = [entry for _, origin, entry in present if origin == f"file:{self.git_dir / 'config'}"]
         self.format_settings = [entry for entry in local if _FORMAT.fullmatch(entry[0])]
         users = [
@@ -244,7 +244,7 @@ class Clone:
             file.write(settings.formatted(kept))
 
     def _absolute(self, url: str) -> str:
-        path = self._checkout.root / url  # a relative path starts at the checkout
+        path = self.checkout.root / url  # a relative path starts at the checkout
         return str(path) if os.path.isdir(path) else url
 
 

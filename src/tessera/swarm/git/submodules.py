@@ -7,6 +7,7 @@ git load that config. Instead, it reads the nested git directory as plain files.
 from __future__ import annotations
 
 import os
+import re
 import tempfile
 from collections.abc import Iterator
 from contextlib import suppress
@@ -15,8 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core import untrusted_files
-from tessera.swarm.git import exchange, ref_files, settings
-from tessera.swarm.git.command import NETWORK_SECONDS, GitError
+from tessera.swarm.git import exchange, ref_files, settings, submodule_copies
+from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError
 from tessera.swarm.git.worktree import Worktree
 
 FILE: Final = ".gitmodules"
@@ -44,8 +45,14 @@ def unsaved(worktree: Worktree) -> list[str]:
     return [name for name in _nested(worktree) if _has_work(worktree, name, commits=True)]
 
 
+def provide(worktree: Worktree) -> None:
+    """Let `git submodule update` in an agent's worktree use the checkout's submodules, not their URLs."""
+    for place, copy in submodule_copies.refresh(worktree.clone).items():
+        _lend(worktree, copy, place)
+
+
 def check_out(worktree: Worktree, base: str) -> str | None:
-    """Check out fresh copies of the submodules that the user's checkout has initialized.
+    """Check out fresh copies of the submodules that the user's checkout has initialized, recursively.
 
     Existing files in the submodule directories are deleted first. The caller must ensure that no process is
     running in the worktree.
@@ -55,14 +62,20 @@ def check_out(worktree: Worktree, base: str) -> str | None:
     """
     if not os.path.lexists(worktree.path / FILE):
         return None
-    git, names = worktree.git, _submodules(worktree)
+    git, names = worktree.git, _submodules(worktree.git)
     for name in names:
         for entry in untrusted_files.names(worktree.path, name):
             untrusted_files.remove(worktree.path, f"{name}/{entry}")
+    for place, copy in submodule_copies.refresh(worktree.clone).items():
+        worktree.agent.borrow(copy / "objects")
+        for file, content in _borrowing_files(copy).items():
+            untrusted_files.write(worktree.git_dir, place / file, content)
+    if "submodule.active" in dict(worktree.clone.user_settings):  # it would activate every nested submodule
+        git = replace(git, settings=[*git.settings, "submodule.active=:(exclude)*"])
     try:
         # These repositories are Tessera's own, so git may run in them.
         env = {name: value for name, value in git.env.items() if name != "GIT_EXEC_PATH"}
-        replace(git, env=env).run("submodule", "update", "--force", timeout=NETWORK_SECONDS)
+        replace(git, env=env).run("submodule", "update", "--force", "--recursive", timeout=NETWORK_SECONDS)
     except GitError as error:
         changes = git.fields("diff-tree", "-r", "-z", "--no-renames", base, "HEAD")[::2]
         if any(change.split()[1] == _GITLINK for change in changes):
@@ -80,21 +93,35 @@ def _hand_over(worktree: Worktree, name: str) -> None:
         return
     agent, place = worktree.agent, source.relative_to(worktree.git_dir)
     untrusted_files.remove(agent.path, place)
-    for file in (file for entry in _COPIED for file in untrusted_files.files(source, entry)):
-        content = (source / file).read_bytes()
-        if file == "config":
-            content = os.fsencode(settings.URL_SECRETS.sub("", os.fsdecode(content)))
-            lines = [line for line in content.splitlines(True) if not line.startswith(b"\tworktree = ")]
-            content = b"".join(lines) + settings.formatted([("core.worktree", str(worktree.path / name))])
-        agent.write(f"{place}/{file}", content)
-    with untrusted_files.parent_of(agent.path, place / "refs/any", create=True):
-        agent.write(f"{place}/objects/info/alternates", bytes(source / "objects") + b"\n")
+    _lend(worktree, source, place)
     untrusted_files.write(worktree.path, f"{name}/.git", b"gitdir: " + bytes(agent.path / place) + b"\n")
+    for nested in _submodules(Git(source, worktree.path / name, worktree.git.env)):
+        _hand_over(worktree, f"{name}/{nested}")
+
+
+def _lend(worktree: Worktree, source: Path, place: Path) -> None:
+    """Create or update a repository at `place` in the agent's git directory, with the commits of `source`."""
+    agent, files = worktree.agent, _borrowing_files(source)
+    config = settings.URL_SECRETS.sub("", os.fsdecode(files["config"]))
+    files["config"] = os.fsencode(re.sub(r"(?m)^\tworktree = .*\n", "", config))
+    for file, content in files.items():
+        if file not in ("HEAD", "config") or not untrusted_files.status(agent.path, place / file):
+            agent.write(f"{place}/{file}", content)
     agent.borrow(source / "objects")
 
 
-def _submodules(worktree: Worktree) -> list[str]:
-    entries = worktree.git.fields("ls-files", "--stage", "-z")
+def _borrowing_files(source: Path) -> dict[str, bytes]:
+    """Return the files of a git directory that is like `source` and borrows its objects."""
+    names = (name for entry in _COPIED for name in untrusted_files.files(source, entry))
+    return {
+        "objects/info/alternates": bytes(source / "objects") + b"\n",
+        "refs/.keep": b"",  # git needs the directory even if all refs are packed
+        **{name: (source / name).read_bytes() for name in names if not name.endswith(".lock")},
+    }
+
+
+def _submodules(git: Git) -> list[str]:
+    entries = git.fields("ls-files", "--stage", "-z")
     return [entry.partition("\t")[2] for entry in entries if entry.startswith(_GITLINK)]
 
 

@@ -67,6 +67,7 @@ class Worktree:
     """
 
     def __init__(self, clone: Clone, name: str) -> None:
+        self.clone = clone
         self.name = name
         # Conversations and virtual environments contain a worktree's path, so an existing one never moves.
         is_with_state = any((clone.state / kind / name).exists() for kind in ("worktrees", "private"))

@@ -38,10 +38,10 @@ def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str]) -> Non
     """
     file = checkout.root / FILE
     lines = os.fsdecode(file.read_bytes()).removeprefix("\ufeff").splitlines() if file.is_file() else []
-    if not (patterns := [*lines, *patterns]):
+    if not (lines or patterns):
         return
     private = _private_paths(checkout.root)
-    selected = _select(checkout, patterns, private)
+    selected = _select(checkout, [*lines, *patterns], private)
     worktree.record_copied_files(selected)  # including any that an earlier attempt has added
     tracked = set(worktree.git.fields("ls-files", "-z")) if selected else set()
     names = [name for name in selected if name not in tracked]
@@ -54,7 +54,13 @@ def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str]) -> Non
             is_usable[directory] = make_parents(worktree.path, name)
         if is_usable[directory]:
             with suppress(FileNotFoundError):  # the user deleted it meanwhile
-                _copy_file(checkout.root, worktree, name, private)
+                _copy_file(checkout, worktree, name, patterns, private)
+
+
+def outside_links(worktree: Worktree) -> list[str]:
+    """Return the copied files that are links to somewhere outside the worktree."""
+    targets = {name: Path(os.path.realpath(worktree.path / name)) for name in worktree.copied_files()}
+    return sorted(name for name, target in targets.items() if not target.is_relative_to(worktree.path))
 
 
 def make_parents(worktree: Path, name: str) -> bool:
@@ -72,14 +78,14 @@ def make_parents(worktree: Path, name: str) -> bool:
 
 
 def _private_paths(root: Path) -> tuple[str, ...]:
-    """Return the path prefixes in the checkout that must never be copied to a worktree.
+    """Return the path prefixes that must never be copied to a worktree.
 
     They cover the store, the API key file and Tessera's state directory.
     """
     configured = filter(None, map(os.environ.get, ("TESSERA_STORE", "TESSERA_KEY_FILE")))
     opened = open_stores()
     paths = [root / DEFAULT_STORE, *homes(), *(Path(path).resolve() for path in (*configured, *opened))]
-    return tuple(str(path) for path in paths if path.is_relative_to(root))
+    return tuple(str(path) for path in paths if not str(root).startswith(str(path)))
 
 
 def _select(checkout: Checkout, patterns: list[str], private: tuple[str, ...]) -> dict[str, str]:
@@ -149,14 +155,20 @@ def _files(root: Path, name: str, private: tuple[str, ...]) -> Iterator[str]:
 
 
 def _is_private(root: Path, name: str, private: tuple[str, ...]) -> bool:
-    return f"{root}/{name}".startswith(private) or not _NEVER_COPIED.isdisjoint(name.split("/"))
+    return os.path.join(root, name).startswith(private) or not _NEVER_COPIED.isdisjoint(name.split("/"))
 
 
-def _copy_file(root: Path, worktree: Worktree, name: str, private: tuple[str, ...]) -> None:
-    """Copy the file or symbolic link `name` from the checkout `root` to the worktree, atomically.
+def _copy_file(
+    checkout: Checkout, worktree: Worktree, name: str, patterns: Sequence[str], private: tuple[str, ...]
+) -> None:
+    """Copy the file or symbolic link `name` from the checkout to the worktree, atomically.
+
+    A link within the checkout points at the worktree's counterpart, or else becomes a copy of the file. A
+    link to a file outside, which a sandbox may hide, becomes a copy if one of the user's `patterns` names it.
 
     Do nothing if the destination is a directory, or is at least as recent as the source.
     """
+    root = checkout.root
     source, destination = root / name, worktree.path / name
     if existing := untrusted_files.status(worktree.path, name):
         original = source.stat() if source.exists() else source.lstat()
@@ -167,14 +179,34 @@ def _copy_file(root: Path, worktree: Worktree, name: str, private: tuple[str, ..
     link = None
     if source.is_symlink():
         target = link = Path(os.path.realpath(source))
-        if target.is_relative_to(root):  # point at the worktree's counterpart, or else copy the content
-            if _is_private(root, str(target.relative_to(root)), private):
-                return
+        is_inside = target.is_relative_to(root)
+        if _is_private(root, str(target.relative_to(root) if is_inside else target), private):
+            return
+        if is_inside:
             counterpart = worktree.path / target.relative_to(root)
-            is_content = target.is_file() and not counterpart.exists()
-            link = None if is_content else Path(os.path.relpath(counterpart, destination.parent))
+            link = Path(os.path.relpath(counterpart, destination.parent))
+            needs_content = not counterpart.exists()
+        else:
+            needs_content = worktree.agent.is_sandboxed and any(
+                PurePath("/", name).match(pattern.removeprefix("**/"))
+                for pattern in patterns
+                if pattern.strip("*./")
+            )
+        if needs_content and source.is_file() and _has_only_users_links(checkout, source, private):
+            source, link = target, None
     if link is None:
         shutil.copy2(source, partial)
     else:
         partial.symlink_to(link)
     untrusted_files.move_into(worktree.path, name, partial)
+
+
+def _has_only_users_links(checkout: Checkout, path: Path, private: tuple[str, ...]) -> bool:
+    """Return True unless the existing `path` leads through a link that a commit or an agent can redirect."""
+    links = (step.parent.resolve() / step.name for step in (path, *path.parents) if step.is_symlink())
+    return all(
+        not str(link).startswith(private)
+        and (not link.is_relative_to(checkout.root) or checkout.git.succeeds("check-ignore", str(link)))
+        and _has_only_users_links(checkout, link.parent / link.readlink(), private)
+        for link in links
+    )

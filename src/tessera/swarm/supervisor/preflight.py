@@ -25,7 +25,9 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import visible_part
 from tessera.swarm.git.worktree import SIGNING_SECONDS
+from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.landing.check import Checker, CheckFailure
+from tessera.swarm.processes import included_files
 from tessera.swarm.supervisor.processes import Signals
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Failed, Stopped
@@ -197,6 +199,12 @@ class Preflight:
         `preflight = "require"`, and otherwise prints a warning.
         """
         target = self._repository.target
+        worktree = self._repository.worktrees.find(CHECK_WORKTREE)
+        if failure.in_sandbox and worktree and (links := included_files.outside_links(worktree)):
+            self._say(
+                f"warning: the sandbox may hide the targets of copied links, such as {', '.join(links[:3])}."
+                f" List the targets in `read` under [sandbox] in {FILE}"
+            )
         if failure.in_setup and _STALE_LOCK.search(failure.output):
             raise InvalidRequest(
                 f"no agent was started: {failure.output}\nUpdate the lock file on {target} and commit it. To"
@@ -215,7 +223,8 @@ class Preflight:
         )
         if self._repository.landing.preflight == "require":
             raise InvalidRequest(
-                f"{text}\nNo agent was started."
+                f"{text}\nNo agent was started. If the tests pass in your checkout, correct `setup` under"
+                " [workspace] or `check` under [landing]."
                 f' To start anyway, set preflight = "warn" under [landing] in {FILE}'
             )
         self._say(

@@ -16,6 +16,7 @@ from tessera.core.atomic_write import atomic_write
 from tessera.core.safe_text import last_lines
 from tessera.swarm import config
 from tessera.swarm.config import Workspace
+from tessera.swarm.git import submodules
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -200,6 +201,7 @@ class Workspaces:
         self._learn_secrets(worktree)
         if worktree.name != CHECK_WORKTREE:
             agent_settings.copy(repository, worktree)
+            submodules.provide(worktree)
         if settings.setup is not None:
             with worktree.generating():
                 _write(worktree, record)
