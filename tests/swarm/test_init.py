@@ -344,6 +344,20 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
         "uv sync --locked --group=docs",
         PYTEST,
     ),
+    "CI runs a recipe": (
+        UV
+        | {"Justfile": 'cov *args="unit":\n  uv run {{ python }} --all-extras pytest {{args}}'}
+        | workflow("just python=${{ matrix.python }} cov"),
+        "uv sync --locked --all-extras",
+        ".venv/bin/python -m pytest unit",
+    ),
+    "CI installs with Make": (
+        UV
+        | {"Makefile": "deps:\n\t@uv sync -p $(V) --group a\ntest:\n\tpytest"}
+        | workflow("make deps\nmake test"),
+        "uv sync --locked --group=a",
+        "make test",
+    ),
     "CI defines CMake variables": (
         {"CMakeLists.txt": "if(ENABLE_TESTS)\nenable_testing()\nendif()"}
         | workflow("cmake .", name="a")

@@ -7,7 +7,7 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from tessera.swarm.init.toolchain import Directory, Toolchain
+from tessera.swarm.init.toolchain import MAKEFILES, Directory, Toolchain
 from tessera.swarm.init.workflows import Job, definitions
 
 
@@ -72,7 +72,7 @@ def meson(directory: Directory, jobs: Sequence[Job]) -> Toolchain | None:
 
 def make(directory: Directory, target: str) -> Toolchain | None:
     """Return a toolchain whose check is `make TARGET`, or None if no Makefile has that target."""
-    manifest = directory.first("GNUmakefile", "makefile", "Makefile")
+    manifest = directory.first(*MAKEFILES)
     rule = rf"^([^\s:=#]+ +)*{target}( +[^\s:=#]+)* *:(?!:*=)"
     if manifest is None or not re.search(rule, directory.text(manifest), re.MULTILINE):
         return None

@@ -22,7 +22,7 @@ _SPELLINGS: Final = (
     (r"^(uv|poetry|pipenv|pdm) run (--(extra|group) \S+ |--[\w=-]+ )*", ""),
     (r"^python[\d.]* (-W ?\S+ |-X ?\S+ |-[bIu]+ )*", "python "),
     (r"^(python -m )?coverage run (--(source|rcfile|omit|include) \S+ |--\S+ |-[ap] )*", "python "),
-    (r"^py\.?test\b", "python -m pytest"),
+    (r"^py\.?test(?= |$)", "python -m pytest"),
     (r"^django-admin\b", "python -m django"),
     (r"^(python )?\./(?=\S+\.py\b)", "python "),
     (r"^(python -m |uv )?pip3? ", "pip "),

@@ -6,12 +6,14 @@ import json
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from tessera.core.text_decoding import strip_bom
 from tessera.core.toml_documents import parse_toml
+
+MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
 
 
 class Toolchain(Struct, frozen=True):

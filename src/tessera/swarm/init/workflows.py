@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 import yaml
 
-from tessera.swarm.init.toolchain import Directory, table
+from tessera.swarm.init.toolchain import MAKEFILES, Directory, table
 
 DELIVERY: Final = re.compile(r"deploy|publish|\bsudo\b|upload|\bpush\b|(?<![-=])\brelease\b|secrets\.", re.I)
 _GITLAB: Final = ".gitlab-ci.yml"
@@ -22,6 +22,12 @@ _CONTEXT: Final = re.compile(r"(^|&&|;)\s*(if|for|while|until|case|cd|pushd)\b|<
 _LITERAL: Final = re.compile(r"""([\w ./=:,@+\[\]-]|'[\w ./=:,<>!~\[\]-]*'|"[\w ./=:,<>!~\[\]-]*")+""")
 _VARIABLES: Final = ("DJANGO_SETTINGS_MODULE", "PYTHONPATH")  # others may describe only the CI machine
 _RUNS_TOX: Final = re.compile(r"(python3? -I?m |uvx .*|(uv|poetry|pipx) run .*)?\btox( |$)")
+_RUNS_RECIPE: Final = re.compile(r"^(?P<program>just|make) (\w+=.* )?(?P<name>\w[\w-]*)$", re.M)
+_RECIPE_FILES: Final = {"just": ("justfile", "Justfile", ".justfile"), "make": MAKEFILES}
+# A job's matrix usually selects uv's interpreter, which leaves the rest of the command usable.
+_UV_INTERPRETER: Final = re.compile(
+    r"(\buv (?:run|sync)(?: --[\w=-]+)*?) (?:(?:-p|--python)[ =](?:\$?\{\{.*?\}\}|\S)+|\{\{[^}]*python.*?\}\})"
+)
 _RUNS_TESTS: Final = re.compile(
     r"(\b|_)(py|c|run|unit)?test(s|ing)?(\b|_)|\b[tn]ox\b"
     r"|(\b(make|just|task|poe|invoke)( -\S+)* |/)(all|check|ci|cov|coverage|verify)\b"
@@ -57,7 +63,7 @@ def read(root: Directory) -> Iterator[Job]:
             workflow = table(yaml.load(root.text(file), yaml.BaseLoader))  # noqa: S506
             for name, job in _jobs(file, workflow).items():
                 if table(job) and "environment" not in job and not DELIVERY.search(name):
-                    steps = list(_steps(workflow, job))
+                    steps = list(_steps(root, workflow, job))
                     uses_tox = any(_RUNS_TOX.match(step.command) for step in steps)
                     yield Job(
                         file,
@@ -108,7 +114,7 @@ def _jobs(file: str, workflow: dict[str, Any]) -> dict[str, Any]:
     return table(workflow, "jobs") if events - ({"push", "workflow_call"} if is_delivery else set()) else {}
 
 
-def _steps(workflow: dict[str, Any], job: dict[str, Any]) -> Iterator[JobCommand]:
+def _steps(root: Directory, workflow: dict[str, Any], job: dict[str, Any]) -> Iterator[JobCommand]:
     before = (workflow | table(workflow, "default") | job).get("before_script")
     listed = (
         job["steps"]
@@ -125,7 +131,24 @@ def _steps(workflow: dict[str, Any], job: dict[str, Any]) -> Iterator[JobCommand
             and not any(map(DELIVERY.search, _strings(step.get("name"))))
         )
         env = table(workflow, "env") | table(job, "variables") | table(job, "env") | table(step, "env")
-        yield from _commands("\n".join(_strings(step.get("run"))), env, is_portable=is_portable)
+        script = "\n".join(_strings(step.get("run")))
+        script = _RUNS_RECIPE.sub(lambda call: _with_recipe(root, call), script)
+        yield from _commands(_UV_INTERPRETER.sub(r"\1", script), env, is_portable=is_portable)
+
+
+def _with_recipe(root: Directory, call: re.Match[str]) -> str:
+    """Expand a call of `just` or `make`. Make can be the check itself, so only its installs are added."""
+    file = root.first(*_RECIPE_FILES[call["program"]]) or ""
+    recipe = re.search(rf"(?m)^@?{call['name']}( .*)?:(?!=).*((?:\n[ \t].*)+)", root.text(file))
+    if recipe is None:
+        return call[0]
+    body = re.sub(r"(?m)^\s+@?", "", recipe[2].replace("\\\n", " "))
+    for name, default in re.findall(r"""(\w+)=["']([^"']*)""", recipe[1] or ""):
+        body = default.join(re.split(rf"\{{\{{ *{name} *\}}\}}", body))
+    if _CONTEXT.search(body):
+        return call[0]
+    installs = re.findall(r".*\b(?:install|sync)\b.*", body)
+    return body if call["program"] == "just" else "\n".join([*installs, call[0]])
 
 
 def _tox(root: Directory) -> Iterator[JobCommand]:
