@@ -104,3 +104,14 @@ def test_only_links_that_the_user_lists_become_files(project: Project, swarm: Sw
     swarm.task("a", "find .env* unlisted* tools -type f > a.txt")
     swarm.drain(check="grep value .env")
     assert project.git("show", "main:a.txt").split() == [".env", ".env.chain"]
+
+
+def test_a_failed_preflight_names_outside_links(project: Project, tmp_path: Path) -> None:
+    (tmp_path / "data").mkdir()
+    (project.path / "data").symlink_to(tmp_path / "data")
+    project.commit(".gitignore", "data")
+    project.write(
+        "swarm.toml",
+        "[[agents]]\ncommand = 'true'\n[sandbox]\n[workspace]\ncopy = ['data']\nsetup = 'ls data/'",
+    )
+    assert "copied links, such as data." in project.run("up", "--drain", code=1)

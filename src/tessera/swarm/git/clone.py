@@ -31,7 +31,7 @@ EARLIER_CONFIG: Final = "tessera-earlier-config"  # in the git directory of an e
 _INHERITED_CONFIG: Final = "inherited.config"
 _PUBLIC_CONFIG: Final = "public.config"  # the inherited settings without credentials
 _OWN_CONFIG: Final = "tessera.config"  # overrides the inherited settings for Tessera's commands
-_FORMAT: Final = re.compile(
+FORMAT: Final = re.compile(
     r"core\.(repositoryformatversion|filemode|ignorecase|symlinks|precomposeunicode)|extensions\.objectformat"
 )
 # Settings that describe the user's own directory, or that would change how Tessera merges.
@@ -196,7 +196,7 @@ class Clone:
         """Copy the user's git config, ignore rules and attributes into the clone."""
         checkout, present = self.checkout, self.git.config()
         local = [entry for _, origin, entry in present if origin == f"file:{self.git_dir / 'config'}"]
-        self.format_settings = [entry for entry in local if _FORMAT.fullmatch(entry[0])]
+        self.format_settings = [entry for entry in local if FORMAT.fullmatch(entry[0])]
         users = [
             (origin, (key, self._absolute(value) if _REMOTE_URL.fullmatch(key) else value))
             for scope, origin, (key, value) in config

@@ -16,13 +16,10 @@ from typing import Final
 
 from tessera.core.file_lock import locked
 from tessera.swarm.git import exchange, settings
-from tessera.swarm.git.clone import Clone, replace_file
+from tessera.swarm.git.clone import FORMAT, Clone, replace_file
 from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError
 
-_INHERITED: Final = re.compile(
-    r"core\.(repositoryformatversion|filemode|ignorecase|symlinks|precomposeunicode)|extensions\.objectformat"
-    r"|remote\..*\.(url|fetch)|submodule\..*\.(url|active)"
-)
+_INHERITED: Final = re.compile(rf"{FORMAT.pattern}|remote\..*\.(url|fetch)|submodule\..*\.(url|active)")
 
 
 def refresh(clone: Clone) -> dict[Path, Path]:

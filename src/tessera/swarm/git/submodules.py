@@ -51,17 +51,18 @@ def provide(worktree: Worktree) -> None:
         _lend(worktree, copy, place)
 
 
-def check_out(worktree: Worktree, base: str) -> str | None:
+def check_out(worktree: Worktree, commit: str, base: str) -> str | None:
     """Check out fresh copies of the submodules that the user's checkout has initialized, recursively.
 
-    Existing files in the submodule directories are deleted first. The caller must ensure that no process is
-    running in the worktree.
+    If there are any, the worktree is first reset to `commit`, and their directories are emptied. No process
+    may be running in the worktree.
 
     If `git submodule update` fails and the branch has changed a submodule since `base`, return an error
     message for the agent. Other failures are ignored. Return None if there is nothing to report.
     """
     if not os.path.lexists(worktree.path / FILE):
         return None
+    worktree.reset(commit)
     git, names = worktree.git, _submodules(worktree.git)
     for name in names:
         for entry in untrusted_files.names(worktree.path, name):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import posixpath
 import re
 import shlex
@@ -17,6 +16,7 @@ from tessera.swarm.git import submodules
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.init import build_tools, cmake, evidence, javascript, python, workflows
 from tessera.swarm.init.toolchain import Directory, Toolchain
+from tessera.swarm.processes.included_files import ignored_among
 
 GAP_CHARS_MAX: Final = 100
 _DETECTORS: Final = (python.detect, javascript.detect, build_tools.cargo, build_tools.go)
@@ -143,9 +143,9 @@ def _local_files(checkout: Checkout, root: Directory) -> tuple[str, ...]:
         for file in (root.path / directory).glob(pattern)
         if file.is_file() and "prod" not in file.name and not file.parent.is_symlink()
     )
-    names = b"".join(os.fsencode(f"./{name}\0") for name in candidates)
-    ignored = checkout.git.fields("check-ignore", "-z", "--stdin", stdin=names, exit_codes=(0, 1))
-    return tuple(re.sub(r"[][*?\\]", r"\\\g<0>", name.removeprefix(".")) for name in ignored)
+    return tuple(
+        re.sub(r"[][*?\\]", r"\\\g<0>", f"/{name}") for name in ignored_among(checkout.git, candidates)
+    )
 
 
 def _remote(checkout: Checkout) -> str | None:

@@ -15,11 +15,6 @@ from tessera.swarm.init.toolchain import Directory, Toolchain, table
 _PYPROJECT: Final = "pyproject.toml"
 PYTHON: Final = ".venv/bin/python"
 PIP: Final = f"{PYTHON} -m pip install --quiet"
-_DOWNLOADS: Final = {
-    "uv": {"UV_CACHE_DIR": "uv"},
-    "Poetry": {"POETRY_CACHE_DIR": "poetry"},
-    "pip": {"PIP_CACHE_DIR": "pip"},
-}
 _REGISTRY_FILES: Final = {
     "uv": (".config/uv/uv.toml",),
     "Poetry": (".config/pypoetry/config.toml", ".config/pypoetry/auth.toml"),
@@ -51,7 +46,7 @@ def detect(directory: Directory) -> Toolchain | None:
         test_commands=_test_commands(runner, toolchain.program) if runner else (),
         path=(f"{venv}/bin",),
         env={"VIRTUAL_ENV": venv, **toolchain.env},  # replaces an environment that the user has activated
-        downloads=_DOWNLOADS[toolchain.name],
+        downloads={f"{toolchain.name.upper()}_CACHE_DIR": toolchain.name.lower()},
         registry_files=_REGISTRY_FILES[toolchain.name],
     )
 

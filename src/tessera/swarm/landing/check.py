@@ -113,7 +113,7 @@ class Checker:
         in_sandbox = self._workspaces.sandbox is not None
         with self.worktree(commit) as worktree:
             try:
-                submodules.check_out(worktree, commit)
+                submodules.check_out(worktree, commit, base=commit)
                 self._announce(label, "the setup", self._workspaces.settings.setup)
                 self._workspaces.prepare(worktree, should_stop=should_stop, again=True)
                 if not settings.check:

@@ -85,11 +85,8 @@ class History:
                 else None
             )
             tip = rebased or self.commit(tree, [onto], with_trailers(message, sources))
-        if (worktree.path / submodules.FILE).exists():
-            worktree.reset(tip)
-            if problem := submodules.check_out(worktree, onto):
-                return NeedsChanges(problem)
-        return tip
+        problem = submodules.check_out(worktree, tip, base=onto)
+        return NeedsChanges(problem) if problem else tip
 
     def commit(
         self,

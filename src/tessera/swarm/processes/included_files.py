@@ -12,7 +12,7 @@ import os
 import shutil
 import stat
 import tempfile
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path, PurePath
@@ -22,7 +22,7 @@ from tessera.core import untrusted_files
 from tessera.core.open_stores import open_stores
 from tessera.core.store_urls import DEFAULT_STORE
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
-from tessera.swarm.git.command import Git
+from tessera.swarm.git.command import Git, joined
 from tessera.swarm.git.state_directory import homes
 from tessera.swarm.git.worktree import Worktree
 
@@ -48,11 +48,8 @@ def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str]) -> Non
     names.sort(key=lambda name: os.path.islink(f"{checkout.root}/{name}"))  # a link needs its target first
     # First, so that no crash and no change to `.gitignore` can lead to a commit with the user's secrets.
     worktree.ignore(list(dict.fromkeys(selected[name] for name in names)))
-    is_usable: dict[str, bool] = {}  # by directory
     for name in names:
-        if (directory := os.path.dirname(name)) not in is_usable:
-            is_usable[directory] = make_parents(worktree.path, name)
-        if is_usable[directory]:
+        if make_parents(worktree.path, name):
             with suppress(FileNotFoundError):  # the user deleted it meanwhile
                 _copy_file(checkout, worktree, name, patterns, private)
 
@@ -108,8 +105,16 @@ def _select(checkout: Checkout, patterns: list[str], private: tuple[str, ...]) -
         if part != "**"
     }
     with tempfile.TemporaryDirectory() as scratch:
-        matcher = _Matcher(Path(scratch), patterns, checkout)
-        matching = set(matcher.filter(ignored))
+        # In an empty repository, no other ignore rules apply.
+        Git(None, Path(scratch), checkout.git.env).run("init", "--quiet", "--template=")
+        Path(scratch, ".gitignore").write_bytes(os.fsencode("\n".join(patterns) + "\n"))
+        git = Git(
+            Path(scratch, ".git"),
+            Path(scratch),
+            checkout.git.env,
+            settings=[f"core.excludesFile={os.devnull}"],
+        )
+        matching = set(ignored_among(git, ignored))
         candidates = {
             name: entry
             for entry in ignored
@@ -117,25 +122,14 @@ def _select(checkout: Checkout, patterns: list[str], private: tuple[str, ...]) -
             or (entry.endswith("/") and any(fnmatchcase(PurePath(entry).name, part) for part in named))
             for name in _files(checkout.root, entry.rstrip("/"), private)
         }
-        return {name: candidates[name] for name in matcher.filter(candidates)}
+        return {name: candidates[name] for name in ignored_among(git, candidates)}
 
 
-class _Matcher:
-    """Evaluates gitignore patterns in an empty repository, where no other ignore rules apply."""
-
-    def __init__(self, directory: Path, patterns: list[str], checkout: Checkout) -> None:
-        Git(None, directory, checkout.git.env).run("init", "--quiet", "--template=")
-        (directory / ".gitignore").write_bytes(os.fsencode("\n".join(patterns) + "\n"))
-        self._git = Git(directory / ".git", directory, checkout.git.env)
-
-    def filter(self, names: Collection[str]) -> list[str]:
-        """Return the `names` that match the patterns. Directory names must end with a slash."""
-        found = self._git.fields(
-            *("-c", f"core.excludesFile={os.devnull}", "check-ignore", "--no-index", "-z", "--stdin"),
-            stdin=b"".join(os.fsencode(f"./{name}\0") for name in names),  # a leading colon would be syntax
-            exit_codes=(0, 1),
-        )
-        return [name.removeprefix("./") for name in found]
+def ignored_among(git: Git, names: Iterable[str | Path]) -> list[str]:
+    """Return the `names` that git ignores. Directory names must end with a slash."""
+    paths = joined(f"./{name}" for name in names)  # a leading colon would be syntax
+    found = git.fields("check-ignore", "-z", "--stdin", stdin=paths, exit_codes=(0, 1))
+    return [name.removeprefix("./") for name in found]
 
 
 def _files(root: Path, name: str, private: tuple[str, ...]) -> Iterator[str]:

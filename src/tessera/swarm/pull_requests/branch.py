@@ -141,11 +141,8 @@ class Branches:
             message = with_trailers(texts.without_actions(message), source)
             parents = [updated] if isinstance(updated, str) else [head, tip]
             commit = self._history.commit(self.tree(final), parents, message)
-            if (worktree.path / submodules.FILE).exists():
-                worktree.reset(commit)
-                if why := submodules.check_out(worktree, tip):
-                    return NeedsChanges(why)
-            return commit
+            problem = submodules.check_out(worktree, commit, base=tip)
+            return NeedsChanges(problem) if problem else commit
 
     def updated(self, head: str, tip: str) -> str | list[str]:
         """Merge the target branch's `tip` into a pull request's `head`, and return the new commit.
