@@ -358,6 +358,7 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
         "uv sync --locked --group=a",
         "make test",
     ),
+    "only a recipe tests": ({"justfile": "test:\n  prove"} | workflow("just test"), None, "just test"),
     "CI defines CMake variables": (
         {"CMakeLists.txt": "if(ENABLE_TESTS)\nenable_testing()\nendif()"}
         | workflow("cmake .", name="a")

@@ -26,7 +26,8 @@ _RUNS_RECIPE: Final = re.compile(r"^(?P<program>just|make) (\w+=.* )?(?P<name>\w
 _RECIPE_FILES: Final = {"just": ("justfile", "Justfile", ".justfile"), "make": MAKEFILES}
 # A job's matrix usually selects uv's interpreter, which leaves the rest of the command usable.
 _UV_INTERPRETER: Final = re.compile(
-    r"(\buv (?:run|sync)(?: --[\w=-]+)*?) (?:(?:-p|--python)[ =](?:\$?\{\{.*?\}\}|\S)+|\{\{[^}]*python.*?\}\})"
+    r"(\buv (?:run|sync)(?: --[\w=-]+)*?) "
+    r"(?:(?:-p|--python)[ =](?:\$?\{\{.*?\}\}|\S)+|\{\{[^}]*python.*?\}\})"
 )
 _RUNS_TESTS: Final = re.compile(
     r"(\b|_)(py|c|run|unit)?test(s|ing)?(\b|_)|\b[tn]ox\b"
@@ -137,7 +138,7 @@ def _steps(root: Directory, workflow: dict[str, Any], job: dict[str, Any]) -> It
 
 
 def _with_recipe(root: Directory, call: re.Match[str]) -> str:
-    """Expand a call of `just` or `make`. Make can be the check itself, so only its installs are added."""
+    """Put a recipe's commands before its call. Make can be the check itself, so it adds only installs."""
     file = root.first(*_RECIPE_FILES[call["program"]]) or ""
     recipe = re.search(rf"(?m)^@?{call['name']}( .*)?:(?!=).*((?:\n[ \t].*)+)", root.text(file))
     if recipe is None:
@@ -147,8 +148,8 @@ def _with_recipe(root: Directory, call: re.Match[str]) -> str:
         body = default.join(re.split(rf"\{{\{{ *{name} *\}}\}}", body))
     if _CONTEXT.search(body):
         return call[0]
-    installs = re.findall(r".*\b(?:install|sync)\b.*", body)
-    return body if call["program"] == "just" else "\n".join([*installs, call[0]])
+    added = [body] if call["program"] == "just" else re.findall(r".*\b(?:install|sync)\b.*", body)
+    return "\n".join([*added, call[0]])
 
 
 def _tox(root: Directory) -> Iterator[JobCommand]:
