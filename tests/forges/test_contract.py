@@ -133,7 +133,7 @@ def _use_pull_requests(team: Team, forge: Forge) -> None:
         forge.merge(pull.number, head, "squash", "Fix")
     team.dismiss(pull.number, rejection)
     team.review(pull.number, "approved")
-    assert [review.verdict for review in forge.reviews(pull.number)] == ["approved"]
+    assert [review.verdict for review in forge.reviews(pull.number)] == ["dismissed", "approved"]
 
     with pytest.raises(MergeRefused):
         forge.merge(pull.number, team.fetch()["main"], "squash", "Fix")

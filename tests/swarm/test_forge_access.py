@@ -176,7 +176,7 @@ def test_settings_that_conflict_with_the_rules_are_reported(setup: Setup, github
     github.add_ruleset(merge_queue=True)
     setup.check(squash)
 
-    github.server.repository.restricts_new_branches = True
+    github.server.repository.other_branches_rule = {"type": "creation"}
     assert "the ruleset 'Branches' forbids creating" in setup.problems()
     setup.project.git("remote", "set-url", "origin", github.git_url("maintainer"))
     assert "warning: the ruleset 'Branches'" in setup.check()
@@ -186,6 +186,34 @@ def test_settings_that_conflict_with_the_rules_are_reported(setup: Setup, github
     messages = setup.check()
     for text in ("main is protected", "has no label 'agents'", "does not support version 2022-11-28"):
         assert text in messages
+
+
+def test_rules_about_commits_are_checked_at_the_start(setup, github):
+    repository = github.server.repository
+    repository.rulesets.append([{"type": "required_signatures"}])
+    assert "the ruleset 'Main' requires signed commits" in setup.problems()
+    setup.project.git("config", "commit.gpgsign", "true")
+    assert "ruleset" not in setup.check()
+
+    def require(kind, operator, pattern, negate=False):
+        parameters = {"operator": operator, "pattern": pattern, "negate": negate}
+        repository.other_branches_rule = {"type": f"{kind}_pattern", "parameters": parameters}
+
+    require("commit_author_email", "ends_with", "@company.test")
+    assert "must end with '@company.test', but git commits as" in setup.problems()
+    require("committer_email", "regex", ".@.", negate=True)
+    assert "must not match '.@.'" in setup.problems()
+    require("committer_email", "contains", "@")
+    assert "ruleset" not in setup.check()
+    require("branch_name", "starts_with", "feature/")
+    assert "exclude tessera-pr/* from it" in setup.problems()
+    for kind, pattern in (
+        ("commit_message", "^feat"),
+        ("branch_name", "-[0-9]"),
+        ("committer_email", r"\pL"),
+    ):
+        require(kind, "regex", pattern)
+        assert "warning: the ruleset 'Branches'" in setup.check()
 
 
 def test_git_uses_the_token_only_for_the_forge_and_never_stores_it(

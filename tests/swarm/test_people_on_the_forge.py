@@ -188,6 +188,33 @@ def test_the_merge_queue_merges_and_its_failures_reach_the_agent(unprotected):
     assert swarm.reach("a", "landed", rounds=2)["merge_commit_sha"] == swarm.outcome("a")["landed"]
 
 
+def test_a_merge_group_that_another_service_builds_is_read(unprotected):
+    swarm, team = unprotected, unprotected.team
+    team.add_ruleset(checks=["test"], merge_queue=True)
+    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    for rounds, ending in enumerate([("failure", "failed_checks"), ("pending", "checks_timed_out")], start=1):
+        pull = swarm.reach("a", "CI", rounds=rounds)
+        team.finish_ci(head(swarm, pull))
+        swarm.reach("a", "the merge queue")
+        team.server.repository.end_external_build(*ending)
+    swarm.reach("a", "an answer")
+
+    assert "built elsewhere" in swarm.prompts("a")[1]
+    assert "removed from the merge queue (checks timed out)" in swarm.posts(pull["number"])[-1]
+
+
+def test_a_dismissed_approval_does_not_revive_a_request_for_changes(unprotected):
+    swarm, team = unprotected, unprotected.team
+    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    number = swarm.reach("a", "CI")["number"]
+    team.review(number, "changes_requested", "Make it two.")
+    pull = swarm.reach("a", "CI", rounds=2)
+    team.dismiss(number, team.review(number, "approved", "Two is the right number."))
+    team.finish_ci(head(swarm, pull))
+
+    swarm.reach("a", "landed", rounds=2)
+
+
 def test_a_changed_base_is_explained_on_the_pull_request_and_the_issue(unprotected):
     swarm, team = unprotected, unprotected.team
     issue, task_id = swarm.issue("Add a", "touch a")

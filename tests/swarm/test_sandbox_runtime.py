@@ -23,6 +23,7 @@ from tessera.swarm.sandbox.runtime import library, macos, probes
 from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.swarm.workspace.workspaces import Workspaces
 from tests.support.waiting import until
+from tests.swarm.project import Project
 from tests.swarm.sandbox_scenario import RUNTIME_PROGRAMS, is_unlocked
 from tests.swarm.test_sandbox import base  # noqa: F401
 from tests.swarm.test_sandbox_backends import DAEMON, backend, policy_for, start
@@ -168,3 +169,37 @@ def test_the_macos_profile_leads_only_to_listed_ports_and_the_proxy(work):
     assert set(addresses) == {f"localhost:{listed}", f"localhost:{proxy.port}"}
     assert not re.search("mDNSResponder|trustd", argv[2])
     assert len(reports) == 1
+
+
+def test_zsh_and_claude_code_get_a_usable_temporary_directory(work, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(work / "state"))
+    project = Project(work)
+    project.store.close()
+    repository = Repository(project.path, real_runtime())
+    workspaces = Workspaces.open(repository, config.Workspace(), config.Sandbox(backend=library.NAME), print)
+    worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
+    script = 'touch "${TMPPREFIX:-/tmp/zsh}1" && mkdir "${CLAUDE_CODE_TMPDIR:-/tmp}/claude-1" && ls "$TMPDIR"'
+
+    assert workspaces.launcher(worktree).run(script, timeout=120).output.split() == ["claude-1", "zsh1"]
+    workspaces.release(worktree)
+
+
+def test_mktemp_always_gets_a_template_on_macos(sandbox_exec, work, monkeypatch):
+    monkeypatch.setattr(macos, "_MKTEMP", macos._MKTEMP.replace("/usr/bin/mktemp", "/bin/echo"))
+    passed = {
+        "": "/own/tmp.XXXXXXXXXX",
+        "-d": "-d /own/tmp.XXXXXXXXXX",
+        "--directory -qt 'a b'": "-d -q /own/a b.XXXXXXXXXX",
+        **{explicit: explicit for explicit in ("-d here.XXX", "-p /there", "--tmpdir=/there")},
+    }
+    runtime, script = (
+        macos.MacRuntime(config.Sandbox(), print),
+        "; ".join(f"mktemp {each}" for each in passed),
+    )
+    argv, env = runtime.confine(
+        policy_for(work), ["sh", "-c", script], {"PATH": "/usr/bin", "TMPDIR": "/own"}
+    )
+
+    assert subprocess.check_output(argv, env=env, text=True).splitlines() == [*passed.values()]
+    assert f'subpath "{env["PATH"].partition(":")[0]}"' in argv[2]
+    runtime.release(work)

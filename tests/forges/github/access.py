@@ -27,7 +27,7 @@ class GuardedRepository(Repository):
     """A repository in which Apps can be installed."""
 
     lets_actions_open_pulls = True  # a setting, which is off in new repositories
-    restricts_new_branches = False  # lists such a ruleset, but does not enforce it
+    other_branches_rule: Json | None = None  # listed for every branch except main, but not enforced
 
     def serve_git_with(self, request: httpx.Request, token: Token) -> httpx.Response:
         """Respond to a request of git's HTTP protocol, as far as the token allows it."""
@@ -51,8 +51,8 @@ class GuardedRepository(Repository):
             del self.workflow_runs[runs:], self.check_runs[jobs:]
 
     def repos_get_branch_rules(self, branch: str) -> list[Json]:
-        is_restricted = self.restricts_new_branches and branch != "main"
-        creation = [{"type": "creation", "ruleset_id": _CREATION_RULESET}] if is_restricted else []
+        is_restricted = self.other_branches_rule and branch != "main"
+        creation = [{**self.other_branches_rule, "ruleset_id": _CREATION_RULESET}] if is_restricted else []
         return super().repos_get_branch_rules(branch) + creation
 
     def repos_get_repo_ruleset(self, ruleset_id: int) -> Json:

@@ -104,7 +104,14 @@ class Merges(Rules, ABC):
                 self.finish_job(job, "success" if passed else "failure", log)
                 if passed:
                     self._merge(item, "squash", "", "")
-            self._dequeue(item)
+            self._dequeue(item, "failed_checks" if group else "merge_conflict", group)
+
+    def end_external_build(self, state: str, reason: str) -> None:
+        """Remove the first queued pull request, after another CI service has reported on its merge group."""
+        self._user, item = "maintainer", self.queue[0]
+        group = self.storage.merged(self.branches[item.base], item.head, "squash", f"Group {next(self._ids)}")
+        self.repos_create_commit_status(group, "test", state=state, description="built elsewhere")
+        self._dequeue(item, reason, group)
 
     def dequeue(self, number: int) -> None:
         """Remove a pull request from the merge queue, as a person can."""

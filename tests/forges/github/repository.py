@@ -95,10 +95,14 @@ class Repository(Merges):
             return {"data": {"viewer": {"login": user}}}
         owner, name = self.full_name.split("/")
         start = re.escape(f'{{ repository(owner: "{owner}", name: "{name}") {{ pullRequest(number: ')
-        match = re.fullmatch(start + r"(\d+)\) { isMergeQueueEnabled } } }", query)
+        match = re.fullmatch(start + r"(\d+)\) { (isMergeQueueEnabled|timelineItems)\b.* } } }", query)
         assert match, f"unknown query {query}"
-        is_enabled = bool(self._parameters(self.items[int(match[1])], "merge_queue"))
-        return {"data": {"repository": {"pullRequest": {"isMergeQueueEnabled": is_enabled}}}}
+        item = self.items[int(match[1])]
+        fields = {
+            "isMergeQueueEnabled": bool(self._parameters(item, "merge_queue")),
+            "timelineItems": {"nodes": item.removals[-1:]},
+        }
+        return {"data": {"repository": {"pullRequest": {match[2]: fields[match[2]]}}}}
 
     # Issues and comments.
 

@@ -32,6 +32,7 @@ class Item:
 
     fields: Json  # those that both kinds have
     blocked_by: list[Item] = field(default_factory=list)
+    removals: list[Json] = field(default_factory=list)  # from the merge queue, as GraphQL reports them
     events: list[Json] = field(default_factory=list)
     branch: str = ""
     base: str = ""
@@ -103,9 +104,10 @@ class State:
         item.events.append(dict(id=next(self._ids), event=event, created_at=self._now(), **fields))
         item.fields["updated_at"] = self._now()
 
-    def _dequeue(self, item: Item) -> None:
+    def _dequeue(self, item: Item, reason: str = "manual", group: str | None = None) -> None:
         if item in self.queue:
             self.queue.remove(item)
+            item.removals.append({"reason": reason, "beforeCommit": {"oid": group} if group else None})
             self._record(item, "removed_from_merge_queue")
 
     def _needs_write(self, unless_author_of: Json | None = None) -> None:

@@ -15,7 +15,7 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from tessera.swarm import config
-from tessera.swarm.forges import documents, token_types
+from tessera.swarm.forges import documents, github_rules, token_types
 from tessera.swarm.forges.client import GITHUB_VERSION, Client, Missing, Rejected
 from tessera.swarm.forges.gitea_access import Access
 from tessera.swarm.forges.model import Forge
@@ -28,11 +28,6 @@ PROBE_BRANCH: Final = f"{BRANCH_PREFIX}access-check"  # never created
 class _Branch(Struct):
     protected: bool = False
     user_can_push: bool = False  # Gitea only
-
-
-class _Rule(Struct):
-    type: str
-    ruleset_id: int = 0
 
 
 class _Ruleset(Struct):
@@ -69,9 +64,9 @@ class AccessCheck:
                 self._check_merging(target, landing.strategy if self._settings.pull_requests.merge else None)
             elif landing.push:
                 self._check_direct_pushes(target)
-        with suppress(Missing, Rejected):
-            if self._settings.pull_requests and self._settings.address.is_github:
-                self._check_own_branches(pushes_with_token=pushes_with_token)
+        if self._settings.address.is_github and (landing.push or self._settings.pull_requests):
+            for branch in (target, PROBE_BRANCH) if self._settings.pull_requests else (target,):
+                self._check_rulesets(branch, landing, env, pushes_with_token=pushes_with_token)
 
     def _check_repository(self, repository: documents.Repository) -> None:
         name, login = self._name, self._forge.login()
@@ -181,16 +176,25 @@ class AccessCheck:
                 " [forge.pull_requests], or choose another branch as `into` under [landing]"
             )
 
-    def _check_own_branches(self, *, pushes_with_token: bool) -> None:
-        rules = self._client.get(f"{self._path}/rules/branches/{quote(PROBE_BRANCH, safe='')}", list[_Rule])
-        for number in {rule.ruleset_id for rule in rules if rule.type in ("creation", "update")}:
-            ruleset = self._client.get(f"{self._path}/rulesets/{number}", _Ruleset)
-            if ruleset.current_user_can_bypass not in ("always", "exempt"):
-                # Git's own credentials may belong to another account, which may bypass the rule.
-                is_certain = pushes_with_token and ruleset.current_user_can_bypass
+    def _check_rulesets(
+        self, branch: str, landing: config.Landing, env: Mapping[str, str], *, pushes_with_token: bool
+    ) -> None:
+        is_pushed = branch == PROBE_BRANCH or not self._settings.pull_requests
+        for rule in github_rules.of_branch(self._client, self._path, branch):
+            problem, is_certain = _violation(rule, branch, landing, env, is_pushed=is_pushed)
+            if not problem:
+                continue
+            ruleset = _Ruleset(str(rule.ruleset_id))
+            with suppress(Missing, Rejected):
+                ruleset = self._client.get(f"{self._path}/rulesets/{rule.ruleset_id}", _Ruleset)
+            bypass = ruleset.current_user_can_bypass
+            if is_pushed:  # git's own credentials may belong to another account, which may bypass the rule
+                is_certain &= pushes_with_token and bool(bypass)
+            else:  # Tessera's merges never bypass a rule, but a person's can
+                is_certain &= bypass in ("never", "")
+            if bypass != "exempt" and not (is_pushed and bypass == "always"):
                 (self.errors if is_certain else self.warnings).append(
-                    f"the ruleset {ruleset.name!r} forbids creating or updating the branches of pull"
-                    f" requests: exclude {BRANCH_PREFIX}* from it"
+                    f"the ruleset {ruleset.name!r} {problem}"
                 )
 
     def _refusal(self, method: str, path: str, body: object = None) -> Rejected | None:
@@ -201,3 +205,29 @@ class AccessCheck:
         except Rejected as error:
             return error if error.status == 403 else None
         return None
+
+
+def _violation(
+    rule: github_rules.Rule, branch: str, landing: config.Landing, env: Mapping[str, str], *, is_pushed: bool
+) -> tuple[str, bool]:
+    """Return how the swarm's commits on `branch` may break a rule, or "", and whether they certainly will."""
+    exclude = f"exclude {BRANCH_PREFIX}* from it"
+    match rule.type:
+        case "creation" | "update" if branch == PROBE_BRANCH:
+            return f"forbids creating or updating the branches of pull requests: {exclude}", True
+        case "branch_name_pattern" if branch == PROBE_BRANCH and not rule.accepts(branch):
+            # Only the prefix is known, because the rest of a name comes from the task.
+            given = rule.parameters
+            is_certain = given.operator == "starts_with" and not given.pattern.startswith(BRANCH_PREFIX)
+            return f"says that a branch's name {rule.demand}: {exclude}", is_certain
+        case "required_signatures" if not landing.sign:
+            return "requires signed commits: set user.signingKey, and `sign = true` under [landing]", True
+        case "commit_author_email_pattern" | "committer_email_pattern":
+            email = env.get("GIT_AUTHOR_EMAIL" if "author" in rule.type else "GIT_COMMITTER_EMAIL", "")
+            if not (is_accepted := rule.accepts(email)):
+                is_kept = is_pushed or landing.strategy == "merge"  # otherwise GitHub rewrites the commits
+                problem = f"says that an address {rule.demand}, but git commits as {email!r}: set user.email"
+                return problem, is_kept and is_accepted is not None
+        case "commit_message_pattern":
+            return f"says that a commit message {rule.demand}: give your tasks titles that comply", False
+    return "", False

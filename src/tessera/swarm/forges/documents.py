@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal
+from typing import Final
 
 from msgspec import Struct
 
@@ -173,7 +173,8 @@ class Comment(Authored, kw_only=True):
         )
 
 
-_VERDICTS: Final[dict[str, Literal["approved", "changes_requested", "commented"]]] = {
+_VERDICTS: Final[dict[str, model.Verdict]] = {
+    "DISMISSED": "dismissed",
     "APPROVED": "approved",
     "CHANGES_REQUESTED": "changes_requested",
     "REQUEST_CHANGES": "changes_requested",
@@ -193,15 +194,15 @@ class Review(Authored, kw_only=True):
 
     @property
     def is_valid(self) -> bool:
-        """True if the review has been submitted, and has not been dismissed."""
-        return self.state in _VERDICTS and not self.dismissed
+        """True if the review has been submitted."""
+        return self.state in _VERDICTS
 
     def converted(self, comments: list[model.Comment]) -> model.Review:
         """Convert this API response to a forge-independent `model.Review`. `is_valid` must be True."""
         return model.Review(
             id=self.id,
             author=self.author,
-            verdict=_VERDICTS[self.state],
+            verdict="dismissed" if self.dismissed else _VERDICTS[self.state],
             commit=self.commit_id or "",
             body=self.body or "",
             submitted_at=self.submitted_at or "",

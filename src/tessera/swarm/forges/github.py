@@ -30,6 +30,10 @@ from tessera.swarm.forges.model import (
 from tessera.swarm.forges.rest import RestForge, first_match
 
 _OPEN_ISSUES: Final = {"state": "open", "sort": "created", "direction": "asc"}
+_LAST_REMOVAL: Final = (
+    "timelineItems(last: 1, itemTypes: [REMOVED_FROM_MERGE_QUEUE_EVENT])"
+    " { nodes { ... on RemovedFromMergeQueueEvent { reason beforeCommit { oid } } } }"
+)
 
 
 class GitHub(RestForge):
@@ -100,8 +104,14 @@ class GitHub(RestForge):
             return None
         if removed is None or removed.id < added.id or "merged" in latest:  # a merge also removes it
             return QueueEntry(added.id, is_queued=True)
-        failed = self._checks.failed_in_queue(number, added.created_at, removed.created_at)
-        return QueueEntry(added.id, is_queued=False, failed=failed)
+        match self._query_pull_request(number, _LAST_REMOVAL):
+            case {"data": {"repository": {"pullRequest": {"timelineItems": {"nodes": [dict(removal)]}}}}}:
+                group = removal["beforeCommit"]  # what CI tested, whichever service it runs on
+                checks = self.checks(group["oid"]) if group else []
+                failed = tuple(check for check in checks if check.state in ("failed", "not started"))
+                reason = (removal["reason"] or "").replace("_", " ").lower()
+                return QueueEntry(added.id, is_queued=False, failed=failed, reason=reason)
+        raise ForgeUnavailable(f"GitHub did not report why #{number} left the merge queue: try again later")
 
     def _read_rules(self, branch: str) -> Rules:
         return github_rules.read(self._client, self._path, branch)
@@ -123,10 +133,7 @@ class GitHub(RestForge):
 
     def _needs_queue(self, number: int) -> bool:
         """Return True if a pull request must use a merge queue, even one of classic branch protection."""
-        owner, name = map(json.dumps, self._repository().full_name.split("/"))
-        fields = f"pullRequest(number: {number}) {{ isMergeQueueEnabled }}"
-        response = self._query(f"repository(owner: {owner}, name: {name}) {{ {fields} }}")
-        match response:
+        match self._query_pull_request(number, "isMergeQueueEnabled"):
             case {"data": {"repository": {"pullRequest": {"isMergeQueueEnabled": is_enabled}}}}:
                 return bool(is_enabled)
             case {"errors": [{"extensions": {"code": "undefinedField"}}]}:  # the server predates merge queues
@@ -140,6 +147,11 @@ class GitHub(RestForge):
             case {"data": {"viewer": {"login": str(login)}}}:
                 return login
         raise ForgeUnavailable("GitHub did not report the name of the token's App: try again later")
+
+    def _query_pull_request(self, number: int, fields: str) -> dict[str, Any]:
+        owner, name = map(json.dumps, self._repository().full_name.split("/"))
+        pull_request = f"pullRequest(number: {number}) {{ {fields} }}"
+        return self._query(f"repository(owner: {owner}, name: {name}) {{ {pull_request} }}")
 
     def _query(self, fields: str) -> dict[str, Any]:
         """Send a GraphQL query. On GitHub Enterprise Server, that API is at /api/graphql, beside /api/v3."""

@@ -52,8 +52,6 @@ class _WorkflowRun(_Run, kw_only=True):
     workflow_id: int
     event: str
     path: str = ""
-    head_sha: str = ""
-    head_branch: str | None = None
     check_suite_id: int | None = None
 
     def converted(self) -> Check:
@@ -118,13 +116,6 @@ class Checks:
         checks += _outside_workflows(check_runs, workflows, checks)
         path = f"{self._path}/commits/{commit}/status"
         return checks + latest_statuses(self._client.items(path, documents.Status, key="statuses"))
-
-    def failed_in_queue(self, number: int, added_at: str, removed_at: str) -> tuple[Check, ...]:
-        """Return the jobs that failed in a pull request's last merge group between two times."""
-        runs = self._workflow_runs({"event": "merge_group", "created": f"{added_at}..{removed_at}"})
-        commits = [run.head_sha for run in runs if f"/pr-{number}-" in (run.head_branch or "")]
-        checks = self.of_commit(commits[-1]) if commits else []
-        return tuple(check for check in checks if check.state in ("failed", "not started"))
 
     def _workflow_runs(self, query: Query) -> list[_WorkflowRun]:
         """Return workflow runs, oldest first."""

@@ -81,12 +81,15 @@ class Comment(Struct, frozen=True):
     reply_to: int | None = None  # the id of the line comment that began the thread
 
 
+Verdict = Literal["approved", "changes_requested", "commented", "dismissed"]
+
+
 class Review(Struct, frozen=True):
-    """A submitted review that has not been dismissed."""
+    """A submitted review. A dismissed one only replaces its author's earlier verdict."""
 
     id: int
     author: str
-    verdict: Literal["approved", "changes_requested", "commented"]
+    verdict: Verdict
     commit: str
     body: str
     submitted_at: str
@@ -134,6 +137,7 @@ class QueueEntry(Struct, frozen=True):
     id: int  # differs each time that the pull request is added
     is_queued: bool  # False once it has been removed without being merged
     failed: tuple[Check, ...] = ()  # the jobs that failed in the queue, if it was removed
+    reason: str = ""  # why it was removed, in the forge's words
 
 
 class PullRequest(Struct, frozen=True):

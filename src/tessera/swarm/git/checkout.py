@@ -54,6 +54,11 @@ class Checkout:
             )
         self.git.run("commit", "--quiet", "--allow-empty", "--only", "--no-gpg-sign", "-m", "Initial commit")
 
+    def signs(self, setting: bool | None) -> bool:
+        """Return True if Tessera signs commits, given the `sign` setting, which defaults to git's own."""
+        is_set = any(key == "commit.gpgsign" for *_, (key, _) in self.initial_config)
+        return is_set and self.git.is_enabled("commit.gpgSign") if setting is None else setting
+
     def current_branch(self) -> str:
         """Return the name of the checked-out branch. Raise `InvalidRequest` if HEAD is detached."""
         ref = ref_files.head_ref(self.git_dir)

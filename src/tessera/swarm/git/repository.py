@@ -51,9 +51,7 @@ class Repository:
         self._forge = forge or forge_of(self.root)
         if self._forge is not None:
             require_command_outside(self._forge, self.root)
-        sign = self.landing.sign
-        is_set = any(key == "commit.gpgsign" for *_, (key, _) in checkout.initial_config)
-        self.signs = is_set and checkout.git.is_enabled("commit.gpgSign") if sign is None else sign
+        self.signs = checkout.signs(self.landing.sign)
         try:
             self.clone = clone = Clone(checkout, runtime, say, hides_credentials=self._forge is not None)
             self.branches = Branches(checkout, clone)

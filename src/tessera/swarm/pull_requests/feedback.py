@@ -69,7 +69,7 @@ def unhandled(
 
 
 def verdicts(forge: Forge, reviews: Sequence[Review]) -> list[Review]:
-    """Return each trusted account's latest approval or request for changes."""
+    """Return each trusted account's latest approval or request for changes, even if it was dismissed."""
     latest = {review.author: review for review in reviews if review.verdict != "commented"}
     return [review for review in latest.values() if forge.is_trusted(review.author)]
 
@@ -112,7 +112,7 @@ def _quotation(forge: Forge, comment: Comment, verb: str, comments: dict[str, Co
 def _comments(activity: Activity) -> Iterator[tuple[str, Comment]]:
     for comment in activity.comments:
         yield f"c{comment.id}", comment
-    for review in activity.reviews:
+    for review in (each for each in activity.reviews if each.verdict != "dismissed"):
         if review.verdict != "approved":
             yield f"r{review.id}", Comment(review.id, review.author, review.body, review.submitted_at)
         for comment in review.comments:

@@ -65,7 +65,8 @@ class Round:
         state.failed_at = (state.failed_at or visit.now_us) if self._jobs.failure() else 0
         is_own_entry = state.offered_head == self._pull_request.head
         if entry and is_own_entry and not entry.is_queued and entry.id != state.earlier_entry:
-            text = QUEUE if entry.failed else "it was removed from the merge queue"
+            reason = f" ({entry.reason})" if entry.reason else ""
+            text = QUEUE if entry.failed else f"it was removed from the merge queue{reason}"
             kind = QUEUE if entry.failed else ""
             problems = [*problems, Problem(text, kind, is_waivable=True, occasion=f" {entry.id}")]
         keys = {key.removesuffix(self._suffix) for key in visit.handled if key.endswith(self._suffix)}

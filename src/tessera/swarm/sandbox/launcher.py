@@ -55,7 +55,10 @@ class SandboxLauncher(Launcher):
         backend = self.sandbox.backend
         if not backend.tracks_processes:  # assume that a daemon runs until the machine shuts down
             self.worktree.mirror.use_during([strays.owner(), strays.identity_of(1)])
-        complete = {"TMPDIR": str(backend.temporary_directory(allowed)), **complete}
+        temporary = str(backend.temporary_directory(allowed))
+        # zsh, and Claude Code on macOS, ignore TMPDIR and would use /tmp, which some backends deny.
+        defaults = {"TMPDIR": temporary, "TMPPREFIX": f"{temporary}/zsh", "CLAUDE_CODE_TMPDIR": temporary}
+        complete = {**defaults, **complete}
         complete[home.PATH_COPY] = complete.get("PATH", "")
         confined = backend.confine(allowed, [program, *arguments], complete)
         return Command(confined.argv, self.without_tokens(confined.env))  # a wrapper gets the worker's

@@ -68,7 +68,8 @@ def require_forge(
     from tessera.swarm.forges import access, connect
 
     require_command_outside(forge, checkout.root)
-    landing, problems, uses_token = swarm.landing, [], False
+    landing, problems, uses_token = replace(swarm.landing, sign=checkout.signs(swarm.landing.sign)), [], False
+    env = {**env, **{name: checkout.git.env[name] for name in ("GIT_AUTHOR_EMAIL", "GIT_COMMITTER_EMAIL")}}
     if landing.push:
         landing = replace(landing, into=landing.into or checkout.current_branch())
     try:

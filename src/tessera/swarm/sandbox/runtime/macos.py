@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
@@ -10,8 +11,9 @@ from typing import Final
 from tessera.swarm import config
 from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox.backend import ENTRY, Backend, deferred
+from tessera.swarm.sandbox.home import PATH_COPY
 from tessera.swarm.sandbox.network import LoopbackProxies
-from tessera.swarm.sandbox.policy import Policy
+from tessera.swarm.sandbox.policy import Mode, Policy
 from tessera.swarm.sandbox.runtime import library, probes
 
 SANDBOX_EXEC: Final = "/usr/bin/sandbox-exec"
@@ -26,6 +28,24 @@ _RULES: Final = (
     f'(allow file-read* file-write* (require-all {_TERMINALS} (extension "com.apple.sandbox.pty")))',
 )
 _RESOLVER: Final = "/private/var/run/mDNSResponder"
+# Without a template, the system's `mktemp` ignores TMPDIR, and uses a directory that the sandbox denies.
+_MKTEMP: Final = """\
+#!/bin/sh
+flags= prefix=
+has_no_template() {
+  for word do
+    shift
+    case $word in --directory) word=-d ;; --quiet) word=-q ;; --dry-run) word=-u ;; esac
+    set -- "$@" "$word"
+  done
+  while getopts :dqut: option; do
+    case $option in t) prefix=$OPTARG ;; [dqu]) flags="$flags -$option" ;; *) return 1 ;; esac
+  done
+  [ "$OPTIND" -gt $# ]
+}
+has_no_template "$@" || exec /usr/bin/mktemp "$@"
+exec /usr/bin/mktemp $flags "${TMPDIR:-/tmp}/${prefix:-tmp}.XXXXXXXXXX"
+"""
 
 
 class MacRuntime(Backend):
@@ -49,6 +69,10 @@ class MacRuntime(Backend):
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
         """Return a command that runs `argv` under a Seatbelt profile for the policy."""
         grants, is_open = dict(policy.grants()), policy.hosts is None
+        if shutil.which("mktemp", path=env.get("PATH", "")) == "/usr/bin/mktemp":
+            wrappers = self._wrappers(policy)
+            grants[wrappers] = Mode.READ
+            env = {**env, **dict.fromkeys(("PATH", PATH_COPY), f"{wrappers}:{env['PATH']}")}
         *_, profile = library.command_prefix(
             self._package,
             "MacOS",
@@ -67,6 +91,14 @@ class MacRuntime(Backend):
         outbound = (f'(allow network-outbound (remote {protocol} "{address}"))' for address in addresses)
         profile = "\n".join([profile, *_RULES, *outbound])
         return Command([SANDBOX_EXEC, "-p", profile, *ENTRY, *argv], deferred(env))
+
+    def _wrappers(self, policy: Policy) -> Path:
+        """Return a directory with a replacement for `mktemp`. No sandboxed process can write to it."""
+        program = self._short_paths.holder(policy).resolve() / "mktemp"
+        if not program.exists():
+            program.write_text(_MKTEMP)
+            program.chmod(0o755)
+        return program.parent
 
     def release(self, directory: Path) -> None:
         """Stop the network proxy of the worktree at `directory`."""
