@@ -313,3 +313,27 @@ def test_claims_follow_the_rules(scene: Scene) -> None:
         run = RandomRun(Scene(scene.engine, scene.store, scene.world, f"{scene.queue}.{seed}"), seed)
         for _ in range(steps):
             run.step()
+
+
+@pytest.mark.parametrize("mode", ["alone", "uses"])
+@pytest.mark.parametrize(
+    ("held", "wanted"),
+    [("src", "./src"), ("lib/../src", "src/api"), ("src//api/.", "./src/api/"), (".", "src"), ("/", "/a//b")],
+)
+def test_a_lock_covers_every_spelling_of_its_path(scene, held, wanted, mode):
+    scene.put("lock", alone=[f"path:{held}"])
+    scene.put("same", **{mode: [f"path:{wanted}"]})
+    assert scene.claim_all() == ["lock"]
+    scene.finish("lock")
+    assert scene.claim_all() == ["same"]
+
+
+@on_every_engine
+def test_a_schedule_needs_no_lock_to_keep_its_tasks_apart(scene):
+    store, name = scene.store, scene.queue
+    store.define_schedule(name, task={"queue": name, "kind": "k", "brief": {}}, every_seconds=3_600)
+    ids = [store.run_schedule(name) for _ in range(120)]
+    store.cancel_tasks(ids[1::2], "no need")
+    store.remove_schedule(name)
+
+    assert [lease.task_id for lease in store.claim_batch(name, "w", 10)] == ids[:1]

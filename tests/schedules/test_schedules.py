@@ -200,3 +200,23 @@ def test_a_schedule_cancels_nothing_that_another_task_has_waited_for(harness: St
     harness.store.cancel(standing, "no need")
     harness.store.run_schedule("s")
     assert harness.state(build) == "ready"
+
+
+@pytest.mark.parametrize("batches", [[[1]], [[1, 2]], [[1], [2]], [[2], [1]], [[1, 3]], [[3, 0]]])
+@pytest.mark.parametrize("requeued", [False, True])
+def test_cancelling_waiting_tasks_keeps_the_others_in_turn(harness, batches, requeued):
+    store = harness.store
+    store.define_schedule("s", task=TASK, every_seconds=HOUR)
+    ids = [store.run_schedule("s") for _ in range(5)]
+    if requeued:
+        store.undo_change(store.cancel_tasks(ids[1:], "by mistake").change_id)
+        new = {store.task(each.task_id).requeued_from: each.task_id for each in store.tasks("q").tasks}
+        ids[1:] = [new[task_id] for task_id in ids[1:]]
+    for batch in batches:
+        store.cancel_tasks([ids[index] for index in batch], "no need")
+    ids.append(store.run_schedule("s"))
+
+    for task_id in (each for each in ids if harness.state(each) != "cancelled"):
+        lease = store.claim("q", "w")
+        assert (lease.task_id, store.claim("q", "other")) == (task_id, None)
+        store.submit(task_id, lease.fencing_token, {}, task_id)

@@ -9,6 +9,7 @@ Each name starts with a *mark*, one character that gives the task's access mode:
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
@@ -17,6 +18,7 @@ import msgspec
 
 from tessera.core.canonical_json import json_text
 
+PATH: Final = "path:"  # starts the name of a resource that is a file or directory
 TOGETHER: Final = "+"
 ALONE: Final = "!"
 INSIDE: Final = "/"
@@ -27,9 +29,9 @@ def encode(uses: Sequence[str], alone: Sequence[str]) -> str | None:
     """Encode shared and exclusive resources for the `uses` column. Return None if there are none."""
     if not uses and not alone:
         return None
-    exclusive = {_normalized(name) for name in alone}
+    exclusive = _spellings(alone)
     exclusive = {name for name in exclusive if exclusive.isdisjoint(_ancestors(name))}
-    shared = {_normalized(name) for name in uses} - exclusive
+    shared = _spellings(uses) - exclusive
     ancestors = {ancestor for name in exclusive | shared for ancestor in _ancestors(name)}
     marked = (
         *(TOGETHER + name for name in shared),
@@ -60,7 +62,20 @@ def named(uses: str | None, mark: str) -> list[str]:
     `uses` is the task's encoded resource list. Pass `TOGETHER` to get the resources that the task shares, or
     `ALONE` to get those that it locks.
     """
-    return [] if uses is None else [name for name_mark, name in marked(uses) if name_mark == mark]
+    names = [] if uses is None else [name for name_mark, name in marked(uses) if name_mark == mark]
+    added = {canonical(name) for name in names if canonical(name) != name}
+    return [name for name in names if name not in added]
+
+
+def canonical(name: str) -> str:
+    """Return the shortest spelling of a resource's name. For example, `path:./a//b/` is `path:a/b`."""
+    is_path = name.startswith(PATH) and name != PATH
+    return _normalized(PATH + posixpath.normpath(name.removeprefix(PATH)) if is_path else name)
+
+
+def _spellings(names: Sequence[str]) -> set[str]:
+    """Return the canonical names, and the written ones, which limits and tasks from older releases use."""
+    return {*map(canonical, names), *map(_normalized, names)}
 
 
 def _normalized(name: str) -> str:
@@ -70,4 +85,5 @@ def _normalized(name: str) -> str:
 
 def _ancestors(name: str) -> set[str]:
     """Return a resource's ancestors. For example, `a/b/c` has the ancestors `a` and `a/b`."""
-    return {_normalized(name[:place]) for place, char in enumerate(name) if char == "/" and place} - {name}
+    parents = {_normalized(name[:place]) for place, char in enumerate(name) if char == "/" and place}
+    return (parents | {f"{PATH}."} if name.startswith(PATH) else parents) - {name}

@@ -80,6 +80,8 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
     ever_leased = sorted([*named, *(task.serial for task in family.values() if task.fencing_token)])
     family |= {row.serial: row for row in roots}
     waiters = [task for task in dependencies.awaiting(tx, awaited) if task.task.serial not in family]
+    if waiters and any(row.pending_deps for row in roots):
+        waiters = dependencies.keeping_turns(tx, waiters, named)
     return Cancellation(
         roots, under, family, waiters, cancelled_jobs.running(tx, ever_leased), cleanup.plan(tx, family)
     )

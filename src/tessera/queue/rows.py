@@ -194,6 +194,13 @@ class Descendant(Row, frozen=True):
     worker: str | None
 
 
+class Inherited(Row, frozen=True):
+    """The serials of a scheduled task, and of a dependency that it takes over from a cancelled task."""
+
+    heir: int
+    dependency: int
+
+
 class HeldBack(Row, frozen=True):
     """A waiting task, with counts of its children and dependencies among the queried tasks.
 

@@ -863,3 +863,28 @@ on conflict (queue, worker, kind) do update set version = excluded.version, show
 -- get the start of the brief.
 select b.serial, b.title, case when b.title is null then cast(substr(b.brief, 1, 4000) as blob) end as beginning
 from json_each(:serials) j cross join briefs b on b.serial = j.value;
+
+-- name: inherited_dependencies
+-- row: Inherited
+-- When the tasks in `serials` (a JSON array) are cancelled, list the unfinished tasks that they waited for, with each
+-- scheduled task that must now wait for those itself. A requeued task is scheduled if its original is.
+with recursive cancelled (serial) as materialized (select value from json_each(:serials)),
+originals (heir, task_id, requeued_from) as (
+  select t.serial, t.task_id, t.requeued_from
+  from cancelled c cross join task_deps d on d.dependency = c.serial cross join tasks t on t.serial = d.dependent
+  where t.state = 2 and t.serial not in (select serial from cancelled)
+  union select o.heir, t.task_id, t.requeued_from from originals o cross join tasks t on t.serial = o.requeued_from
+),
+earlier (heir, serial) as (
+  select o.heir, o.heir from originals o cross join schedules s on s.name = substr(o.task_id, 1, instr(o.task_id, ':') - 1)
+  union select w.heir, d.dependency from earlier w cross join task_deps d on d.dependent = w.serial and d.is_child = 0
+  where w.serial = w.heir or w.serial in (select serial from cancelled)
+)
+select w.heir, w.serial as dependency from earlier w cross join tasks t on t.serial = w.serial
+where t.state < 3 and w.serial <> w.heir and w.serial not in (select serial from cancelled)
+  and not exists (select 1 from task_deps d where d.dependency = w.serial and d.dependent = w.heir)
+order by w.heir, w.serial;
+
+-- name: count_dependencies
+-- Increase a task's number of dependencies.
+update tasks set dependencies = dependencies + :added, revision = revision + 1 where task_id = :task_id;

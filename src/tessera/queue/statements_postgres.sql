@@ -603,3 +603,26 @@ order by q.question;
 -- get the start of the brief.
 select b.serial, b.title, case when b.title is null then convert_to(substr(b.brief, 1, 4000), 'UTF8') end as beginning
 from json_array_elements_text(cast(:serials as json)) j (value) join briefs b on b.serial = j.value::bigint;
+
+-- name: inherited_dependencies
+-- row: Inherited
+-- When the tasks in `serials` (a JSON array) are cancelled, list the unfinished tasks that they waited for, with each
+-- scheduled task that must now wait for those itself. A requeued task is scheduled if its original is.
+with recursive cancelled (serial) as materialized (select json_array_elements_text(cast(:serials as json))::bigint),
+originals (heir, task_id, requeued_from) as (
+  select t.serial, t.task_id, t.requeued_from
+  from cancelled c join lateral (select dependent from task_deps where dependency = c.serial offset 0) d on true
+    join tasks t on t.serial = d.dependent
+  where t.state = 2 and t.serial not in (select serial from cancelled)
+  union select o.heir, t.task_id, t.requeued_from from originals o join tasks t on t.serial = o.requeued_from
+),
+earlier (heir, serial) as (
+  select o.heir, o.heir from originals o join schedules s on s.name = substring(o.task_id from '^([^:]*):')
+  union select w.heir, d.dependency from earlier w
+    join lateral (select dependency from task_deps where dependent = w.serial and is_child = 0 offset 0) d on true
+  where w.serial = w.heir or w.serial in (select serial from cancelled)
+)
+select w.heir, w.serial as dependency from earlier w join tasks t on t.serial = w.serial
+where t.state < 3 and w.serial <> w.heir and w.serial not in (select serial from cancelled)
+  and not exists (select 1 from task_deps d where d.dependency = w.serial and d.dependent = w.heir offset 0)
+order by w.heir, w.serial;

@@ -310,11 +310,16 @@ def add_all(
         task_groups.ready(tx, [task for task in using if task.state == READY and task.due is None])
     for task in new:
         if task.depends_on:
-            dependencies = json_text(list(task.depends_on))
-            tx.write("mark_dependencies", dependencies=dependencies)
-            tx.write("insert_dependencies", task_id=task.task_id, dependencies=dependencies)
+            link(tx, task.task_id, task.depends_on)
     for (queue, state), number in counted.items():
         tx.count(queue, NEW, state, number)
+
+
+def link(tx: Transaction, task_id: str, depends_on: Sequence[str]) -> None:
+    """Store a task's new dependencies. The caller updates the counts in that task's own row."""
+    dependencies = json_text(list(depends_on))
+    tx.write("mark_dependencies", dependencies=dependencies)
+    tx.write("insert_dependencies", task_id=task_id, dependencies=dependencies)
 
 
 def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:

@@ -12,11 +12,13 @@ from conformance.bench import together
 from conformance.test_t30_limits import most_leased, work
 from tessera.testing import World
 from tests.limits.operations import test_limits as limits
+from tests.schedules import test_schedules as schedules
 from tests.support.harness import StoreHarness
 
 test_a_queue_and_a_kind = limits.test_a_queue_and_a_kind
 test_a_batch_takes_turns_within_limits = limits.test_a_batch_takes_turns_within_limits
 test_rate_limit = limits.test_rate_limit
+test_scheduled_tasks_keep_their_turns = schedules.test_cancelling_waiting_tasks_keeps_the_others_in_turn
 test_a_pause = limits.test_a_pause
 test_one_account_of_many_repositories = limits.test_one_account_of_many_repositories
 

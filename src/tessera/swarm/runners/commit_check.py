@@ -16,6 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from tessera.limits.resources import PATH, canonical
 from tessera.swarm.git.settings import quoted
 
 if TYPE_CHECKING:
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.swarm.git.worktree import Worktree
 
-PATH: Final = "path:"
 FILES_SHOWN_MAX: Final = 20
 _PATTERN_SYNTAX: Final = re.compile(r"[=*?\[\\]")  # cannot appear literally in an `includeIf` condition
 _HOOKS: Final = (
@@ -124,7 +124,7 @@ def alone_of(store: Tessera, task_id: str) -> list[str]:
 
 
 def _locked_paths(task: models.HeldTask) -> list[str]:
-    return [name.removeprefix(PATH).strip("/") for name in task.alone if name.startswith(PATH)]
+    return [canonical(name).removeprefix(PATH).strip("/") for name in task.alone if name.startswith(PATH)]
 
 
 def _is_below(file: str, path: str) -> bool:

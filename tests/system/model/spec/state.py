@@ -74,6 +74,7 @@ class Model:
         self.pauses: dict[Scope, int] = {}  # -> when the pause ends
         self.starts: list[tuple[int, list[Scope]]] = []
         self.last_claims: dict[tuple[str, str, str], int] = {}  # by queue, kind and effect class
+        self.newly_cancelled: list[Task] = []  # since the last call of `unblock`
         self.schedules: dict[str, Schedule] = {}
         self.changes: dict[str, Change] = {}
         self.retention: dict[tuple[str, str], float] = {}  # what, name -> days
@@ -186,9 +187,16 @@ class Model:
 
     def unblock(self) -> None:
         """Make every task ready whose children and dependencies have all ended."""
+        cancelled, self.newly_cancelled = self.newly_cancelled, []
         for task in self.tasks.values():
             if task.wait_reason not in ("children", "dependencies"):
                 continue
+            if task.scheduled and self.lineage(task)[0].task_id.partition(":")[0] in self.schedules:
+                earlier = list(task.dependencies)
+                for each in earlier:  # a scheduled task keeps its turn
+                    earlier += each.dependencies if each in cancelled else []
+                    if not each.ended and each not in task.dependencies:
+                        task.dependencies.append(each)
             if not (task.pending_children or task.pending_deps):
                 last = task.wait_reason
                 if (
@@ -219,6 +227,7 @@ class Model:
     def cancel(self, task: Task, reason: str | None = None) -> list[Task]:
         """Cancel a task and its unfinished descendants. Without `reason`, the store generates one."""
         cancelled = [task, *task.unfinished_descendants()]
+        self.newly_cancelled.append(task)
         for member in cancelled:
             self.log("cancelled", member)
             self.stop_jobs(member)
