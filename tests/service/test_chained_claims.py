@@ -18,9 +18,9 @@ from tessera.core.runtime import real_runtime
 from tessera.core.settings import Settings
 from tessera.lite.local_log import LOCAL
 from tessera.queue.models import ClaimBatch, Submit, SubmitAndClaim
+from tessera.service.exchange import ClientDisconnected
 from tessera.service.metrics import Metrics
 from tessera.service.notifier import Notifier
-from tessera.service.request_parsing import ClientDisconnected
 from tessera.service.routes import Routes
 from tessera.service.waiting import LongPolling
 from tessera.storage.sqlite.loop_engine import LoopEngine

@@ -1,4 +1,4 @@
-"""The fast path is really used, and responds exactly as the ASGI path does."""
+"""The fast path is really used, and responds exactly as the regular path does."""
 
 from __future__ import annotations
 

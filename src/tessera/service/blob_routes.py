@@ -17,15 +17,14 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BLOB_BYTES_MAX, BYTES_SECONDS_MAX, PIECE_SECONDS_MAX
 from tessera.core.models import Model
 from tessera.files.models import Content, GetBlob, GetObject
+from tessera.service.exchange import Exchange, Pairs
 from tessera.service.request import Request
 from tessera.service.request_parsing import (
     BodyReader,
-    ClientDisconnected,
-    Receive,
     check_body_headers,
     params_from_url,
 )
-from tessera.service.responses import NOSNIFF, Pairs, Response, ResponseWriter, Send, from_result
+from tessera.service.responses import NOSNIFF, Response, from_result
 from tessera.service.routes import Route, RoutedOperation
 from tessera.steps.models import ReadStepBlob
 from tessera.storage.operations_async import run_steps_async
@@ -51,11 +50,12 @@ class BlobRoutes:
     async def put(self, target: RoutedOperation, caller: Caller, params: Model, request: Request) -> Response:
         """Run an upload, reading the body in chunks and stopping at the size limit."""
         check_body_headers(request.headers, BLOB_BYTES_MAX)
-        take = _BodyStream(request.receive).take
         try:
             async with asyncio.timeout(BYTES_SECONDS_MAX):
                 operation = target.row.verb(params, None)
-                result = await run_steps_async(operation, self._engine, caller, take)
+                result = await run_steps_async(
+                    operation, self._engine, caller, lambda: _take(request.exchange)
+                )
         except TimeoutError as error:
             raise InvalidRequest("the request body did not arrive in time") from error
         return from_result(target.row, result)
@@ -114,7 +114,6 @@ class _ContentResponse(Response):
             _etag(content.sha256),
             (b"x-sha256", content.sha256.encode()),
             (b"content-type", content.content_type.encode()),
-            (b"content-length", b"%d" % content.length),
         ]
         if content.partial:
             last = content.first + content.length - 1
@@ -128,38 +127,24 @@ class _ContentResponse(Response):
         self._content = content
         self._bodies = bodies
 
-    async def send(self, send: Send, extra_headers: Pairs, writer: ResponseWriter | None) -> None:
+    async def send(self, extra_headers: Pairs, exchange: Exchange) -> None:
         """Send the chunks as fast as the client reads them. The server disconnects a client that stalls."""
         with self._bodies.holding(self._content.length):
-            headers = [*self.headers, *extra_headers]
-            await send({"type": "http.response.start", "status": self.status, "headers": headers})
+            exchange.start(self.status, [*self.headers, *extra_headers], self._content.length)
             for piece in self._content.pieces:
-                await send({"type": "http.response.body", "body": piece, "more_body": True})
-            await send({"type": "http.response.body", "body": b""})
+                await exchange.write(piece)
+            await exchange.end()
 
 
-class _BodyStream:
-    """A reader for a streamed request body."""
-
-    def __init__(self, receive: Receive) -> None:
-        self._receive = receive
-        self._more = True
-
-    async def take(self) -> bytes:
-        """Return the next chunk, or empty bytes at the end. May raise `ClientDisconnected`."""
-        piece = b""
-        try:
-            async with asyncio.timeout(PIECE_SECONDS_MAX):
-                while self._more and not piece:
-                    message = await self._receive()
-                    if message["type"] == "http.disconnect":
-                        raise ClientDisconnected
-                    piece, self._more = message.get("body", b""), message.get("more_body", False)
-        except TimeoutError as error:
-            raise InvalidRequest(
-                f"the upload timed out: no data arrived for {PIECE_SECONDS_MAX} seconds; try again"
-            ) from error
-        return piece
+async def _take(exchange: Exchange) -> bytes:
+    """Return an upload's next chunk, or empty bytes at the end. May raise `ClientDisconnected`."""
+    try:
+        async with asyncio.timeout(PIECE_SECONDS_MAX):
+            return await exchange.read()
+    except TimeoutError as error:
+        raise InvalidRequest(
+            f"the upload timed out: no data arrived for {PIECE_SECONDS_MAX} seconds; try again"
+        ) from error
 
 
 def _etag(sha256: str) -> tuple[bytes, bytes]:

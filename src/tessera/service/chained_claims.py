@@ -51,7 +51,7 @@ class ChainedClaims:
     def is_busy(self) -> bool:
         """True if so many results are being submitted that more could stall the event loop.
 
-        The fast path then leaves new `submit_and_claim` requests to the regular ASGI handler, which runs a
+        The fast path then leaves new `submit_and_claim` requests to the regular handler, which runs a
         few at a time.
         """
         return self._submits >= FAST_SUBMITS_MAX

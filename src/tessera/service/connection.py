@@ -1,16 +1,19 @@
-"""Uvicorn's HTTP/1.1 protocol, extended for speed and for protection from misbehaving clients.
+"""The server's side of an HTTP/1.1 connection, on asyncio and the httptools parser.
 
-Small, frequent requests bypass ASGI (the "fast path"). Limits guard against slow or oversized headers,
+Small, frequent requests run without a task (the "fast path"). Limits guard against slow or oversized headers,
 malformed requests, unbounded pipelining, clients that keep sending after an error, and clients that never
-read. This module overrides uvicorn internals, which is why the dependency has an upper bound.
+read.
+
+Why: docs/decisions/service.md#the-service-manages-its-own-connections
 """
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+import asyncio
+from collections import deque
+from typing import TYPE_CHECKING, Any, Final
 
-from httptools import HttpParserError, HttpParserUpgrade
-from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
+from httptools import HttpParserError, HttpParserUpgrade, HttpRequestParser, parse_url
 
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import (
@@ -24,110 +27,157 @@ from tessera.core.limits import (
     SECOND_US,
     WRITE_SECONDS_MAX,
 )
-from tessera.core.runtime import Runtime
 from tessera.service import request_head
+from tessera.service.exchange import Exchange, Pairs
 from tessera.service.fast_path import FastPath, FastRequest
 from tessera.service.repeated_heads import RepeatedHeads
-from tessera.service.response_writers import AsgiWriter, ClosingWriter, FastPathWriter
+from tessera.service.request import Request
+from tessera.service.request_parsing import Headers
+
+if TYPE_CHECKING:
+    from tessera.service.server import Server
+
+# Stop reading from a connection whose requests hold this much body that no handler has read.
+_RECEIVED_BYTES_MAX: Final = 256 << 10
 
 
-class Connection(HttpToolsProtocol):
-    """One client connection.
+class Connection(asyncio.Protocol):
+    """One client connection. Its requests are handled one at a time, in order."""
 
-    Set the class attribute `runtime` before accepting connections. The application must provide
-    `reject_malformed`, which responds to requests that cannot be parsed.
-    """
-
-    runtime: ClassVar[Runtime]
-
-    def connection_made(self, transport: Any) -> None:
-        """Initialise the connection and start the header timeout."""
-        super().connection_made(transport)
-        self._fast_path: FastPath | None = getattr(self.app, "fast_path", None)
-        self._heads = None if self._fast_path is None else RepeatedHeads(self._fast_path)
-        self._fast_request: FastRequest | None = None  # the incoming request, if eligible for the fast path
-        self._body = b""  # the body of `_fast_request` so far
-        self._active_cycle: RequestResponseCycle | None = None  # the pipelined request now being handled
-        self._idle = False  # nothing has arrived since the last fast-path response
-        self._idle_us: int | None = None  # when a sweep first found the connection idle
-        self._in_head = True
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._parser = HttpRequestParser(self)
+        # Ignore whatever follows a request with `Connection: close`.
+        self._parser.set_dangerous_leniencies(lenient_data_after_close=True)
+        self._heads = None if server.fast_path is None else RepeatedHeads(server.fast_path)
+        self._changed = asyncio.Event()
+        self.active: Exchange | None = None  # of the request that is being handled
+        self._pipeline: deque[Request] = deque()  # the requests that wait behind it
+        self._incoming: Exchange | None = None  # of the request whose body is arriving
+        self._fast_request: FastRequest | None = None  # that request, if eligible for the fast path
         self._begun = False  # the next request has started; blank lines do not count
         self._non_body_bytes = 0  # bytes since the start of the head, or since the last body byte
-        self._unparsed = b""  # received but not yet passed to the parser
+        self._unparsed = b""  # not yet passed to the parser; reading is paused while there is any
         self._feeding = False
-        self._head_started_us: int | None = self.runtime.elapsed_us()  # start of the header timeout
+        self._idle_us: int | None = None  # when a sweep first found the connection idle
         self._write_paused_us: int | None = None  # when the client stopped reading
-        self._next_is_blocked = False  # the next request is waiting for the client to read
         self._pending_error: TesseraError | None = None  # the error to send before closing
-        self._lingering = False
+        self._has_ended = False  # no more responses will be sent
+
+    # The methods that asyncio calls
+
+    def connection_made(self, transport: Any) -> None:
+        """Register the connection and start the header timeout."""
+        self.transport: asyncio.Transport = transport
+        self.client, self.address = transport.get_extra_info("peername"), transport.get_extra_info("sockname")
+        self.is_tls = transport.get_extra_info("sslcontext") is not None
+        self._head_started_us: int | None = self._server.runtime.elapsed_us()
+        self._server.connections.add(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Tell the running request that the client has disconnected.
-
-        Uvicorn notifies only the newest request. With pipelining, an older request may be the one running.
-        """
-        super().connection_lost(exc)
-        if (cycle := self._active_cycle) is not None and not cycle.response_complete:
-            cycle.disconnected = True
-            cycle.message_event.set()
+        """Notify the running request that the client has disconnected."""
+        self._server.connections.discard(self)
+        if self.active is not None:
+            self.active.is_abandoned = True
+        self._changed.set()
+        # Break the reference cycles, so that buffers are freed without waiting for the garbage collector.
+        self._has_ended, self.active, self._incoming = True, None, None
+        self._pipeline.clear()
+        del self._parser
 
     def data_received(self, data: bytes) -> None:
         """Handle incoming bytes, which may hold part of a request or several requests."""
-        if self._lingering or self._pending_error is not None:
-            return  # the connection is closing
-        self._idle = False
+        if self._has_ended or self._pending_error is not None:
+            return
         heads = self._heads
-        if heads is not None and self._is_between_requests:
-            self._unset_keepalive_if_required()
-            if (request := heads.request(data, self.client)) is not None:
-                self._head_started_us = None
-                self._dispatch_fast(request)
-                return
-        self._unparsed = self._unparsed + data if self._unparsed else data
-        self._feed()
+        if heads is not None and self._is_between_requests and (request := heads.request(data, self.client)):
+            self._head_started_us, self.active = None, Exchange(self)
+            request.start(self.active)
+            return
+        self._unparsed += data
+        self.advance()
         if heads is not None:
             heads.unknown = None
+
+    def pause_writing(self) -> None:
+        """Start the write timeout, because the client has stopped reading."""
+        self._write_paused_us = self._server.runtime.elapsed_us()
+
+    def resume_writing(self) -> None:
+        """Clear the write timeout and resume handling requests."""
+        self._write_paused_us = None
+        self.advance()
+
+    # Flow control
+
+    @property
+    def is_write_paused(self) -> bool:
+        """True if the client has stopped reading."""
+        return self._write_paused_us is not None
+
+    @property
+    def _may_respond(self) -> bool:
+        return self._write_paused_us is None and not (self._has_ended or self.transport.is_closing())
 
     @property
     def _is_between_requests(self) -> bool:
         """True if all requests have been answered and the next one has not started to arrive."""
-        return (
-            self._in_head
-            and not (
-                self._begun or self._unparsed or self._feeding or self.pipeline or self.flow.write_paused
-            )
-            and (self.cycle is None or self.cycle.response_complete)
-            and not self.transport.is_closing()
-        )
+        return not (self.active or self._begun or self._unparsed or self._pipeline) and self._may_respond
 
-    def _feed(self) -> None:
-        """Pass buffered bytes to the parser, pausing when too many requests are pipelined.
+    async def changed(self) -> None:
+        """Wait until input arrives, the client resumes reading, or the connection is lost."""
+        self._changed.clear()
+        await self._changed.wait()
 
-        Without the pause, one client could exhaust memory and monopolise the event loop.
-        """
+    def advance(self) -> None:
+        """Parse as much input as the limits allow, and start the next request if it is its turn."""
         if self._feeding:
             return
         self._feeding = True
-        try:
-            while self._unparsed and self._may_feed():
-                piece, self._unparsed = self._unparsed[:FEED_BYTES], self._unparsed[FEED_BYTES:]
-                self._feed_piece(piece)
-        finally:
-            self._feeding = False
-        if self._unparsed:
-            self.flow.pause_reading()
+        while self._unparsed and self._may_respond and self._has_capacity():
+            piece, self._unparsed = self._unparsed[:FEED_BYTES], self._unparsed[FEED_BYTES:]
+            self._feed(piece)
+        self._feeding = False
+        self._changed.set()
+        if self.active is None and self._may_respond:
+            self._start_next()
+        if self._unparsed and not self.transport.is_closing():
+            self.transport.pause_reading()
+        elif not self.transport.is_closing():
+            self.transport.resume_reading()
 
-    def _may_feed(self) -> bool:
-        has_capacity = len(self.pipeline) < PIPELINED_MAX and not self.flow.write_paused
-        return has_capacity and not self.transport.is_closing()
+    def _has_capacity(self) -> bool:
+        """Return False if more input would let one client exhaust memory or monopolise the event loop."""
+        held = sum(len(request.exchange.received) for request in self._pipeline) if self._pipeline else 0
+        if self.active is not None and self.active.has_unread_body:
+            held += len(self.active.received)
+        return len(self._pipeline) < PIPELINED_MAX and held < _RECEIVED_BYTES_MAX
 
-    def _feed_piece(self, piece: bytes) -> None:
+    def _start_next(self) -> None:
+        if self._pipeline:
+            self.active = self._pipeline[0].exchange
+            self._server.start(self._pipeline.popleft())
+        elif self._pending_error is not None:
+            request = Request("-", "-", b"", Headers(()), Exchange(self))
+            request.exchange.has_unread_body = True
+            self._server.app.reject_malformed(request, self._pending_error)
+
+    def on_response(self, exchange: Exchange) -> None:
+        """After a response, close the connection, start the next request, or go idle."""
+        self.active = self._idle_us = None
+        if not exchange.keep_alive:
+            self._close(linger=exchange.has_unread_body)
+        elif self._pipeline or self._unparsed or self._pending_error is not None:
+            self.advance()
+
+    # Parsing
+
+    def _feed(self, piece: bytes) -> None:
         self._non_body_bytes += len(piece)
-        self._unset_keepalive_if_required()
-        if self._in_head and self._head_started_us is None:
-            self._head_started_us = self.runtime.elapsed_us()
+        if self._incoming is None and self._head_started_us is None:
+            self._head_started_us = self._server.runtime.elapsed_us()
         try:
-            self.parser.feed_data(piece)
+            self._parser.feed_data(piece)
         except HttpParserUpgrade as upgrade:  # upgrades are not supported; continue with HTTP/1.1
             self._unparsed = piece[upgrade.args[0] :] + self._unparsed
         except HttpParserError as error:
@@ -137,15 +187,14 @@ class Connection(HttpToolsProtocol):
                 self._reject(request_head.too_large())
 
     def on_message_begin(self) -> None:
-        """Reset the per-request state. The ASGI scope is only created if it is needed."""
+        """Reset the per-request state."""
         self.url = b""
-        self.headers = []
-        self.expect_100_continue = False
-        self._begun = True
+        self._headers: Pairs = []
+        self._begun, self._expects_continue = True, False
 
     def on_url(self, url: bytes) -> None:
         """Append to the request target and check its length."""
-        super().on_url(url)
+        self.url += url
         request_head.check_target_size(self.url)
 
     def on_header(self, name: bytes, value: bytes) -> None:
@@ -154,151 +203,83 @@ class Connection(HttpToolsProtocol):
         Trailers (headers sent after the body) are ignored, because they could smuggle a header past a proxy's
         checks.
         """
-        if self._in_head:
-            super().on_header(name, value)
-            if len(self.headers) > HEADERS_MAX:
+        if self._incoming is None:
+            self._headers.append((name := name.lower(), value))
+            self._expects_continue |= name == b"expect" and value.strip().lower() == b"100-continue"
+            if len(self._headers) > HEADERS_MAX:
                 raise request_head.too_many()
 
     def on_headers_complete(self) -> None:
-        """Validate the request line and headers, and decide whether the request can bypass ASGI."""
-        self._in_head = False
-        self._head_started_us = None
+        """Validate the request line and headers, and decide whether the request can take the fast path."""
         if self._non_body_bytes > HEAD_BYTES_MAX - FEED_BYTES:  # only an upper bound, so measure exactly
-            request_head.check_size(self.url, self.headers)
-        self._non_body_bytes = 0
-        self._body = b""
-        request_head.check(self.parser.get_method(), self.parser.get_http_version(), self.url, self.headers)
-        if self._fast_path is not None and self._may_take_fast_path(self._fast_path):
-            self._fast_request = self._fast_path.try_request(self.url, self.headers, self.client)
+            request_head.check_size(self.url, self._headers)
+        self._head_started_us, self._non_body_bytes = None, 0
+        version = self._parser.get_http_version()
+        request_head.check(self._parser.get_method(), version, self.url, self._headers)
+        exchange = self._incoming = Exchange(self)
+        exchange.has_unread_body = True
+        exchange.keep_alive = version == "1.1" and self._parser.should_keep_alive()
+        if (fast_path := self._server.fast_path) and exchange.keep_alive and self._may_take(fast_path):
+            self._fast_request = fast_path.try_request(self.url, self._headers, self.client)
         if self._fast_request is None:
-            self._dispatch_asgi()
+            self._enqueue()
 
     def on_body(self, body: bytes) -> None:
-        """Pass a body chunk to the ASGI task, or buffer the chunk if the request bypasses ASGI."""
+        """Buffer part of the body for the request's handler."""
+        assert self._incoming is not None
         self._non_body_bytes = 0
-        if self._fast_request is None:
-            super().on_body(body)
-        else:
-            self._body = self._body + body if self._body else body
+        self._incoming.received += body
 
     def on_message_complete(self) -> None:
-        """Tell the ASGI task that the body is complete, or start the request if it bypasses ASGI."""
-        if self._fast_request is not None and self._fast_request.accept_body(self._body):
-            request, self._fast_request = self._fast_request, None
+        """Mark the body as complete, and start the request if it takes the fast path."""
+        assert self._incoming is not None
+        self._incoming.has_unread_body = False
+        if (request := self._fast_request) and request.accept_body(self._incoming.received):
             assert self._heads is not None
             self._heads.learn(request)
-            self._dispatch_fast(request)
-        else:
-            if self._fast_request is not None:
-                self._dispatch_asgi()
-            super().on_message_complete()
-        self._in_head = True
-        self._begun = False
-        self._non_body_bytes = 0
+            self._fast_request, self.active = None, self._incoming
+            request.start(self.active)
+        elif request:
+            self._enqueue()
+        self._incoming, self._begun, self._non_body_bytes = None, False, 0
 
-    def _dispatch_fast(self, request: FastRequest) -> None:
-        writer: Any = FastPathWriter(self)
-        self.cycle = self._active_cycle = writer
-        request.start(writer)
-
-    def _may_take_fast_path(self, fast_path: FastPath) -> bool:
-        """Return True if the request can bypass ASGI: a plain keep-alive POST to a supported path.
-
-        All earlier requests on the connection must have been answered.
-        """
-        parser, previous = self.parser, self.cycle
+    def _may_take(self, fast_path: FastPath) -> bool:
+        """Return True for a plain POST to a supported path, if all earlier requests have been answered."""
         return (
             self.url in fast_path.paths
-            and parser.get_method() == b"POST"
-            and (previous is None or previous.response_complete)
-            and not self.expect_100_continue
-            and parser.get_http_version() == "1.1"
-            and parser.should_keep_alive()
-            and not parser.should_upgrade()
+            and self._parser.get_method() == b"POST"
+            and not (self.active or self._pipeline or self._expects_continue or self._parser.should_upgrade())
+            and self._may_respond
         )
 
-    def _dispatch_asgi(self) -> None:
-        """Hand the request to uvicorn's ASGI handling, along with the body received so far."""
+    def _enqueue(self) -> None:
+        """Queue the incoming request for the application."""
+        assert self._incoming is not None
+        method, url = self._parser.get_method().decode(), parse_url(request_head.with_path(self.url))
+        self._incoming.is_head, self._incoming.expects_continue = method == "HEAD", self._expects_continue
         self._fast_request = None
-        url, headers, expects = self.url, self.headers, self.expect_100_continue
-        super().on_message_begin()
-        self.url, self.expect_100_continue = request_head.with_path(url), expects
-        self.headers += headers
-        super().on_headers_complete()
-        if self.pipeline:
-            self.flow.resume_reading()  # otherwise a disconnect would go unnoticed
-        writer: Any = AsgiWriter(self, self.cycle)
-        self.cycle.transport = writer
-        scope: Any = self.scope
-        scope["tessera.writer"] = writer
-        if self._body:
-            super().on_body(self._body)
+        self._pipeline.append(
+            Request(
+                method, url.path.decode("latin-1"), url.query or b"", Headers(self._headers), self._incoming
+            )
+        )
+        self.advance()
 
-    def _start_asgi_task(self, cycle: RequestResponseCycle, app: Any) -> None:
-        """Start the ASGI task for a request and record it as the one being handled."""
-        self._active_cycle = cycle
-        super()._start_asgi_task(cycle, app)
-
-    def on_response_complete(self) -> None:
-        """Move on to the next pipelined request, unless the client has stopped reading."""
-        if self.flow.write_paused and not self.transport.is_closing():
-            self._next_is_blocked = True
-            self.flow.pause_reading()
-        else:
-            self._next_request()
-
-    def _next_request(self) -> None:
-        super().on_response_complete()
-        if self._unparsed:
-            self._feed()
-        if self._pending_error is not None:
-            self._send_pending_error()
+    # Closing
 
     def _reject(self, error: TesseraError) -> None:
         """Reject a malformed request and close the connection.
 
         Earlier pipelined requests are answered first. Further input is discarded.
         """
-        if self._pending_error is not None or self._lingering or self.transport.is_closing():
-            return
         self._pending_error, self._unparsed, self._head_started_us = error, b"", None
-        cycle = self.cycle
-        if cycle is not None and cycle.more_body and not cycle.response_complete:  # the malformed request
-            if cycle.response_started:
+        if self._pipeline and self._pipeline[-1].exchange is self._incoming:
+            self._pipeline.pop()
+        elif (exchange := self.active) and exchange is self._incoming:
+            exchange.is_abandoned, self.active = True, None
+            if exchange.is_streaming:
                 self.transport.close()
-                return
-            cycle.disconnected = cycle.response_complete = True
-            cycle.message_event.set()
-            if self.pipeline and self.pipeline[0][0] is cycle:
-                self.pipeline.popleft()
-        self.flow.resume_reading()
-        self._send_pending_error()
-
-    def _send_pending_error(self) -> None:
-        """Send the pending error once all earlier requests have been answered."""
-        has_pending = self.pipeline or not (
-            self._active_cycle is None or self._active_cycle.response_complete
-        )
-        if self._pending_error is not None and not (
-            has_pending or self._lingering or self.transport.is_closing()
-        ):
-            self.app.reject_malformed(self._pending_error, self.client, ClosingWriter(self))
-
-    def pause_writing(self) -> None:
-        """Start the write timeout, because the client has stopped reading."""
-        super().pause_writing()
-        self._write_paused_us = self.runtime.elapsed_us()
-
-    def resume_writing(self) -> None:
-        """Clear the write timeout and resume handling requests."""
-        super().resume_writing()
-        self._write_paused_us = None
-        if self._next_is_blocked:
-            self._next_is_blocked = False
-            self._next_request()
-        elif self._unparsed:
-            self.flow.resume_reading()
-            self._feed()
+        self.advance()
 
     def shutdown(self) -> None:
         """Close the connection once it is idle, because the service is stopping.
@@ -306,56 +287,42 @@ class Connection(HttpToolsProtocol):
         Closing a TLS connection waits for the client's acknowledgement, which may never come. A TLS
         connection is therefore aborted after a delay.
         """
-        if self._fast_request is not None:  # a partly received request is still served
-            self._dispatch_asgi()
-        super().shutdown()
-        if self.transport.is_closing() and self.transport.get_extra_info("ssl_object") is not None:
-            self.loop.call_later(LINGER_SECONDS, self.transport.abort)
+        if last := self._pipeline[-1].exchange if self._pipeline else self.active or self._incoming:
+            last.keep_alive = False
+        else:
+            self.transport.close()
+        if self.is_tls and self.transport.is_closing():
+            self._server.loop.call_later(LINGER_SECONDS, self.transport.abort)
 
     def sweep(self, now_us: int) -> None:
-        """Enforce the write, header and idle timeouts. Called about once a second."""
-        if (
-            self._write_paused_us is not None
-            and now_us - self._write_paused_us > WRITE_SECONDS_MAX * SECOND_US
-        ):
+        """Enforce the write, header and idle timeouts."""
+        if _has_expired(self._write_paused_us, WRITE_SECONDS_MAX, now_us):
             self.transport.abort()
-        elif (
-            self._head_started_us is not None
-            and now_us - self._head_started_us > HEAD_SECONDS_MAX * SECOND_US
-        ):
-            self._head_started_us = None
+        elif _has_expired(self._head_started_us, HEAD_SECONDS_MAX, now_us):
             if self._begun:
                 self._reject(InvalidRequest(f"the headers did not arrive within {HEAD_SECONDS_MAX} seconds"))
             else:
                 self.transport.close()
-        elif self._fast_request is not None:  # the body is late; the ASGI path has a timeout for that
-            self._dispatch_asgi()
-        elif self._idle and self._idle_us is None:
+        elif self._fast_request is not None:  # the body is late; the application has a timeout for that
+            self._enqueue()
+        elif self.active or self._head_started_us is not None or self._idle_us is None:
             self._idle_us = now_us
-        elif self._idle and now_us - (self._idle_us or 0) > IDLE_SECONDS_MAX * SECOND_US:
+        elif _has_expired(self._idle_us, IDLE_SECONDS_MAX, now_us):
             self.transport.close()
 
-    def on_fast_response(self, writer: FastPathWriter) -> None:
-        """After a response that bypassed ASGI, close the connection, start the next request, or go idle."""
-        if not writer.keep_alive:
-            self.transport.close()
-        elif self.pipeline or self._pending_error is not None or self._unparsed or self.flow.write_paused:
-            self.on_response_complete()
-        else:
-            self._idle, self._idle_us = True, None
-
-    def linger(self) -> None:
-        """Close the sending side, and discard input for a moment before closing fully.
+    def _close(self, *, linger: bool) -> None:
+        """Close the connection. With `linger`, close the sending side and discard input for a moment first.
 
         Closing with unread input would reset the connection, and the client could lose the response.
         """
-        if self._lingering or self.transport.is_closing():
-            return
-        self._unparsed = b""
-        if not self.transport.can_write_eof():
+        self._has_ended, self._unparsed = True, b""
+        if linger and not self.transport.is_closing() and self.transport.can_write_eof():
+            self.transport.resume_reading()
+            self.transport.write_eof()
+            self._server.loop.call_later(LINGER_SECONDS, self.transport.abort)
+        else:
             self.transport.close()
-            return
-        self._lingering = True
-        self.flow.resume_reading()
-        self.transport.write_eof()
-        self.loop.call_later(LINGER_SECONDS, self.transport.abort)
+
+
+def _has_expired(since_us: int | None, seconds_max: float, now_us: int) -> bool:
+    return since_us is not None and now_us - since_us > seconds_max * SECOND_US

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from tessera.service.exchange import Pairs
 from tessera.service.request_parsing import Headers
-from tessera.service.responses import Pairs, Response, no_content
+from tessera.service.responses import Response, no_content
 
 _ALLOWED_HEADERS: Final = (
     b"authorization, content-type, idempotency-key, if-match, if-none-match, if-range, last-event-id, "

@@ -9,10 +9,9 @@ from tessera.access.grants import Caller
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import STREAMS_MAX
 from tessera.service.event_stream import Followed, Stream, apply_last_event_id
+from tessera.service.exchange import ClientDisconnected, Pairs
 from tessera.service.notifier import LOG, Notifier
 from tessera.service.request import Request
-from tessera.service.request_parsing import ClientDisconnected
-from tessera.service.responses import Pairs
 from tessera.service.routes import RoutedOperation
 from tessera.service.waiting import until_disconnect
 from tessera.storage.port import AsyncEngine
@@ -47,16 +46,16 @@ class EventStreams:
             return await self._engine.read(target.run, caller, page)
 
         params = apply_last_event_id(params, request.headers)
-        stream = Stream(request.send, read_page, params, lambda: self._stopping)
+        stream = Stream(request.exchange, read_page, params, lambda: self._stopping)
         self.count += 1
         try:
             with self._notifier.listening(LOG) as changed:
                 first = await read_page(params)
                 await stream.start(headers, first)
                 try:
-                    await until_disconnect(stream.follow(changed), request.receive)
+                    await until_disconnect(stream.follow(changed), request.exchange.wait_for_disconnect)
                 except (TesseraError, ClientDisconnected, TimeoutError) as error:
                     log.info("event stream ended: %s", type(error).__name__)
-                await stream.end()
+                await request.exchange.end()
         finally:
             self.count -= 1

@@ -19,9 +19,10 @@ from tessera.core.limits import (
     WRITE_SECONDS_MAX,
 )
 from tessera.queue.models import Event, Events, ListEvents
+from tessera.service.exchange import Exchange, Pairs
 from tessera.service.notifier import until_changed
 from tessera.service.request_parsing import Headers
-from tessera.service.responses import NO_STORE, NOSNIFF, Pairs, Send
+from tessera.service.responses import NO_STORE, NOSNIFF
 from tessera.transcripts.models import ReadStream, StreamPage
 
 STREAM: Final = (b"content-type", b"text/event-stream")
@@ -50,9 +51,9 @@ class Stream:
     """One client's stream of server-sent events."""
 
     def __init__(
-        self, send: Send, read_page: ReadPage, params: Followed, stopping: Callable[[], bool]
+        self, exchange: Exchange, read_page: ReadPage, params: Followed, stopping: Callable[[], bool]
     ) -> None:
-        self._send = send
+        self._exchange = exchange
         self._read_page = read_page
         self._params = (
             structs.replace(params, limit=STREAM_PAGE) if isinstance(params, ListEvents) else params
@@ -66,8 +67,7 @@ class Stream:
         The caller reads that page beforehand, so that an invalid API key can still be reported with an HTTP
         error status.
         """
-        headers = [STREAM, NO_STORE, NOSNIFF, *extra_headers]
-        await self._send({"type": "http.response.start", "status": 200, "headers": headers})
+        self._exchange.start(200, [STREAM, NO_STORE, NOSNIFF, *extra_headers])
         await self._write(_KEEPALIVE)
         await self._send_page(first)
 
@@ -94,10 +94,6 @@ class Stream:
                 idle_seconds = 0.0
                 await self._write(_KEEPALIVE)
 
-    async def end(self) -> None:
-        """End the response cleanly. The client can reconnect with the last event id it received."""
-        await self._send({"type": "http.response.body", "body": b""})
-
     async def _send_page(self, page: Events | StreamPage) -> None:
         if isinstance(page, StreamPage):
             end = b'event: end\ndata: {"state":"%s"}\n\n' % page.ended.encode() if page.ended else b""
@@ -110,7 +106,7 @@ class Stream:
 
     async def _write(self, text: bytes) -> None:
         async with asyncio.timeout(WRITE_SECONDS_MAX):
-            await self._send({"type": "http.response.body", "body": text, "more_body": True})
+            await self._exchange.write(text)
 
 
 def _encode_event(event: Event) -> bytes:

@@ -1,10 +1,10 @@
 """The fast path, which serves small single-transaction requests with plain callbacks.
 
-Most requests are claims, heartbeats and submits. For such a request, creating an asyncio task, futures and an
-ASGI scope would cost more than the operation itself.
+Most requests are claims, heartbeats and submits. For such a request, creating an asyncio task and futures
+would cost more than the operation itself.
 
 Anything unusual, such as an unknown API key, an invalid body or a long-polling claim, is handed to the
-regular ASGI code in `service.py`.
+regular code in `service.py`.
 
 Why: docs/decisions/service.md#small-requests-take-a-fast-path
 """
@@ -25,6 +25,7 @@ from tessera.service.admission import Permit
 from tessera.service.chained_claims import Chained
 from tessera.service.claim_withdrawal import is_wait_or_withdrawal
 from tessera.service.edge_secret import Edge
+from tessera.service.exchange import Exchange, Pairs
 from tessera.service.key_cache import KeyCache, bearer_token
 from tessera.service.metrics import GONE, Metrics
 from tessera.service.request import Request
@@ -35,8 +36,6 @@ from tessera.service.request_parsing import (
     params_from_body,
 )
 from tessera.service.request_tracker import RequestTracker
-from tessera.service.response_writers import plain_head
-from tessera.service.responses import FastResponseWriter, Pairs
 from tessera.service.routes import BATCHES, RoutedOperation, Routes
 from tessera.service.waiting import LongPolling
 from tessera.storage.port import AsyncEngine
@@ -45,7 +44,7 @@ FAST_PATH_BODY_BYTES_MAX: Final = 65_536
 
 
 class FastPath:
-    """The shared state of the fast path, which serves small POST requests with callbacks instead of ASGI."""
+    """The shared state of the fast path, which serves small POST requests with callbacks instead of tasks."""
 
     def __init__(
         self,
@@ -76,11 +75,11 @@ class FastPath:
 
     @property
     def paths(self) -> Iterable[bytes]:
-        """The URL paths whose POST requests can be served with callbacks, bypassing ASGI."""
+        """The URL paths whose POST requests can be served with callbacks."""
         return self._targets.keys()
 
     def try_request(self, path: bytes, pairs: Pairs, client: Any) -> FastRequest | None:
-        """Return a `FastRequest` if a POST's headers allow it to bypass ASGI, otherwise None."""
+        """Return a `FastRequest` if a POST's headers allow it to take the fast path, otherwise None."""
         request = FastRequest(self, self._targets[path], Headers(pairs), client)
         headers = request.headers
         try:
@@ -108,12 +107,11 @@ def _is_one_transaction(target: RoutedOperation) -> bool:
 
 
 class FastRequest(Request):
-    """A small POST request that is served with plain callbacks (the fast path) instead of through ASGI."""
+    """A small POST request that is served with plain callbacks (the fast path) instead of in a task."""
 
     __slots__ = ("_chained", "_fast_path", "_permit", "params", "target")
 
     params: Model
-    writer: FastResponseWriter
 
     def __init__(self, fast_path: FastPath, target: RoutedOperation, headers: Headers, client: Any) -> None:
         self._fast_path = fast_path
@@ -125,7 +123,7 @@ class FastRequest(Request):
         self.verb = target.name
 
     def accept_body(self, body: bytes) -> bool:
-        """Parse the request body, and return True if the request is simple enough to bypass ASGI.
+        """Parse the request body, and return True if the request is simple enough to take the fast path.
 
         Returns False for an invalid body, a long-polling claim, a request to cancel an earlier claim, and
         `submit_and_claim` under heavy load.
@@ -141,10 +139,10 @@ class FastRequest(Request):
             return not self._fast_path.polling.chained.is_busy
         return not is_wait_or_withdrawal(params)
 
-    def start(self, writer: FastResponseWriter) -> None:
-        """Run the operation and send its response through `writer`."""
+    def start(self, exchange: Exchange) -> None:
+        """Run the operation and send its response through `exchange`."""
         fast_path = self._fast_path
-        self.writer = writer
+        self.exchange = exchange
         fast_path.tracker.begin(self)
         if isinstance(self.params, Claim):
             self._request_admission(self.params)
@@ -162,7 +160,7 @@ class FastRequest(Request):
         assert self.caller is not None
         fast_path = self._fast_path
         self._chained: Chained = fast_path.polling.chained.begin(
-            self.caller, params, disconnected=self.writer.is_closing()
+            self.caller, params, disconnected=self.exchange.is_closing()
         )
         fast_path.call(self._on_chained_result, self.target.run, self.caller, self._chained.params)
 
@@ -188,7 +186,7 @@ class FastRequest(Request):
         if isinstance(permit, TesseraError):
             self._reply(permit)
             return
-        if self.writer.is_closing():
+        if self.exchange.is_closing():
             self._fast_path.polling.admission.release(permit, leased=False)
             self._record_disconnect()
             return
@@ -204,7 +202,7 @@ class FastRequest(Request):
         fast_path.call_soon(self._deliver_claim, outcome)  # lets the event loop notice a disconnect first
 
     def _deliver_claim(self, outcome: Any) -> None:
-        if self.writer.is_closing():
+        if self.exchange.is_closing():
             assert self.caller is not None
             assert isinstance(self.params, Claim | SubmitAndClaim)
             self._fast_path.polling.release_unseen(self.caller, self.params, outcome)
@@ -222,10 +220,14 @@ class FastRequest(Request):
         except Exception as error:  # this is a callback, so no caller would handle it
             response = tracker.failed(self, error)
         if response.headers is responses.PLAIN and tracker.has_only_standard_headers:
-            head = plain_head(response.status) % (self.id.encode(), tracker.http_date(), len(response.body))
-            self.writer.send(head + response.body)
+            head = responses.plain_head(response.status) % (
+                self.id.encode(),
+                tracker.http_date(),
+                len(response.body),
+            )
+            self.exchange.send(head + response.body)
         else:
-            response.reply(tracker.headers(self), self.writer)
+            response.reply(tracker.headers(self), self.exchange)
         tracker.record(self, response)
 
     def _record_disconnect(self) -> None:

@@ -8,12 +8,12 @@ import logging
 import os
 import signal
 import socket
+import ssl
 import sys
-from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-import uvicorn
 import uvloop
 from msgspec import Struct, field
 
@@ -22,13 +22,10 @@ from tessera.access.grants import OWNER
 from tessera.core import service_address
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import (
-    DRAIN_SECONDS,
-    IDLE_SECONDS_MAX,
     SAMPLE_SECONDS,
     SECOND_US,
     START_RETRY_SECONDS,
     START_SECONDS_MAX,
-    STOP_SECONDS_MAX,
 )
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
@@ -37,10 +34,10 @@ from tessera.core.store_urls import is_d1
 from tessera.core.worktree_owner import is_agents_process
 from tessera.lite.local_log import LOCAL
 from tessera.lite.ordered_log import OrderedLog
-from tessera.service.connection import Connection
 from tessera.service.prometheus import GaugeSource, LocalMetricsApp
 from tessera.service.request_log import RequestLog, set_up
 from tessera.service.rollup_timer import run_rollup_timer
+from tessera.service.server import BACKLOG, Server
 from tessera.service.service import Service
 from tessera.service.slot_timer import REST_SECONDS, REST_SECONDS_D1, run_slot_timer
 from tessera.service.tracing import create_spans
@@ -52,7 +49,6 @@ if TYPE_CHECKING:
     from tessera.alerts.notifier import Notifier
 
 log = logging.getLogger("tessera.service")
-BACKLOG: Final = 2_048
 LOOPBACK: Final = ("localhost", "127.", "::1")
 LOOPBACK_ADDRESS: Final = "127.0.0.1"
 SWEEP_SECONDS: Final = 1.0
@@ -69,6 +65,12 @@ class Tls(Struct, frozen=True):
 
     certificate: str
     key: str
+
+    def context(self) -> ssl.SSLContext:
+        """Load the certificate and key for a server."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(self.certificate, self.key)
+        return context
 
 
 def serve(
@@ -120,14 +122,6 @@ def _check_metrics_port(settings: Settings) -> None:
         )
 
 
-class _Server(uvicorn.Server):
-    """A uvicorn server that leaves signal handling to `_ServiceRunner`."""
-
-    @contextmanager
-    def capture_signals(self) -> Iterator[None]:
-        yield
-
-
 class _ServiceRunner(Struct, frozen=True):
     """One run of the service, from startup to shutdown."""
 
@@ -173,7 +167,7 @@ class _ServiceRunner(Struct, frozen=True):
             self.ordered_log,
             self.notifier,
         )
-        server = _Server(self._config(service))
+        server = Server(service, self.runtime, service.fast_path)
         rest_seconds = REST_SECONDS_D1 if is_d1(self.settings.store) else REST_SECONDS
         reap, recover = SURFACE["reap"].run(), SURFACE["recover_claims"].verb
         reap_seconds = self.settings.reap_seconds
@@ -185,7 +179,7 @@ class _ServiceRunner(Struct, frozen=True):
                 reap_seconds, lambda: run_steps_async(recover(Nothing(), self.ordered_log), engine, OWNER)
             ),
             run_rollup_timer(engine, is_billed=is_d1(self.settings.store)),
-            _every(SWEEP_SECONDS, lambda: self._sweep(server)),
+            _every(SWEEP_SECONDS, server.sweep),
             _every(SAMPLE_SECONDS, service.sample, immediately=True),
         ]
         coroutines += [self._serve_metrics(service, listener) for listener in listeners[1:]]
@@ -195,8 +189,7 @@ class _ServiceRunner(Struct, frozen=True):
         sockets = [listeners[0], *(listeners[0].dup() for _ in range(ACCEPTS_PER_TURN - 1))]
         try:
             _listen(listeners[0])
-            serving = loop.create_task(server.serve(sockets=sockets))
-            await self._until_started(server, serving)
+            await server.listen(sockets, self.tls.context() if self.tls else None)
             gc.freeze()  # scanning all loaded objects for garbage would pause every request
             gc.set_threshold(YOUNG_OBJECTS_MAX)
             url = self._url(listeners[0])
@@ -204,12 +197,9 @@ class _ServiceRunner(Struct, frozen=True):
             with service_address.published(self.settings.store, local_url):
                 self.started(url)
                 await self._offer_sign_in(engine, local_url)
-                await asyncio.wait(
-                    (serving, loop.create_task(self.stop.wait())), return_when=asyncio.FIRST_COMPLETED
-                )
-            await self._drain(service, server)
-            server.should_exit = True
-            await serving
+                await self.stop.wait()
+            service.stop()
+            await server.stop()
         finally:
             for task in background:
                 task.cancel()
@@ -253,69 +243,18 @@ class _ServiceRunner(Struct, frozen=True):
                 await asyncio.wait_for(self.stop.wait(), START_RETRY_SECONDS)
         return None
 
-    def _config(self, app: Any, *, tls: bool = True) -> uvicorn.Config:
-        Connection.runtime = self.runtime
-        files: dict[str, Any] = {}
-        if tls and self.tls is not None:
-            files = dict(ssl_certfile=self.tls.certificate, ssl_keyfile=self.tls.key)
-        return uvicorn.Config(
-            app,
-            loop="none",
-            http=Connection,
-            ws="none",
-            lifespan="off",
-            log_config=None,
-            access_log=False,
-            proxy_headers=False,
-            server_header=False,
-            date_header=False,
-            backlog=BACKLOG,
-            timeout_keep_alive=IDLE_SECONDS_MAX,
-            timeout_graceful_shutdown=STOP_SECONDS_MAX,
-            workers=1,
-            **files,
-        )
-
-    async def _until_started(self, server: uvicorn.Server, serving: asyncio.Task[None]) -> None:
-        while not server.started and not serving.done():
-            await asyncio.sleep(0.005)
-        if serving.done():
-            serving.result()
-
     def _url(self, listener: socket.socket) -> str:
         host, port = listener.getsockname()[:2]
         scheme = "http" if self.tls is None else "https"
         return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
 
-    async def _drain(self, service: Service, server: uvicorn.Server) -> None:
-        """Stop accepting connections, but keep serving the open connections for a short time.
-
-        Each connection is closed after its next response. A client that was about to send a request therefore
-        gets a response instead of a connection reset.
-        """
-        service.stop()
-        for listener in server.servers:
-            listener.close()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(DRAIN_SECONDS):
-                while server.server_state.connections:
-                    await asyncio.sleep(0.02)
-
-    async def _sweep(self, server: uvicorn.Server) -> None:
-        """Enforce the timeouts of all connections."""
-        now_us = self.runtime.elapsed_us()
-        for connection in list(server.server_state.connections):
-            if isinstance(connection, Connection):
-                connection.sweep(now_us)
-
     async def _serve_metrics(self, service: Service, listener: socket.socket) -> None:
         """Serve metrics on a loopback port that needs no API key."""
         log.info("serving metrics at http://%s:%d/metrics", *listener.getsockname()[:2])
-        server = _Server(self._config(LocalMetricsApp(service.exporter), tls=False))
-        try:
-            await server.serve(sockets=[listener])
-        finally:
-            listener.close()
+        server = Server(LocalMetricsApp(service.exporter), self.runtime)
+        with listener:
+            await server.listen([listener])
+            await _every(SWEEP_SECONDS, server.sweep)
 
 
 async def _every(seconds: float, action: Callable[[], Awaitable[Any]], *, immediately: bool = False) -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, MutableMapping
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from tessera.access.grants import Caller
@@ -16,16 +17,19 @@ from tessera.mcp.protocol import Message
 from tessera.queue.models import Claim, Empty
 from tessera.queue.task_traces import of_tasks
 from tessera.service import tracing
+from tessera.service.exchange import ClientDisconnected, WaitForDisconnect
 from tessera.service.metrics import GONE, outcome_of
-from tessera.service.request_parsing import ClientDisconnected, Receive
 from tessera.service.routes import RoutedOperation, Routes
+from tessera.service.waiting import until_disconnect
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Tool  # imported lazily, on the first tool call
 
 log = logging.getLogger("tessera.service")
 
-RunOperation = Callable[[RoutedOperation, Caller, Model, Receive, Callable[[], bool]], Awaitable[Any]]
+RunOperation = Callable[
+    [RoutedOperation, Caller, Model, WaitForDisconnect, Callable[[], bool]], Awaitable[Any]
+]
 
 
 class AuthenticationFailed(Exception):
@@ -82,7 +86,11 @@ class Calls:
             else:
                 target = self._targets[verb]
                 result = await self._run_operation(
-                    target, request.caller, params, request.receive, request.is_disconnected
+                    target,
+                    request.caller,
+                    params,
+                    request.exchange.wait_for_disconnect,
+                    request.exchange.is_closing,
                 )
             outcome = outcome_of(result)
             return result
@@ -113,36 +121,22 @@ class Calls:
         in_progress = self._claims[request.caller.key_id, message.id]
         in_progress.append(cancelled)
 
-        async def receive() -> MutableMapping[str, Any]:
-            return await _first(request.receive(), _disconnected(cancelled))
+        async def wait_for_disconnect() -> None:
+            with suppress(ClientDisconnected):
+                await until_disconnect(cancelled.wait(), request.exchange.wait_for_disconnect)
 
         def is_disconnected() -> bool:
-            return request.is_disconnected() or cancelled.is_set()
+            return request.exchange.is_closing() or cancelled.is_set()
 
         try:
-            return await self._run_operation(target, request.caller, params, receive, is_disconnected)
+            return await self._run_operation(
+                target, request.caller, params, wait_for_disconnect, is_disconnected
+            )
         except ClientDisconnected:
-            if request.is_disconnected() or not cancelled.is_set():
+            if request.exchange.is_closing() or not cancelled.is_set():
                 raise
             return Empty(retry_after_seconds=1)
         finally:
             in_progress.remove(cancelled)
             if not in_progress:
                 self._claims.pop((request.caller.key_id, message.id), None)
-
-
-async def _disconnected(cancelled: asyncio.Event) -> MutableMapping[str, Any]:
-    await cancelled.wait()
-    return {"type": "http.disconnect"}
-
-
-async def _first(*awaitables: Awaitable[Any]) -> Any:
-    """Return the result of whichever awaitable finishes first, and cancel the rest."""
-    tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
-    try:
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        return done.pop().result()
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)

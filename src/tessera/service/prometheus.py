@@ -32,8 +32,7 @@ from tessera.service.admission import AdmissionQueue
 from tessera.service.builtin_routes import METRICS
 from tessera.service.key_cache import ANONYMOUS
 from tessera.service.metrics import Gauge, Metrics
-from tessera.service.request_parsing import Headers, Receive, Scope
-from tessera.service.responses import ResponseWriter, Send
+from tessera.service.request import Request
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.port import AsyncEngine
 from tessera.surface import SURFACE
@@ -127,7 +126,7 @@ class PrometheusExporter:
 
 
 class LocalMetricsApp:
-    """An ASGI application that serves only metrics, for a loopback port.
+    """An application that serves only metrics, for a loopback port.
 
     It needs no API key, so it shows only public data. To prevent DNS rebinding, it responds only to loopback
     host names.
@@ -136,25 +135,24 @@ class LocalMetricsApp:
     def __init__(self, exporter: PrometheusExporter) -> None:
         self._exporter = exporter
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def handle(self, request: Request) -> None:
         """Handle one request."""
-        headers = Headers(scope["headers"])
-        host = (headers.single(b"host") or b"").decode("latin-1").partition(":")[0]
-        if scope["path"] != METRICS or host not in LOOPBACK_NAMES:
+        host = (request.headers.single(b"host") or b"").decode("latin-1").partition(":")[0]
+        if request.path != METRICS or host not in LOOPBACK_NAMES:
             response = responses.from_error(NotFound(f"this port serves only {METRICS}"))
-        elif scope["method"] not in ("GET", "HEAD"):
+        elif request.method not in ("GET", "HEAD"):
             response = responses.from_error(MethodNotAllowed(allow="GET, HEAD"))
         else:
             try:
-                accept = (headers.single(b"accept") or b"").decode("latin-1")
+                accept = (request.headers.single(b"accept") or b"").decode("latin-1")
                 response = responses.text(*await self._exporter.page(ANONYMOUS, accept))
             except TesseraError as error:
                 response = responses.from_error(error)
-        await response.send(send, [], scope.get("tessera.writer"))
+        response.reply([], request.exchange)
 
-    def reject_malformed(self, error: TesseraError, client: Any, writer: ResponseWriter) -> None:
+    def reject_malformed(self, request: Request, error: TesseraError) -> None:
         """Respond to a request that could not be parsed."""
-        responses.from_error(error).reply([], writer)
+        responses.from_error(error).reply([], request.exchange)
 
 
 class _StaticCollector:

@@ -47,11 +47,11 @@ class LogFormatter(logging.Formatter):
 
 
 def set_up(stream: TextIO, runtime: Runtime, as_json: bool) -> None:
-    """Send all log output from Tessera and uvicorn to `stream`."""
+    """Send all log output to `stream`."""
     handler = logging.StreamHandler(stream)
     handler.setFormatter(LogFormatter(runtime, as_json))
     logging.basicConfig(handlers=[handler], level=logging.INFO, force=True)
-    for quiet in ("uvicorn.error", "asyncio", "mcp"):
+    for quiet in ("asyncio", "mcp"):
         logging.getLogger(quiet).setLevel(logging.WARNING)
 
 

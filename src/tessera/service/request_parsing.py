@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, MutableMapping
+from collections.abc import ItemsView, Iterable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import Final
 from urllib.parse import parse_qsl
 
 import msgspec
@@ -23,10 +23,8 @@ from tessera.core.models import Model
 from tessera.core.names import IDEMPOTENCY_KEY_PATTERN
 from tessera.core.text_decoding import strip_bom
 from tessera.service.duplicate_fields import check_duplicate_fields
+from tessera.service.exchange import Exchange
 from tessera.surface import Row
-
-Scope = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
 
 _KEY_IN_QUERY = re.compile(
     rb"(?:^|&)(?:key|token|api_?key|access_token|authorization)=|tessera_[A-Za-z0-9_-]{16}", re.IGNORECASE
@@ -36,10 +34,6 @@ _LENGTH = re.compile(rb"[0-9]{1,18}\Z")
 _JSON: Final = (b"application/json", b"text/json")
 _WHITESPACE: Final = b" \t"  # optional whitespace around header values
 _UTF8: Final = (b"utf-8", b"utf8", b'"utf-8"')
-
-
-class ClientDisconnected(Exception):
-    """Raised when the client disconnects, so there is no one to respond to."""
 
 
 _LISTS: Final = frozenset({b"if-match", b"if-none-match", b"x-forwarded-for"})
@@ -139,28 +133,29 @@ class BodyReader:
     def __init__(self) -> None:
         self._held = 0  # bytes buffered for all requests and responses in flight
 
-    async def read(
-        self,
-        headers: Headers,
-        receive: Receive,
-        bytes_max: int = JSON_BODY_BYTES_MAX,
-        seconds_max: float = BODY_SECONDS_MAX,
-        whole: bool = False,
-    ) -> bytes:
-        """Read the complete body. `whole` is True if it has already arrived.
+    async def read(self, headers: Headers, exchange: Exchange) -> bytes:
+        """Read the complete body.
 
         Raises `ClientDisconnected` if the client disconnects, or a `TesseraError` if a limit is exceeded.
         """
-        check_body_headers(headers, bytes_max)
-        message = await receive() if whole else await _first_chunk(receive, seconds_max)
-        if message["type"] == "http.disconnect":
-            raise ClientDisconnected
-        if not message.get("more_body"):
-            body: bytes = message.get("body", b"")
-            if len(body) > bytes_max:
-                raise _too_large(bytes_max)
-            return body
-        return await self._read_remaining(message, receive, bytes_max, seconds_max)
+        check_body_headers(headers, JSON_BODY_BYTES_MAX)
+        if not exchange.has_unread_body:  # a connection buffers far less than the size limit
+            return await exchange.read()
+        body = bytearray()
+        try:
+            async with asyncio.timeout(BODY_SECONDS_MAX):
+                while piece := await exchange.read():
+                    body += piece
+                    self._held += len(piece)
+                    if len(body) > JSON_BODY_BYTES_MAX:
+                        raise _too_large(JSON_BODY_BYTES_MAX)
+                    if exchange.has_unread_body:
+                        self.check_budget(0)
+        except TimeoutError as error:
+            raise InvalidRequest(f"the body did not arrive within {BODY_SECONDS_MAX:g} seconds") from error
+        finally:
+            self._held -= len(body)
+        return bytes(body)
 
     def check_budget(self, size: int) -> None:
         """Raise `Unavailable` if buffering `size` more bytes would exceed the memory budget."""
@@ -176,30 +171,6 @@ class BodyReader:
         finally:
             self._held -= size
 
-    async def _read_remaining(
-        self, message: MutableMapping[str, Any], receive: Receive, bytes_max: int, seconds_max: float
-    ) -> bytes:
-        body = bytearray()
-        counted = 0
-        try:
-            async with asyncio.timeout(seconds_max):
-                while True:
-                    body += message.get("body", b"")
-                    if len(body) > bytes_max:
-                        raise _too_large(bytes_max)
-                    if not message.get("more_body"):
-                        return bytes(body)
-                    self._held += len(body) - counted
-                    counted = len(body)
-                    self.check_budget(0)
-                    message = await receive()
-                    if message["type"] == "http.disconnect":
-                        raise ClientDisconnected
-        except TimeoutError as error:
-            raise _too_slow(seconds_max) from error
-        finally:
-            self._held -= counted
-
 
 def check_body_headers(headers: Headers, bytes_max: int) -> None:
     """Reject a body whose headers declare an unsupported encoding or an invalid or excessive length."""
@@ -213,18 +184,6 @@ def check_body_headers(headers: Headers, bytes_max: int) -> None:
         raise InvalidRequest("the Content-Length header is not a number")
     if length is not None and int(length) > bytes_max:
         raise _too_large(bytes_max)
-
-
-async def _first_chunk(receive: Receive, seconds_max: float) -> MutableMapping[str, Any]:
-    """Wait for the first chunk of the body, which is nearly always all of it."""
-    try:
-        async with asyncio.timeout(seconds_max):
-            message = await receive()
-            while not message.get("body") and message.get("more_body"):
-                message = await receive()
-    except TimeoutError as error:
-        raise _too_slow(seconds_max) from error
-    return message
 
 
 def params_from_url(row: Row, path_params: dict[str, str], fields: dict[str, str], headers: Headers) -> Model:
@@ -305,7 +264,3 @@ def check_content_type(content_type: bytes | None) -> None:
 
 def _too_large(bytes_max: int) -> TesseraError:
     return InvalidRequest(f"the body exceeds the limit of {bytes_max} bytes")
-
-
-def _too_slow(seconds_max: float) -> TesseraError:
-    return InvalidRequest(f"the body did not arrive within {seconds_max:g} seconds")

@@ -14,16 +14,15 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.service import responses
 from tessera.service.cors import Cors
+from tessera.service.exchange import CLOSE, Pairs
 from tessera.service.metrics import EMPTY, OK, Metrics
 from tessera.service.request import Request
 from tessera.service.request_log import RequestLog
-from tessera.service.request_parsing import Headers
-from tessera.service.responses import Pairs, Response, ResponseWriter
+from tessera.service.responses import Response
 
 log = logging.getLogger("tessera.service")
 
 NO_CONTENT: Final = HTTPStatus.NO_CONTENT
-CLOSE: Final = (b"connection", b"close")
 
 
 class RequestTracker:
@@ -53,19 +52,18 @@ class RequestTracker:
         log.error("request %s failed", request.id, exc_info=error)
         return responses.from_error(TesseraError())
 
-    def reject_malformed(self, error: TesseraError, client: Any, writer: ResponseWriter) -> None:
+    def reject_malformed(self, request: Request, error: TesseraError) -> None:
         """Send an error response for a request that could not be parsed, and log the request."""
-        request = Request("-", "-", Headers(()), client, writer)
         self.begin(request)
         response = self.failed(request, error)
-        response.reply(self.headers(request), writer)
+        response.reply(self.headers(request), request.exchange)
         self.record(request, response)
 
     def headers(self, request: Request) -> Pairs:
         """Return the headers that are added to every response."""
         extra_headers = [(b"x-request-id", request.id.encode()), (b"date", self.http_date())]
         extra_headers += self._cors.headers(request.headers)
-        if self.stopping or (request.writer is not None and request.writer.has_unread_body()):
+        if self.stopping:
             extra_headers.append(CLOSE)
         return extra_headers
 

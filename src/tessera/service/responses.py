@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, MutableMapping
+from functools import cache
 from http import HTTPStatus
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import msgspec
 
@@ -12,10 +12,8 @@ from tessera import models
 from tessera.core.errors import RangeNotSatisfiable, RateLimited, TesseraError, Unauthorized, Unavailable
 from tessera.core.limits import OTHER_BRIEFS_LISTED_MAX
 from tessera.core.names import OTHER_BRIEFS
+from tessera.service.exchange import Exchange, Pairs, encode_head
 from tessera.surface import Row
-
-Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
-Pairs = list[tuple[bytes, bytes]]
 
 JSON: Final = (b"content-type", b"application/json")
 PROBLEM: Final = (b"content-type", b"application/problem+json")
@@ -30,26 +28,6 @@ _encode = msgspec.json.Encoder().encode
 REPLAYED_RESULTS: Final = (models.EnqueuedBefore, models.KnownJob)
 
 
-class ResponseWriter(Protocol):
-    """An interface for writing a response directly to the connection, instead of sending ASGI messages."""
-
-    def has_unread_body(self) -> bool:
-        """Return True if part of the request body has not arrived yet."""
-
-    def is_closing(self) -> bool:
-        """Return True if the client has disconnected."""
-
-    def reply(self, status: int, headers: Pairs, body: bytes) -> None:
-        """Write a complete response."""
-
-
-class FastResponseWriter(ResponseWriter, Protocol):
-    """A response writer for requests that bypass ASGI (the fast path)."""
-
-    def send(self, text: bytes) -> None:
-        """Write a complete response that is already encoded."""
-
-
 class Response:
     """An HTTP response with a status, headers and a complete body."""
 
@@ -61,25 +39,27 @@ class Response:
         self.body = body
         self.code = code  # the error code, if this is an error response
 
-    async def send(self, send: Send, extra_headers: Pairs, writer: ResponseWriter | None) -> None:
-        """Send the response with extra headers, through `writer` if given and otherwise through ASGI."""
-        if writer is not None:
-            self.reply(extra_headers, writer)
-            return
-        await send(
-            {"type": "http.response.start", "status": self.status, "headers": self._headers(extra_headers)}
-        )
-        await send({"type": "http.response.body", "body": self.body})
+    async def send(self, extra_headers: Pairs, exchange: Exchange) -> None:
+        """Send the response with extra headers. A subclass may stream its body."""
+        self.reply(extra_headers, exchange)
 
-    def reply(self, extra_headers: Pairs, writer: ResponseWriter) -> None:
+    def reply(self, extra_headers: Pairs, exchange: Exchange) -> None:
         """Write the response synchronously, with extra headers."""
-        writer.reply(self.status, self._headers(extra_headers), self.body)
-
-    def _headers(self, extra_headers: Pairs) -> Pairs:
         headers = [*self.headers, *extra_headers]
         if self.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
             headers.append((b"content-length", b"%d" % len(self.body)))
-        return headers
+        exchange.reply(self.status, headers, self.body)
+
+
+@cache
+def plain_head(status: int) -> bytes:
+    """Return a template for the status line and headers of a standard JSON response.
+
+    The template has placeholders for the request id, the date and the content length.
+    """
+    return encode_head(
+        status, [*PLAIN, (b"x-request-id", b"%b"), (b"date", b"%b"), (b"content-length", b"%d")]
+    )
 
 
 def from_result(row: Row, result: Any) -> Response:

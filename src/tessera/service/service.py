@@ -1,4 +1,4 @@
-"""The ASGI application, which dispatches requests to operations.
+"""The HTTP application, which dispatches requests to operations.
 
 Checks run in this order: the reverse proxy's secret, path and method, API key, body size and content. The
 operation checks everything else inside its transaction.
@@ -34,6 +34,7 @@ from tessera.service.cors import Cors
 from tessera.service.edge_secret import Edge
 from tessera.service.event_followers import EventStreams
 from tessera.service.event_stream import Followed
+from tessera.service.exchange import ClientDisconnected, WaitForDisconnect
 from tessera.service.fast_path import FastPath
 from tessera.service.key_cache import ANONYMOUS, KeyCache, bearer_token
 from tessera.service.mcp import ALLOW, PATHS, Mcp
@@ -47,9 +48,6 @@ from tessera.service.request import Request
 from tessera.service.request_log import RequestLog
 from tessera.service.request_parsing import (
     BodyReader,
-    ClientDisconnected,
-    Receive,
-    Scope,
     check_no_key_in_body,
     check_no_key_in_query,
     params_from_body,
@@ -57,7 +55,7 @@ from tessera.service.request_parsing import (
     query_fields,
 )
 from tessera.service.request_tracker import RequestTracker
-from tessera.service.responses import Response, Send
+from tessera.service.responses import Response
 from tessera.service.routes import BATCHES, RoutedOperation, Routes
 from tessera.service.waiting import LongPolling
 from tessera.storage.operations_async import run_steps_async
@@ -69,7 +67,7 @@ if TYPE_CHECKING:
 
 
 class Service:
-    """The ASGI application that serves one store. Use it only from the event loop's thread."""
+    """The HTTP application that serves one store. Use it only from the event loop's thread."""
 
     def __init__(
         self,
@@ -139,11 +137,8 @@ class Service:
         """
         return self._notifier.listening(LOG)
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def handle(self, request: Request) -> None:
         """Handle one request."""
-        if scope["type"] != "http":
-            raise ValueError(f"unsupported ASGI scope type {scope['type']}; expected http")
-        request = Request.of(scope, receive, send)
         if self._spans is None or not tracing.is_traced(request.path):
             await self._serve(request)
         else:
@@ -160,7 +155,7 @@ class Service:
         except Exception as error:
             response = self._tracker.failed(request, error)
         if response is not None:
-            await response.send(request.send, self._tracker.headers(request), request.writer)
+            await response.send(self._tracker.headers(request), request.exchange)
         self._tracker.record(request, response, outcome)
 
     async def _route(self, request: Request) -> Response | None:
@@ -231,8 +226,7 @@ class Service:
         return params_from_body(row, path_params, fields, request.headers, body)
 
     async def _body(self, request: Request) -> bytes:
-        whole = request.writer is not None and not request.writer.has_unread_body()
-        body = await self._bodies.read(request.headers, request.receive, whole=whole)
+        body = await self._bodies.read(request.headers, request.exchange)
         check_no_key_in_body(request.headers, body)
         check_container_count(body)
         return body
@@ -246,7 +240,9 @@ class Service:
         headers = request.headers
         trace = tracing.traceparent_of(headers) if self._spans is None else self._spans.here()
         params = of_tasks(params, trace)
-        result = await self._run_operation(target, caller, params, request.receive, request.is_disconnected)
+        result = await self._run_operation(
+            target, caller, params, request.exchange.wait_for_disconnect, request.exchange.is_closing
+        )
         return responses.from_result(target.row, result)
 
     async def _run_operation(
@@ -254,11 +250,11 @@ class Service:
         target: RoutedOperation,
         caller: Caller,
         params: Model,
-        receive: Receive,
+        wait_for_disconnect: WaitForDisconnect,
         is_disconnected: Callable[[], bool],
     ) -> Any:
         """Run an operation for HTTP or MCP, annotate the trace, and return the result."""
-        result = await self._dispatch(target, caller, params, receive, is_disconnected)
+        result = await self._dispatch(target, caller, params, wait_for_disconnect, is_disconnected)
         if self._spans is not None:
             await tracing.annotate_span(self._spans, self._engine, target, params, result)
         return result
@@ -268,11 +264,11 @@ class Service:
         target: RoutedOperation,
         caller: Caller,
         params: Model,
-        receive: Receive,
+        wait_for_disconnect: WaitForDisconnect,
         is_disconnected: Callable[[], bool],
     ) -> Any:
         if isinstance(params, Claim):
-            return await self._polling.claim(target, caller, params, receive, is_disconnected)
+            return await self._polling.claim(target, caller, params, wait_for_disconnect, is_disconnected)
         if isinstance(params, models.ClaimNext | models.ClaimTask):
             return await self._polling.lite_claim(target, caller, params, is_disconnected)
         since_us = self._runtime.elapsed_us()
@@ -280,7 +276,7 @@ class Service:
             if target.row.takes_steps:
                 return await run_steps_async(target.row.verb(params, self._ordered_log), self._engine, caller)
             if target.row.reads:
-                return await self._polling.read(target, caller, params, receive)
+                return await self._polling.read(target, caller, params, wait_for_disconnect)
             if isinstance(params, SubmitAndClaim):
                 async with self._batches:
                     return await self._polling.submit_and_claim(target, caller, params, is_disconnected)

@@ -43,9 +43,9 @@ from tessera.records.models import PollFeed
 from tessera.service.admission import AdmissionQueue
 from tessera.service.chained_claims import ChainedClaims
 from tessera.service.claim_withdrawal import OpenClaim, OpenClaims, WithdrawnError
+from tessera.service.exchange import ClientDisconnected, WaitForDisconnect
 from tessera.service.metrics import Metrics
 from tessera.service.notifier import FEEDS, Notifier, task_channel, until_changed
-from tessera.service.request_parsing import ClientDisconnected, Receive
 from tessera.service.routes import RoutedOperation
 from tessera.service.waiting_claims import WaitingClaims
 from tessera.storage.operations_async import run_steps_async
@@ -108,7 +108,7 @@ class LongPolling:
         target: RoutedOperation,
         caller: Caller,
         params: Claim,
-        receive: Receive,
+        wait_for_disconnect: WaitForDisconnect,
         is_disconnected: Callable[[], bool],
     ) -> Any:
         """Claim a task, waiting up to `wait_seconds` for one to become ready.
@@ -127,7 +127,7 @@ class LongPolling:
                 async with self.admission.waiting():
                     retry = partial(attempt, parked=True)
                     waiting = self._waiters.wait(caller, params, notifications_before, retry)
-                    result = await until_disconnect(waiting, receive)
+                    result = await until_disconnect(waiting, wait_for_disconnect)
         except WithdrawnError:
             result = Empty(retry_after_seconds=1)
         if is_disconnected():
@@ -185,7 +185,9 @@ class LongPolling:
         finally:
             self._lite.release()
 
-    async def read(self, target: RoutedOperation, caller: Caller, params: Model, receive: Receive) -> Any:
+    async def read(
+        self, target: RoutedOperation, caller: Caller, params: Model, wait_for_disconnect: WaitForDisconnect
+    ) -> Any:
         """Run a read-only operation, long polling if `params.wait` is set.
 
         A long poll waits for a task to finish or for a feed to have new items.
@@ -193,7 +195,7 @@ class LongPolling:
         if not isinstance(params, AskTask | PollFeed) or not params.wait:
             return await self._engine.read(target.run, caller, params)
         async with self.admission.waiting():
-            return await until_disconnect(self._poll(target, caller, params), receive)
+            return await until_disconnect(self._poll(target, caller, params), wait_for_disconnect)
 
     async def _attempt_claim(
         self,
@@ -259,10 +261,11 @@ class LongPolling:
             log.info("could not release the lease of a disconnected client: %s", error.code)
 
 
-async def until_disconnect(coroutine: Coroutine[Any, Any, Any], receive: Receive) -> Any:
+async def until_disconnect(
+    coroutine: Coroutine[Any, Any, Any], wait_for_disconnect: WaitForDisconnect
+) -> Any:
     """Await the coroutine, or cancel it and raise `ClientDisconnected` if the client leaves first."""
-    loop = asyncio.get_running_loop()
-    work, disconnect = loop.create_task(coroutine), loop.create_task(_wait_for_disconnect(receive))
+    work, disconnect = asyncio.create_task(coroutine), asyncio.ensure_future(wait_for_disconnect())
     try:
         await asyncio.wait((work, disconnect), return_when=asyncio.FIRST_COMPLETED)
         if work.done():
@@ -272,8 +275,3 @@ async def until_disconnect(coroutine: Coroutine[Any, Any, Any], receive: Receive
         for task in (work, disconnect):
             task.cancel()
         await asyncio.gather(work, disconnect, return_exceptions=True)
-
-
-async def _wait_for_disconnect(receive: Receive) -> None:
-    while (await receive())["type"] != "http.disconnect":
-        pass

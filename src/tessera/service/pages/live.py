@@ -91,7 +91,9 @@ class LiveUpdates:
         if self._waits[browser] < WAITS_PER_BROWSER_MAX and self._waits.total() < _WAITS_MAX:
             self._waits[browser] += 1
             try:
-                await until_disconnect(self._until_changed(caller, known), request.http.receive)
+                await until_disconnect(
+                    self._until_changed(caller, known), request.http.exchange.wait_for_disconnect
+                )
             finally:
                 self._waits -= Counter([browser])
                 self._asked_us = self._actions.runtime.elapsed_us()

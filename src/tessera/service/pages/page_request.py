@@ -17,12 +17,13 @@ from tessera.access.rows import KeyRow
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, UnsupportedMedia
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
+from tessera.service.exchange import Pairs
 from tessera.service.key_cache import KeyCache
 from tessera.service.pages.sessions import Session, Sessions, split_prefix, tokens_equal
 from tessera.service.pages.templates_rendering import page
 from tessera.service.request import Request
 from tessera.service.request_parsing import BodyReader
-from tessera.service.responses import NO_STORE, NOSNIFF, Pairs, Response
+from tessera.service.responses import NO_STORE, NOSNIFF, Response
 from tessera.storage.port import AsyncEngine, Transaction
 from tessera.surface import SURFACE
 
@@ -71,7 +72,7 @@ class PageRequest:
     def __init__(self, http: Request, area: str, path_params: dict[str, str], address: str) -> None:
         self.http = http
         self.area = area
-        self.prefix, self.path = split_prefix(http.scope.get("raw_path", b"").decode("latin-1"))
+        self.prefix, self.path = split_prefix(http.path)
         self.lacks_prefix = False  # the cookie is valid, but the path does not have the session's prefix
         self.path_params = path_params
         self.address = address
@@ -127,7 +128,7 @@ class PageActions:
 
     def load_session(self, request: PageRequest) -> None:
         """Load the session named by the request's cookie, if any."""
-        request.secure = request.http.scope.get("scheme") == "https" or not self._local
+        request.secure = request.http.exchange.connection.is_tls or not self._local
         request.secret = self.cookie(request, "session")
         request.session = self.sessions.find(request.secret)
         if request.session is not None and not tokens_equal(request.prefix, request.session.prefix):
@@ -140,7 +141,7 @@ class PageActions:
         headers = request.http.headers
         if headers.single(b"sec-fetch-site") not in (None, b"same-origin", b"none"):
             raise Forbidden("forms submitted from another site are not accepted")
-        body = await self._bodies.read(headers, request.http.receive)
+        body = await self._bodies.read(headers, request.http.exchange)
         kind, _, _ = (headers.get(b"content-type") or b"").partition(b";")
         if kind.strip().lower() != FORM:
             raise UnsupportedMedia("the body must be a URL-encoded form")

@@ -20,6 +20,7 @@ from tessera.core.errors import (
 )
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
+from tessera.service.exchange import Pairs
 from tessera.service.key_cache import KeyCache
 from tessera.service.pages import base_path
 from tessera.service.pages.admin import Admin
@@ -53,7 +54,7 @@ from tessera.service.pages.workers import WorkersPage
 from tessera.service.pages.workflow import WorkflowPage
 from tessera.service.request import Request
 from tessera.service.request_parsing import BodyReader, check_no_key_in_query, query_fields
-from tessera.service.responses import NOSNIFF, Pairs, Response, no_content
+from tessera.service.responses import NOSNIFF, Response, no_content
 from tessera.service.routes import matched
 from tessera.storage.port import AsyncEngine
 from tessera.user_tasks.acceptance import ACCEPT, REFUSE

@@ -12,9 +12,10 @@ from tessera.access.key_lookup import digest
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import SESSION_SECONDS
 from tessera.core.store_urls import DEFAULT_STORE, default_store_path
+from tessera.service.exchange import Pairs
 from tessera.service.pages import local_peers
 from tessera.service.pages.page_request import PageActions, PageRequest, redirect, render
-from tessera.service.responses import Pairs, Response
+from tessera.service.responses import Response
 
 _BEARER = (b"www-authenticate", b"Bearer")
 _GUEST = "sign-in"
@@ -109,8 +110,8 @@ class SignIn:
         if not token.startswith(sign_in_links.PREFIX):
             caller = await self._actions.keys.caller(secret, request.address)
             return caller, await engine.read(self._actions.key_name_query, caller, None), digest(secret)
-        scope = request.http.scope
-        uids = await engine.compute(partial(local_peers.uids, scope["client"][1], scope["server"][1]))
+        connection = request.http.exchange.connection
+        uids = await engine.compute(partial(local_peers.uids, connection.client[1], connection.address[1]))
         try:
             caller, name = await engine.submit(sign_in_links.redeem, sign_in_links.Redemption(token, uids))
         except Unauthorized:

@@ -1,0 +1,96 @@
+"""An HTTP server: the connections and running requests of one application."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import logging
+import socket
+import ssl
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final, Protocol
+
+from tessera.core.errors import TesseraError
+from tessera.core.limits import DRAIN_SECONDS, STOP_SECONDS_MAX
+from tessera.core.runtime import Runtime
+from tessera.service import responses
+from tessera.service.connection import Connection
+from tessera.service.fast_path import FastPath
+from tessera.service.request import Request
+
+log = logging.getLogger("tessera.service")
+BACKLOG: Final = 2_048
+
+
+class Application(Protocol):
+    """The handler of a server's requests."""
+
+    async def handle(self, request: Request) -> None:
+        """Respond to a request."""
+
+    def reject_malformed(self, request: Request, error: TesseraError) -> None:
+        """Respond to a request that could not be parsed."""
+
+
+class Server:
+    """Serves an application over HTTP/1.1. Call `sweep` about once a second."""
+
+    def __init__(self, app: Application, runtime: Runtime, fast_path: FastPath | None = None) -> None:
+        self.app, self.runtime, self.fast_path = app, runtime, fast_path
+        self.loop = asyncio.get_running_loop()
+        self.connections: set[Connection] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._listeners: list[asyncio.Server] = []
+
+    async def listen(self, sockets: Iterable[socket.socket], tls: ssl.SSLContext | None = None) -> None:
+        """Start accepting connections."""
+        self._listeners += [
+            await self.loop.create_server(lambda: Connection(self), sock=sock, ssl=tls, backlog=BACKLOG)
+            for sock in sockets
+        ]
+
+    def start(self, request: Request) -> None:
+        """Handle a request in a new task, which does not inherit the previous request's trace."""
+        task = self.loop.create_task(self._handle(request), context=contextvars.Context())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _handle(self, request: Request) -> None:
+        try:
+            await self.app.handle(request)
+        except Exception:
+            log.exception("could not respond to a request")
+            if request.exchange.connection.active is request.exchange:
+                responses.from_error(TesseraError()).reply([], request.exchange)
+        finally:
+            if request.exchange.connection.active is request.exchange:  # the client would wait forever
+                request.exchange.connection.transport.close()
+
+    async def sweep(self) -> None:
+        """Enforce the timeouts of all connections."""
+        now_us = self.runtime.elapsed_us()
+        for connection in list(self.connections):
+            connection.sweep(now_us)
+
+    async def stop(self) -> None:
+        """Stop accepting connections, finish the running requests, and close the connections.
+
+        Open connections are served for a short time first. A client that was about to send a request
+        therefore gets a response instead of a connection reset.
+        """
+        for listener in self._listeners:
+            listener.close()
+        await self._until_finished(DRAIN_SECONDS)
+        for connection in list(self.connections):
+            connection.shutdown()
+        await self._until_finished(STOP_SECONDS_MAX)
+        for task in self._tasks:
+            log.error("cancelling a request that did not finish within %d s", STOP_SECONDS_MAX)
+            task.cancel()
+
+    async def _until_finished(self, seconds_max: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds_max):
+                while self.connections or self._tasks:
+                    await asyncio.sleep(0.02)

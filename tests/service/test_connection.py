@@ -1,0 +1,197 @@
+"""The life of a connection: framing, flow control and timeouts, on a simulated clock."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import wraps
+from typing import Any
+
+import pytest
+
+from tessera.core.errors import TesseraError
+from tessera.core.limits import HEAD_SECONDS_MAX, IDLE_SECONDS_MAX, WRITE_SECONDS_MAX
+from tessera.service.connection import Connection
+from tessera.service.exchange import ClientDisconnected, Exchange
+from tessera.service.request import Request
+from tessera.service.server import Server
+from tessera.testing import World
+
+GET = b"GET / HTTP/1.1\r\nhost: h\r\n\r\n"
+POST = b"POST / HTTP/1.1\r\nhost: h\r\n"
+OK = b"HTTP/1.1 200 OK\r\n"
+
+
+async def echo(exchange: Exchange) -> None:
+    body = b""
+    with suppress(ClientDisconnected):
+        while piece := await exchange.read():
+            body += piece
+        exchange.reply(200, [], body)
+
+
+class Peer(asyncio.Transport):
+    """The transport of one connection, and the application that serves it with `handler`."""
+
+    def __init__(self, handler: Callable[[Exchange], Awaitable[Any]] = echo) -> None:
+        super().__init__()
+        self.handler, self.world = handler, World()
+        self.output, self.closed, self.paused = b"", False, False
+        self.server = Server(self, self.world.runtime())
+        self.connection = Connection(self.server)
+        self.connection.connection_made(self)
+
+    async def handle(self, request: Request) -> None:
+        await self.handler(request.exchange)
+
+    def reject_malformed(self, request: Request, error: TesseraError) -> None:
+        request.exchange.reply(400, [], b"")
+
+    async def send(self, data: bytes = b"") -> bytes:
+        """Deliver `data`, let the handlers run, and return the new output."""
+        self.connection.data_received(data)
+        for _ in range(10):
+            await asyncio.sleep(0)
+        output, self.output = self.output, b""
+        return output
+
+    async def is_closed_after(self, seconds: float) -> bool:
+        await self.server.sweep()
+        self.world.pass_seconds(seconds)
+        await self.server.sweep()
+        return self.closed
+
+    def write(self, data: bytes) -> None:
+        self.output += data
+
+    def close(self) -> None:
+        if not self.closed:
+            self.closed = True
+            self.server.loop.call_soon(self.connection.connection_lost, None)
+
+    abort = close
+
+    def is_closing(self) -> bool:
+        return self.closed
+
+    def can_write_eof(self) -> bool:
+        return False
+
+    def pause_reading(self) -> None:
+        self.paused = True
+
+    def resume_reading(self) -> None:
+        self.paused = False
+
+
+def in_loop(test: Callable[..., Any]) -> Callable[..., None]:
+    return wraps(test)(lambda **arguments: asyncio.run(test(**arguments)))
+
+
+def streaming(length: int | None, value: bytes = b"v") -> Peer:
+    async def handler(exchange: Exchange) -> None:
+        exchange.start(200, [(b"x", value)], length)
+        for piece in (b"ab", b"", b"c"):
+            await exchange.write(piece)
+        await exchange.end()
+
+    return Peer(handler)
+
+
+@pytest.mark.parametrize(
+    ("data", "seconds"), [(b"", HEAD_SECONDS_MAX), (POST, HEAD_SECONDS_MAX), (GET, IDLE_SECONDS_MAX)]
+)
+@in_loop
+async def test_a_silent_connection_is_closed(data: bytes, seconds: int) -> None:
+    peer = Peer()
+    await peer.send(data)
+
+    assert not await peer.is_closed_after(seconds)
+    assert await peer.is_closed_after(1)
+
+
+@in_loop
+async def test_a_running_request_ends_only_if_the_client_stops_reading() -> None:
+    peer = Peer(Exchange.wait_for_disconnect)
+    await peer.send(GET)
+    assert not await peer.is_closed_after(10 * IDLE_SECONDS_MAX)
+
+    peer.connection.pause_writing()
+    assert await peer.is_closed_after(WRITE_SECONDS_MAX + 1)
+
+
+@in_loop
+async def test_a_client_that_expects_100_is_asked_for_the_body() -> None:
+    peer, head = Peer(), POST + b"Expect: 100-Continue\r\ncontent-length: 2\r\n\r\n"
+
+    assert await peer.send(head) == b"HTTP/1.1 100 Continue\r\n\r\n"
+    assert await peer.send(b"ab") == OK + b"\r\nab"
+
+
+@pytest.mark.parametrize("head", [b"GET / HTTP/1.0\r\n", POST + b"connection: close\r\n"])
+@in_loop
+async def test_nothing_is_served_after_the_last_request(head: bytes) -> None:
+    peer = Peer()
+
+    assert await peer.send(head + b"\r\n" + GET) == OK + b"connection: close\r\n\r\n"
+    assert peer.closed
+
+
+@pytest.mark.parametrize("before", [b"", GET])
+@in_loop
+async def test_reading_pauses_until_the_handler_takes_the_body(before: bytes) -> None:
+    ready, body = asyncio.Event(), bytes(1 << 20)
+
+    async def handler(exchange: Exchange) -> None:
+        await ready.wait()
+        await echo(exchange)
+
+    peer = Peer(handler)
+    await peer.send(before + POST + b"content-length: %d\r\n\r\n%b" % (len(body), body))
+    assert peer.paused
+
+    ready.set()
+    assert (await peer.send()).endswith(body)
+    assert not peer.paused
+
+
+@in_loop
+async def test_a_body_that_becomes_malformed_is_rejected() -> None:
+    peer = Peer()
+    await peer.send(POST + b"transfer-encoding: chunked\r\n\r\n1\r\na\r\n")
+
+    assert await peer.send(b"nothing\r\n") == b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n"
+
+
+@in_loop
+async def test_a_stream_waits_for_the_client() -> None:
+    peer = streaming(None)
+    peer.connection.data_received(GET)
+    peer.connection.pause_writing()
+    assert await peer.send() == OK + b"x: v\r\ntransfer-encoding: chunked\r\n\r\n"
+
+    peer.connection.resume_writing()
+    assert await peer.send() == b"2\r\nab\r\n1\r\nc\r\n0\r\n\r\n"
+
+
+@pytest.mark.parametrize(
+    ("method", "length", "body", "closed"),
+    [
+        (b"GET", 3, b"abc", False),
+        (b"HEAD", 3, b"", False),
+        (b"GET", 4, b"abc", True),
+        (b"GET", 1, b"a", False),
+    ],
+)
+@in_loop
+async def test_a_stream_keeps_to_its_length(method: bytes, length: int, body: bytes, closed: bool) -> None:
+    peer = streaming(length)
+
+    assert (await peer.send(GET.replace(b"GET", method))).endswith(b": %d\r\n\r\n%b" % (length, body))
+    assert peer.closed == closed
+
+
+@in_loop
+async def test_a_stored_value_cannot_add_a_header() -> None:
+    assert (await streaming(3, b"v\r\ny: w").send(GET)).startswith(b"HTTP/1.1 500 ")
