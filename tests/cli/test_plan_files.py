@@ -5,6 +5,9 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
+RELEASED = json.loads((Path(__file__).parents[1] / "plans" / "tasks-ce57eb98.json").read_text())
 QUEUE = ("--queue", "q")
 DEFAULTS = (*QUEUE, "--kind", "k")
 BEADS = """\
@@ -101,3 +104,24 @@ def test_fenced_json_and_a_decimal_comma(cli) -> None:
     assert tasks("name;delay_seconds\na;1,5\n")[0]["delay_seconds"] == 1.5
     refused = cli("enqueue-batch", "-", *DEFAULTS, input="name;delay_seconds\na;1,500\n", code=2)
     assert "the comma in '1,500' is ambiguous" in refused.stderr
+
+
+@pytest.mark.parametrize("finished", [0, 1, 9])
+@pytest.mark.parametrize("name", RELEASED)
+def test_a_plan_that_the_release_stored_is_neither_refused_nor_repeated(cli, store, name, finished) -> None:
+    Path(".git").mkdir()
+    Path("plan.md").write_text(RELEASED[name]["text"])
+    for number, request in enumerate(RELEASED[name]["tasks"]):
+        store.enqueue(request)
+        if number < finished:
+            lease = store.claim("q", worker="w")
+            store.submit(lease.task_id, lease.fencing_token, {}, lease.task_id)
+    assert ": 0 new" in cli("enqueue-batch", "plan.md", *QUEUE).stderr
+    assert ": 0 new" in cli("up", "plan.md", "--dry-run").stdout
+    texts = [task.brief["do"] for task in store.tasks("q").tasks if task.state != "cancelled"]
+    assert sum("Lock a room" in text for text in texts) == 1
+
+
+def test_a_large_phase_is_no_error(cli) -> None:
+    text = "## Phase 1\n" + "- [ ] Sand\n" * 101 + "## Phase 2\n- [ ] Paint\n"
+    assert "one at a time" in cli("enqueue-batch", "-", *QUEUE, "--dry-run", input=text).stderr

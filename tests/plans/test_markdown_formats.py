@@ -73,7 +73,7 @@ def test_long_parallel_runs_have_few_dependencies() -> None:
     plan = markdown.read(
         "".join(["## Phase 1\n### Tests\n", *lines[:60], "### Code\n", *lines[60:]]), "tasks.md"
     )
-    assert sum(len(item.after) for item in plan.items) == 120
+    assert sum(len(item.follows) for item in plan.items) == 120
     assert len(waits(plan)["T119"].split()) == 60
 
 

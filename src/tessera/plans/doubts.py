@@ -11,25 +11,28 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.safe_text import shortened, visible
 from tessera.plans import reading
-from tessera.plans.model import WHOLE, Plan
+from tessera.plans.model import WHOLE, Item, Plan
 
 Choose = Callable[[str, int], int]  # shows a text with that many numbered readings, and returns one number
 _SHOWN_MAX: Final = 3  # causes, and titles of each reading
 
 
-def settled(plan: Plan, choose: Choose | None = None) -> Plan:
+def settled(plan: Plan, choose: Choose | None = None, stored: Callable[[], set[Item]] = set) -> Plan:
     """Return `plan` if it has no doubts, and otherwise the reading that `choose` selects.
 
-    Without `choose`, raise `InvalidRequest` with the causes and the flag for each reading.
+    Without `choose`, raise `InvalidRequest` with the causes and the flag for each reading. `stored` returns
+    the items that were stored without a question. They are not doubted, so that a plan can be resumed.
     """
     doubts = [doubt for doubt in plan.doubts if not (doubt.is_about_order and plan.is_sequential)]
-    if not doubts:
+    known = stored() if any(doubt.items for doubt in doubts) else set()
+    if not (doubts := [doubt for doubt in doubts if known.isdisjoint(doubt.items)]):
         return plan
-    readings: list[Plan] = []
+    distinct: dict[object, Plan] = {}
     for format in dict.fromkeys([plan.format, *(name for doubt in doubts for name in doubt.formats), WHOLE]):
         with suppress(InvalidRequest):
             other = reading.parse(plan.text, doubts[0].place.file, format)
-            readings += [replace(other, given_encoding=plan.given_encoding)] if other.items else []
+            distinct.setdefault((format.partition(":")[0], *(item.place for item in other.items)), other)
+    readings = [replace(each, given_encoding=plan.given_encoding) for each in distinct.values() if each.items]
     lines = [visible(f"{doubt.place}: {doubt.cause}") for doubt in doubts[:_SHOWN_MAX]]
     lines.append(
         "Choose how to read the plan:" if choose else "No task was stored. Correct the plan, or pass:"

@@ -3,24 +3,28 @@
 Each plan item has two nodes in the graph: its start and its end. Nested items wait for their parent's start,
 and the parent's end waits for them. A dependency between two parents then takes a single edge, however many
 nested items they have.
+
+An edge is stated by the author, or inferred from the layout. A cycle is broken at an inferred edge, so only
+stated edges can cause an error.
 """
 
 from __future__ import annotations
 
 import heapq
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, pairwise
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
 from tessera.plans import references
-from tessera.plans.model import Item, Plan
+from tessera.plans.model import Item, Plan, Remark
 
 _CYCLE_SHOWN_MAX: Final = 8
 _Node = tuple[int, bool]  # an item's index, and whether this is its end
+_Edges = dict[_Node, dict[_Node, bool]]  # the nodes that each node waits for, and whether that is inferred
 
 
 @dataclass(eq=False)
@@ -45,84 +49,101 @@ def steps_of(plan: Plan) -> list[PlanStep]:
     steps: list[PlanStep] = []
     joins: dict[tuple[PlanStep, ...], PlanStep] = {}
     last: dict[_Node, Sequence[PlanStep]] = {}  # the steps that must finish before a node is reached
-    for node in _in_order(plan.items, sources):
+    for node in _in_order(plan, sources):
         item, is_end = plan.items[node[0]], node[1]
         before = [last[source] for source in sources[node] if last.get(source)]
         after = before[0] if len(before) == 1 else tuple(dict.fromkeys(chain.from_iterable(before)))
         if is_end and len(before) > 1:
             implied = {earlier for step in after for earlier in step.after}
             after = tuple(step for step in after if step not in implied)
-        if len(after) > DEPENDENCIES_PER_TASK_MAX:
+        if plan.is_sequential:
+            after = steps[-1:]
+        elif len(after) > DEPENDENCIES_PER_TASK_MAX:
             after = _joined(item, after, joins, steps)
         if is_end and item.is_open:
             steps.append(PlanStep(item, after))
             after = (steps[-1],)
         last[node] = after
-    return _chained(steps) if plan.is_sequential else _without_unused_joins(steps)
+    return _without_unused_joins(steps)
 
 
-def _edges(plan: Plan) -> dict[_Node, list[_Node]]:
+def _edges(plan: Plan) -> _Edges:
     """Build the plan's dependency graph, as a map from each node to the nodes that it waits for.
 
     Each plan item has two nodes, one for its start and one for its end.
     """
     index = {item: number for number, item in enumerate(plan.items)}
-    sources: dict[_Node, list[_Node]] = defaultdict(list)
+    sources: _Edges = defaultdict(dict)
     for item, after in references.resolve(plan).items():
         start, end = (index[item], False), (index[item], True)
-        sources[start] += [(index[other], True) for other in after]
-        sources[end].append(start)
+        sources[start] = {(index[other], True): False for other in after}
+        for other in item.follows:
+            sources[start].setdefault((index[other], True), True)
+        sources[end][start] = False
         if item.parent is not None:
-            sources[start].append((index[item.parent], False))
-            sources[index[item.parent], True].append(end)
+            sources[start][index[item.parent], False] = False
+            sources[index[item.parent], True][end] = False
     return sources
 
 
-def _in_order(items: Sequence[Item], sources: dict[_Node, list[_Node]]) -> list[_Node]:
+def _in_order(plan: Plan, sources: _Edges) -> Iterator[_Node]:
     """Topologically sort the graph nodes of unfinished plan items and of everything that waits for them.
 
-    Raise `InvalidRequest` if there is a cycle.
+    Inferred edges that close a cycle are removed from `sources`. Raise `InvalidRequest` for any other cycle.
     """
     targets: dict[_Node, list[_Node]] = defaultdict(list)
     for node, earlier in sources.items():
         for source in earlier:
             targets[source].append(node)
-    nodes = [(number, True) for number, item in enumerate(items) if item.is_open]
-    pending = dict.fromkeys(nodes, 0)
+    nodes = [(number, True) for number, item in enumerate(plan.items) if item.is_open]
+    pending: _Edges = {node: {} for node in nodes}
     for node in nodes:  # the list grows
         for target in targets[node]:
             if target not in pending:
                 nodes.append(target)
-            pending[target] = pending.get(target, 0) + 1
+            pending.setdefault(target, {})[node] = sources[target][node]
 
     def rank(node: _Node) -> tuple[bool, int, _Node]:
-        item = items[node[0]]
+        item = plan.items[node[0]]
         return node[1] and item.is_open, -item.priority, node
 
     ready = sorted(rank(node) for node in nodes if not pending[node])
-    ordered = []
-    while ready:
-        ordered.append(node := heapq.heappop(ready)[2])
-        for target in targets[node]:
-            pending[target] -= 1
+    while pending:
+        if ready:
+            yield (node := heapq.heappop(ready)[2])
+            del pending[node]
+            released = [target for target in targets[node] if node in sources[target]]
+        else:
+            target, node = _edge_to_drop(plan, pending)
+            del sources[target][node]
+            released = [target]
+        for target in released:
+            del pending[target][node]
             if not pending[target]:
                 heapq.heappush(ready, rank(target))
-    if len(ordered) < len(nodes):
-        raise _cycle_error(items, sources, {node for node in nodes if pending[node]})
-    return ordered
 
 
-def _cycle_error(items: Sequence[Item], sources: dict[_Node, list[_Node]], stuck: set[_Node]) -> Exception:
+def _edge_to_drop(plan: Plan, stuck: _Edges) -> tuple[_Node, _Node]:
+    """Find a cycle, and return an edge that may be dropped. Raise `InvalidRequest` if it has none."""
     path: dict[_Node, int] = {}
-    node = min(stuck)
+    node = next(iter(stuck))
     while node not in path:
         path[node] = len(path)
-        node = next(source for source in sources[node] if source in stuck)
-    cycle = [items[number] for number in dict.fromkeys(number for number, _ in list(path)[path[node] :])]
+        node = next(iter(stuck[node]))
+    nodes = list(path)[path[node] :]
+    if inferred := [edge for edge in pairwise([*nodes, node]) if stuck[edge[0]][edge[1]]]:
+        # If a phase ends without one of its items, all other items keep their order.
+        later, earlier = min(inferred, key=lambda edge: (not plan.items[edge[0][0]].is_group, edge))
+        item = plan.items[earlier[0]]
+        plan.remarks.append(Remark(item.place, f"{item.label} waits for later work, so it runs out of turn."))
+        return later, earlier
+    if not any(is_end and plan.items[number].is_open for number, is_end in nodes):
+        return nodes[-1], node  # no task waits for itself
+    cycle = [plan.items[number] for number in dict.fromkeys(number for number, _ in nodes)]
     names = [f"{item.label} ({item.place})" for item in cycle[:_CYCLE_SHOWN_MAX]]
     if len(cycle) > len(names):
         names.append(f"{len(cycle) - len(names):,} more")
-    return InvalidRequest(
+    raise InvalidRequest(
         f"{cycle[0].place}: the dependencies form a cycle: {' -> '.join([*names, cycle[0].label])}."
         " Remove one of them"
     )
@@ -153,16 +174,3 @@ def _without_unused_joins(steps: Sequence[PlanStep]) -> list[PlanStep]:
         if not step.is_join or step in used:
             used.update((step, *step.after))
     return [step for step in steps if step in used]
-
-
-def _chained(steps: Iterable[PlanStep]) -> list[PlanStep]:
-    """Make the tasks run one at a time, by giving each the previous task as its only dependency.
-
-    `steps` must already be in dependency order. Joins (no-op tasks that bundle dependencies) are no longer
-    needed, and are dropped.
-    """
-    chained: list[PlanStep] = []
-    for step in steps:
-        if not step.is_join:
-            chained.append(PlanStep(step.item, chained[-1:]))
-    return chained

@@ -100,7 +100,7 @@ def named_sources(
     paths: dict[Item | None, str] = {None: ""}
     for item in plan.items:
         file, title = known_file or name_of(item.place.file), names.digest(_without_key(item), item.body)
-        headings = [digest_of(heading) for heading in item.headings]
+        headings = [digest_of(heading) for heading in item.id_headings or item.headings]
         section, heading = digest(*headings), "".join(headings[-1:])
         paths[item] = digest(paths[item.parent], title)
         if plan.is_excerpt and item.key is not None:  # the next export has another name and other sections

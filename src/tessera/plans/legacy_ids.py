@@ -6,20 +6,19 @@ parser. Do not fix its parsing bugs, because that would change the ids.
 
 from __future__ import annotations
 
-import hashlib
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
-from tessera.plans.identity import ID_PREFIX
+from tessera.plans import identity
 
 _ITEM: Final = re.compile(r"\s*(?:[-*+]|\d+[.)])\s+(?:\[(?P<box>[ xX-])\](?!\()\s*)?(?P<text>.*)")
 _BLOCKS: Final = {"<!--": "-->", "```": "```", "~~~": "~~~"}
 _TEXT: Final = re.compile(r"\s*[^\s#>|<].*[^\s:=*_-]\s*")
 _SETTINGS: Final = re.compile(r"(?:\s*\S+=(?:enola|tceffe)(?=\s))*\s*")  # matches the reversed line
-_PART_OF: Final = "\n\nIt is a part of: "
+PART_OF: Final = "\n\nIt is a part of: "
 _PARENT_CHARS_MAX: Final = 64 << 10  # hashing more for each part would take quadratic time
 
 
@@ -38,24 +37,15 @@ class LegacyItem:
         settings = _SETTINGS.match(first[::-1])
         return first[: len(first) - (settings.end() if settings else 0)] + newline + below
 
-    @cached_property
-    def first_line(self) -> str:
-        """The first line of `text`."""
-        return self.text.partition("\n")[0]
-
     @property
-    def outline(self) -> tuple[str, str]:
-        """The first line of this plan item and the first line of its parent item.
-
-        Used to recognize an item after its other lines have been edited.
-        """
-        return self.first_line, self.parent.first_line if self.parent else ""
+    def instructions(self) -> str:
+        """The text that earlier releases stored in the item's task."""
+        return self.text + (PART_OF + self.parent.text[:_PARENT_CHARS_MAX] if self.parent else "")
 
     @property
     def task_id(self) -> str:
         """The task id that earlier releases derived from this item."""
-        text = self.text + (_PART_OF + self.parent.text[:_PARENT_CHARS_MAX] if self.parent else "")
-        return ID_PREFIX + hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12]
+        return identity.ID_PREFIX + identity.digest(self.instructions)
 
 
 def outline_of(text: str) -> tuple[str, str]:
@@ -63,7 +53,7 @@ def outline_of(text: str) -> tuple[str, str]:
 
     `text` is the task's instructions, in the format of an earlier Tessera release.
     """
-    return text.partition("\n")[0], text.partition(_PART_OF)[2].partition("\n")[0]
+    return text.partition("\n")[0], text.partition(PART_OF)[2].partition("\n")[0]
 
 
 def items_by_line(text: str) -> dict[int, LegacyItem]:

@@ -18,7 +18,7 @@ from tessera.core.paging import all_pages
 from tessera.library import Tessera
 from tessera.plans import identity, legacy_ids, namesakes
 from tessera.plans.identity import Source
-from tessera.plans.model import Item, Plan, Remark
+from tessera.plans.model import Item, Plan
 from tessera.queue.models import TaskView
 from tessera.queue.removed_tasks import was_removed
 
@@ -99,6 +99,19 @@ def match(plan: Plan, stored: StoredTasks) -> tuple[dict[Item, str], dict[Item, 
     ), sources
 
 
+def stored_unasked(store: Tessera, plan: Plan, queue: str) -> set[Item]:
+    """Return the items that have, or once had, a task for which the user did not choose a format."""
+    stored = StoredTasks(store, queue)
+    chosen = {
+        task.task_id
+        for task in stored.from_plans
+        if (source := identity.source_in(task.brief)) and source.format
+    }
+    return {
+        item for item, task_id in match(replace(plan, remarks=[]), stored)[0].items() if task_id not in chosen
+    }
+
+
 def earlier_parts(
     plan: Plan, stored: StoredTasks, claimed: Collection[str]
 ) -> dict[Item, dict[Item, str | None]]:
@@ -154,8 +167,8 @@ def _moved(
                         found[task_id] = item
                         break
     for task_id, item in found.items():
-        text = f"{item.label} seems to have moved, and is still the task {task_id}. Reword it for a new task"
-        plan.remarks += [Remark(item.place, text, is_warning=True)] if item.is_open else []
+        if item.is_open:
+            plan.warn(item, f"seems to have moved, and is still the task {task_id}. Reword it for a new task")
     return {item: task_id for task_id, item in found.items()}
 
 
@@ -169,10 +182,8 @@ def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> st
     wanted = {(source.section, source.title) for source in missing.values()}
     shared = Counter(source.file for source in unclaimed if (source.section, source.title) in wanted)
     root = identity.repository_of(Path(next(iter(missing)).place.file).resolve()) or Path.cwd()
-    for file, count in shared.most_common():
-        if count > max(1, len(missing) / 2) and not (root / file).exists():
-            return file
-    return None
+    files = (file for file, count in shared.most_common() if count > max(1, len(missing) / 2))
+    return next((file for file in files if not (root / file).exists()), None)
 
 
 def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[Item, str]:
@@ -195,7 +206,11 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
         old = by_line.get(item.place.line)
         if old is None or items_per_line[item.place.line] > 1 or not _has_title(old.text, item):
             continue
-        task_id = old.task_id if stored.is_taken(old.task_id) else edited.get(old.outline)
+        task_id = (
+            old.task_id
+            if stored.is_taken(old.task_id)
+            else edited.get(legacy_ids.outline_of(old.instructions))
+        )
         task = stored.by_id.get(task_id or "")
         if task_id is None or (task and identity.SOURCE in task.brief):
             continue

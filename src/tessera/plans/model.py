@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 DONE: Final = "done"
 DROPPED: Final = "dropped"
 CRITERION: Final = "a criterion"
+PLACEHOLDER: Final = "a placeholder"
 WHOLE: Final = "whole"  # the format in which the whole file is one task
 
 
@@ -36,6 +37,8 @@ class Item:
     # It starts after these. A string is another item's key, or else its title. Waiting for an item includes
     # waiting for its parts, and parts wait for whatever their parent waits for.
     after: list[Item | str] = field(default_factory=list)
+    # Like `after`, but inferred from the layout. It gives way where it contradicts `after` or `parent`.
+    follows: list[Item] = field(default_factory=list)
     parent: Item | None = None  # its title and body are context for this item
     is_group: bool = False  # only context and order, such as a phase; otherwise it runs after its parts
     alone: list[str] = field(default_factory=list)
@@ -48,6 +51,9 @@ class Item:
     # For a section, or an item whose steps are its body: its lines, and the checkboxes that track it.
     spans: list[range] = field(default_factory=list)
     step_boxes: list[tuple[int, int]] = field(default_factory=list)  # each one's line and column
+    title_end: str = ""  # the start of `body`, if the title wraps onto it; not part of the task's id
+    merged_into: Item | None = None  # the item whose task includes this one
+    id_headings: tuple[str, ...] = ()  # the headings in the task's id, if they differ from `headings`
 
     @property
     def is_open(self) -> bool:
@@ -78,6 +84,7 @@ class Doubt(NamedTuple):
     cause: str
     formats: tuple[str, ...] = ()  # the other plausible readings, besides the whole file as one task
     is_about_order: bool = False  # running the tasks one at a time settles it
+    items: tuple[Item, ...] = ()  # it is settled if one of these was stored without a question
 
 
 @dataclass
@@ -98,3 +105,7 @@ class Plan:
     given_format: str | None = None
     given_encoding: str | None = None
     checkout: str = ""  # the root of the plan's repository, if the agents work on a different one
+
+    def warn(self, item: Item, text: str) -> None:
+        """Add a warning that consists of the item's title and `text`."""
+        self.remarks.append(Remark(item.place, f"{item.label} {text}", is_warning=True))

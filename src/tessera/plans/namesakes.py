@@ -15,15 +15,14 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from tessera.plans import identity, tasks
+from tessera.plans import identity, legacy_ids, tasks
 from tessera.plans.identity import Source
-from tessera.plans.model import DONE, Item, Plan, Remark
+from tessera.plans.model import DONE, Item, Plan
 
 BriefOf = Callable[[str], Mapping[str, Any] | None]  # returns the brief of the task with this `Source.id`
 
 _AFTER_BODY: Final = re.compile(r"\n\n(?:Section|Item|It is a part of): ")  # in a plan without a file
 _KEY: Final = re.compile(r"^Item: (.+)", re.MULTILINE)
-_PART_OF: Final = "\n\nIt is a part of: "
 
 
 class Traits(NamedTuple):
@@ -50,7 +49,7 @@ class Traits(NamedTuple):
     def _parse(cls, instructions: str, file: str) -> Traits:
         text = "\n" + instructions.partition("\n")[2].partition(f"\n\n{tasks.BACKGROUND}")[0]
         body = text.partition(f"\n\nPlan: {file} (")[0] if file else _AFTER_BODY.split(text)[0]
-        origin, _, parents = text[len(body) :].partition(_PART_OF)
+        origin, _, parents = text[len(body) :].partition(legacy_ids.PART_OF)
         lines = (" ".join(line.split()) for line in body.split("\n"))
         return cls("".join(_KEY.findall(origin)), "\n".join(filter(None, lines)), parents)
 
@@ -164,8 +163,8 @@ def _warn_if_doubtful(
         traits = stored[source_id]
         other = ticked.get(traits) if traits else next(iter(ticked.values()))
         if other and item.is_open and item.place < other.place:
-            text = (
-                f"{item.label} cannot be told apart from line {other.place.line}, and counts as the "
-                "earlier task. Reword it for a new task"
+            plan.warn(
+                item,
+                f"cannot be told apart from line {other.place.line}, and counts as the earlier task. "
+                "Reword it for a new task",
             )
-            plan.remarks.append(Remark(item.place, text, is_warning=True))

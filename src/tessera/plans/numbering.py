@@ -74,3 +74,16 @@ def split(title: str) -> Number | None:
     number = Number((found["label"] or found["suffix"] or "").lower(), found["value"], title[found.end() :])
     is_id = not number.label and "." in number.value
     return number if found["stop"] is not None or number.kind or is_id else None
+
+
+def parts(title: str) -> Number:
+    """Return the parts of any title. If it has no number, its label and value are empty."""
+    return split(title) or Number("", "", title)
+
+
+def position(text: str) -> float:
+    """Return the sort key for a position on a board, such as "1.5". Anything but a number sorts last."""
+    try:
+        return float(text)
+    except ValueError:
+        return float("inf")

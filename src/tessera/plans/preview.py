@@ -36,12 +36,12 @@ def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = Non
     stack = [(item, 0) for item in parts.get(None, ())]
     while stack:
         item, depth = stack.pop()
-        if item.is_group and item.after and not item.skipped and item not in parts:
+        if item.is_group and (item.after or item.follows) and not item.skipped and item not in parts:
             continue  # it only marks the end of a phase
         if not depth and item.headings != headings:
             headings = item.headings
             lines += [" > ".join(text[:_TITLE_CHARS_MAX] for text in headings) or "(no heading)"]
-        name = item.title[:_TITLE_CHARS_MAX]
+        name = (item.title + item.title_end)[:_TITLE_CHARS_MAX]
         if item.key is not None and item.key not in name:
             name = f"{item.key} {name}"
         if task := tasks.get(item):
@@ -107,18 +107,17 @@ def warnings(plan: Plan) -> list[str]:
 
 def _details(task: PlannedTask, status: Status, names: dict[str, str]) -> list[str]:
     item, after = task.item, [names[name] for name in task.request.get("depends_on", ()) if name in names]
-    details = [f"line {item.place.line}"]
-    if status is not Status.NEW:
-        details.append(status)
-    if after:
-        more = f" and {len(after) - _NAMED_MAX} more" if len(after) > _NAMED_MAX else ""
-        details.append(f"after {', '.join(after[:_NAMED_MAX])}{more}")
-    if item.priority:
-        details.append(f"priority {task.request['priority']}")
-    details += [f"alone={resource}" for resource in item.alone] + ["report=true"] * item.is_report
-    if item.effect_class is not None:
-        details.append(f"effect={item.effect_class}")
-    return details
+    more = f" and {len(after) - _NAMED_MAX} more" if len(after) > _NAMED_MAX else ""
+    details = [
+        f"line {item.place.line}",
+        "" if status is Status.NEW else status,
+        f"after {', '.join(after[:_NAMED_MAX])}{more}" if after else "",
+        f"priority {task.request['priority']}" if item.priority else "",
+        *(f"alone={resource}" for resource in item.alone),
+        "report=true" if item.is_report else "",
+        f"effect={item.effect_class}" if item.effect_class else "",
+    ]
+    return list(filter(None, details))
 
 
 def _remark(remark: Remark) -> str:

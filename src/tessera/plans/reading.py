@@ -45,7 +45,7 @@ def read(path: Path, format: str | None = None, encoding: str | None = None) -> 
 def text_of(path: Path, encoding: str | None = None) -> str:
     """Return the text of a file or a pipe. Raise `InvalidRequest` if it is too large or is not text."""
     with _reading(path):
-        return decode(_bytes_of(path, BYTES_MAX), str(path), encoding)
+        return decode(bytes_of(path), str(path), encoding)
 
 
 def parse(text: str, file: str, format: str | None = None) -> Plan:
@@ -98,7 +98,7 @@ def _read_directory(path: Path, format: str | None, encoding: str | None) -> Pla
         files += _markdown_files(completed)  # open tasks can depend on these
     texts, remaining = [], BYTES_MAX
     for file in files:
-        data = _bytes_of(file, remaining)
+        data = bytes_of(file, remaining)
         remaining -= len(data)
         texts.append((str(file), decode(data, str(file), encoding)))
     plan = markdown.read_directory(texts)
@@ -111,7 +111,8 @@ def _markdown_files(directory: Path) -> list[Path]:
     return sorted(file for file in directory.iterdir() if file.suffix.lower() == ".md" and file.is_file())
 
 
-def _bytes_of(path: Path, bytes_max: int) -> bytes:
+def bytes_of(path: Path, bytes_max: int = BYTES_MAX) -> bytes:
+    """Return the content of a file or a pipe. Raise `InvalidRequest` if it is too large."""
     with path.open("rb") as file:
         data = file.read(bytes_max + 1)
     if len(data) > bytes_max:

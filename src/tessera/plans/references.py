@@ -5,10 +5,13 @@ from __future__ import annotations
 import unicodedata
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans import vocabulary
 from tessera.plans.model import DONE, Item, Plan, Remark
+
+DEPTH_MAX: Final = 50
 
 
 def resolve(plan: Plan) -> dict[Item, list[Item]]:
@@ -22,17 +25,17 @@ def resolve(plan: Plan) -> dict[Item, list[Item]]:
     for item in reversed(plan.items):
         if item.is_open or item in unfinished:
             unfinished.update((item, item.parent))
-    resolved: dict[Item, list[Item]] = {}
+    resolved: dict[Item, list[Item]] = {item: [] for item in plan.items}
     for item in plan.items:
-        resolved[item] = []
         for reference in item.after:
             found = index.find(reference)
             if len(found) == 1:
                 if item not in ancestors(found[0]):  # a parent already waits for its parts
                     resolved[item].append(found[0])
                 if item in unfinished and found[0].skipped not in (None, DONE):
-                    text = f"does not wait for {found[0].label}, which is skipped ({found[0].skipped})"
-                    plan.remarks.append(Remark(item.place, f"{item.label} {text}", is_warning=True))
+                    plan.warn(
+                        item, f"does not wait for {found[0].label}, which is skipped ({found[0].skipped})"
+                    )
             elif item in unfinished:
                 plan.remarks.append(_unresolved(plan, item, str(reference), found))
     return resolved
@@ -45,8 +48,6 @@ def hold_dependents(plan: Plan) -> None:
     too early.
     """
     held = [item for item in plan.items if item.skipped in vocabulary.HELD]
-    if not held:
-        return
     index = Lookup(plan.items)
     parents = {item.parent for item in plan.items}
     waiting: dict[Item | None, list[Item]] = defaultdict(list)
@@ -54,9 +55,8 @@ def hold_dependents(plan: Plan) -> None:
         if item.is_group and item not in parents:
             continue  # it only marks the end of a phase
         waiting[item.parent].append(item)
-        for reference in item.after:
-            found = index.find(reference)
-            if len(found) == 1:
+        for reference in [*item.after, *item.follows]:
+            if len(found := index.find(reference)) == 1:
                 waiting[found[0]].append(item)
     for item in held:  # the list grows
         for other in waiting[item]:
@@ -75,6 +75,16 @@ def ancestors(item: Item, count_max: int = 32) -> Iterator[Item]:
             return
         item = item.parent
         yield item
+
+
+def parents_first(items: Iterable[Item]) -> list[Item]:
+    """Return the items with each parent before its first child. Raise `InvalidRequest` for a cycle."""
+    families = [[item, *ancestors(item, DEPTH_MAX + 1)] for item in items]
+    if item := next((family[0] for family in families if len(family) > DEPTH_MAX + 1), None):
+        raise InvalidRequest(
+            f"{item.place}: the parents of {item.label} form a cycle, or have more than {DEPTH_MAX} levels"
+        )
+    return list(dict.fromkeys(each for family in families for each in reversed(family)))
 
 
 class Lookup:

@@ -17,7 +17,7 @@ from tessera.core.states import ENDED_STATES
 from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
 from tessera.plans import JOIN_KIND, identity, matching
-from tessera.plans.model import Item, Plan, Remark
+from tessera.plans.model import Item, Plan
 from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
 from tessera.queue.models import TaskView
 from tessera.user_tasks.acceptance import REPORT
@@ -38,6 +38,9 @@ class Status(StrEnum):
     REPLACED = "replaced"  # the store cannot edit dependencies, locks or the effect class
     FAILED = "failed earlier"
     CANCELLED = "cancelled earlier"
+
+
+_WRITTEN: Final = (Status.NEW, Status.UPDATED, Status.REPLACED)
 
 
 @dataclass
@@ -95,11 +98,13 @@ class _Changes:
         parts = matching.earlier_parts(plan, stored, listed)
         for task in planned:
             if task.is_join or task.item not in parts:
-                self._add(task, None if task.is_join else matched.get(task.item))
+                self._add(task, matched.get(task.item))
             else:
                 self._add_in_place_of(task, matched.get(task.item), parts[task.item])
         for item in (item for item in plan.items if item.skipped):
-            self._close(item, [matched.get(item), *parts.get(item, {}).values()])
+            # An item that was stored separately keeps its task if the merged text cannot reach an agent.
+            if self.counts.statuses.get(item.merged_into or item) in (None, *_WRITTEN):
+                self._close(item, [matched.get(item), *parts.get(item, {}).values()])
         listed.update(task_id for ids in parts.values() for task_id in ids.values() if task_id)
         self.counts.unlisted = [
             task for task in stored.from_plans if task.state in _UNSTARTED and task.task_id not in listed
@@ -126,7 +131,7 @@ class _Changes:
                 self.counts.closed.add(task.task_id)
             else:
                 why = "has already started" if self._may_edit else "can be cancelled only with an admin key"
-                self._warn(item, f"is skipped ({item.skipped}), but its task {task.task_id} {why}")
+                self._plan.warn(item, f"is skipped ({item.skipped}), but its task {task.task_id} {why}")
 
     def _add_in_place_of(
         self, task: PlannedTask, stored_id: str | None, parts: dict[Item, str | None]
@@ -136,7 +141,7 @@ class _Changes:
         done = [part for part, old in latest.items() if old is None or old.state == "done"]
         unfinished = self._unfinished(parts.values())
         if stored_id is None and (len(done) == len(parts) or not self._may_replace(unfinished)):
-            self._warn(task.item, "was stored as one task for each of its steps, and stays so")
+            self._plan.warn(task.item, "was stored as one task for each of its steps, and stays so")
             self.counts.statuses[task.item] = Status.QUEUED if unfinished else Status.DONE
             last_id = unfinished[-1].task_id if unfinished else str(parts[done[-1]])
             self._register(task, last_id)
@@ -201,10 +206,10 @@ class _Changes:
         if old.state == "cancelled":
             return Status.REPLACED if old.cancel_reason in LEFT_PLAN else Status.CANCELLED
         if old.state == "dead":
-            self._warn(task.item, f"failed earlier. To retry it: tessera retry {old.task_id}")
+            self._plan.warn(task.item, f"failed earlier. To retry it: tessera retry {old.task_id}")
             return Status.FAILED
         if old.queue != self._queue:
-            self._warn(task.item, f"is already on the queue {old.queue}, and stays there")
+            self._plan.warn(task.item, f"is already on the queue {old.queue}, and stays there")
             return Status.QUEUED
         request, source = task.request, identity.source_in(old.brief)
         has_new_rules = (
@@ -217,12 +222,14 @@ class _Changes:
         if not (has_new_rules or has_new_text or request["priority"] != old.priority):
             return Status.QUEUED
         if self._has_started(old):
-            self._warn(
+            self._plan.warn(
                 task.item, f"has already started, so changes do not reach it. Add a note to {old.task_id}"
             )
             return Status.QUEUED
         if not self._may_edit:
-            self._warn(task.item, "has changed, but stays as it was stored. Only an admin key can update it")
+            self._plan.warn(
+                task.item, "has changed, but stays as it was stored. Only an admin key can update it"
+            )
             return Status.QUEUED
         if has_new_rules:
             self._cancelled[old.task_id] = REPLACED
@@ -289,6 +296,3 @@ class _Changes:
                 obsolete[task.task_id] = self._cancelled.get(task.task_id, REPLACED)
         for reason, task_ids in groupby(reversed(obsolete), obsolete.__getitem__):
             self._store.cancel_tasks(list(task_ids), reason)
-
-    def _warn(self, item: Item, text: str) -> None:
-        self._plan.remarks.append(Remark(item.place, f"{item.label} {text}", is_warning=True))

@@ -71,17 +71,14 @@ def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
 
 def _request(item: Item, source: identity.Source) -> dict[str, Any]:
     request: dict[str, Any] = {
-        "title": _shortened(item.title, TITLE_CHARS) or None,
+        "title": _shortened(item.title + item.title_end, TITLE_CHARS) or None,
         "brief": {"do": instructions(item, source.file), identity.SOURCE: msgspec.to_builtins(source)},
         "priority": max(-PRIORITY_MAX, min(item.priority, PRIORITY_MAX - 1)),
     }
     if item.is_report:
         request["brief"][REPORT] = True
-    if item.alone:
-        request["alone"] = item.alone
-    if item.effect_class is not None:
-        request["effect_class"] = item.effect_class
-    return request
+    optional = {"alone": item.alone, "effect_class": item.effect_class}
+    return request | {name: value for name, value in optional.items() if value}
 
 
 def _join_request(after: list[PlannedTask]) -> dict[str, Any]:

@@ -8,13 +8,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from itertools import product
+from itertools import product, takewhile
 from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.text_decoding import decoded, encoded_like
-from tessera.plans import identity, namesakes, reading
+from tessera.plans import identity, namesakes, reading, references
 from tessera.plans.identity import Source
 from tessera.plans.model import Item, Plan
 from tessera.plans.namesakes import BriefOf
@@ -60,7 +60,7 @@ def tick_file(path: Path, source: Source, is_task: IsTask, brief_of: BriefOf = l
     """
     if not path.is_file():
         raise InvalidRequest(f"{source.file} no longer exists")
-    before = _content(path)
+    before = reading.bytes_of(path)
     after = ticked(before, source, is_task, brief_of)
     changes = [at for at, (old, new) in enumerate(zip(before, after, strict=True)) if old != new]
     if changes:
@@ -88,11 +88,6 @@ def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], by
     raise InvalidRequest(
         f"{source.file} cannot be edited safely: re-encoding it would alter other text. Convert it to UTF-8"
     )
-
-
-def _content(path: Path) -> bytes:
-    with path.open("rb") as file:
-        return file.read(reading.BYTES_MAX + 1)
 
 
 def _find(plan: Plan, source: Source, is_task: IsTask, brief_of: BriefOf) -> Item:
@@ -137,8 +132,9 @@ def _finished_with(plan: Plan, item: Item) -> list[Item]:
     for other in reversed(plan.items):
         if other is not item and (other.is_open or open_parts[other]):
             open_parts[other.parent] += 1
-    finished, parent = [item], item.parent
-    while parent is not None and parent.is_group and parent.skipped is None and not open_parts[parent]:
-        finished.append(parent)
-        parent = parent.parent
-    return finished
+    return [
+        item,
+        *takewhile(
+            lambda each: each.is_group and not (each.skipped or open_parts[each]), references.ancestors(item)
+        ),
+    ]

@@ -32,9 +32,13 @@ _STATE_WORDS: Final = {
     DROPPED: "cancelled, canceled, dropped, rejected, declined, duplicate, invalid, obsolete, abandoned, "
     "wont do, wont fix, wontfix, will not do, not doing, not planned, cannot reproduce, skipped, deleted, "
     "removed, tombstone, archive, archived, trash, verworfen, abgebrochen, annulé, cancelado, "
-    "cancelada, отменено, 已取消",
+    "cancelada, отменено, 已取消, übersprungen, entfällt, gestrichen, omitido, omitida, saltado, descartado, "
+    "descartada, pulado, annulée, abandonné, abandonnée, ignoré, sauté, saltato, annullato, overgeslagen, "
+    "geannuleerd, pominięte, pominięto, anulowane, atlandı, пропущено, пропущен, скасовано, 已跳过, 跳过, "  # noqa: RUF001
+    "已跳過, 已放弃, 已废弃, 不做, スキップ, スキップ済み, 見送り, 건너뜀, 생략, 취소됨, ignorado",
     DEFERRED: "deferred, postponed, on hold, paused, icebox, someday, zurückgestellt, reporté, "
-    "aplazado, adiado, отложено, 暂缓, 保留",
+    "aplazado, adiado, отложено, 暂缓, 保留, "
+    "verschoben, pospuesto, rimandato, uitgesteld, 已推迟, 延期, 보류",
     BLOCKED: "blocked, blockiert, bloqué, bloqueado, заблокировано, 阻塞",
     IN_REVIEW: "review, in review, code review, in code review, under review, needs review, ready for review",
 }

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 
 import click
 
 from tessera.plans import doubts
-from tessera.plans.model import Plan
+from tessera.plans.model import Item, Plan
 
 
-def settled(plan: Plan) -> Plan:
+def settled(plan: Plan, stored: Callable[[], set[Item]]) -> Plan:
     """Return the plan, or the reading that the user chooses. Without a terminal, a doubt is an error."""
-    chosen = doubts.settled(plan, _choose if sys.stdin.isatty() and sys.stderr.isatty() else None)
+    chosen = doubts.settled(plan, _choose if sys.stdin.isatty() and sys.stderr.isatty() else None, stored)
     if chosen is not plan:
         click.echo(f"To skip this question next time, pass {doubts.flag(chosen)}", err=True)
     return chosen

@@ -78,14 +78,22 @@ def enqueue(
 ) -> None:
     """Store the open items of a plan and print their ids, or only describe them if `dry_run` is set."""
     from tessera.cli.common import plan_readings
-    from tessera.plans import preview, storing, tasks
+    from tessera.plans import matching, preview, storing, tasks
 
     if "queue" not in defaults:
         raise click.UsageError(f"{name} is a plan ({plan.format}): pass --queue to choose its queue")
-    plan = plan_readings.settled(plan)
+    plan = plan_readings.settled(plan, lambda: matching.stored_unasked(store, plan, defaults["queue"]))
     for item in plan.items:
         item.effect_class = item.effect_class or defaults.get("effect_class")
     planned = tasks.of(plan, defaults["queue"], defaults.get("kind", "task"))
+    if any(task.is_join for task in planned) and any(item.follows for item in plan.items):
+        click.echo(
+            f"warning: {name}: the tasks run one at a time, because enqueue-batch cannot wait for a phase of "
+            f"more than {DEPENDENCIES_PER_TASK_MAX} tasks. `tessera up` has no such limit",
+            err=True,
+        )
+        plan.is_sequential = True
+        planned = tasks.of(plan, defaults["queue"], defaults.get("kind", "task"))
     if join := next((task for task in planned if task.is_join), None):
         raise InvalidRequest(
             f"{join.item.place}: {join.item.label} depends on more than {DEPENDENCIES_PER_TASK_MAX} tasks, "

@@ -12,8 +12,8 @@ from tessera.cli.common import options, plan_readings
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.safe_text import visible
 from tessera.library import Tessera
-from tessera.plans import identity, preview, reading, storing, tasks
-from tessera.plans.model import Remark
+from tessera.plans import identity, matching, preview, reading, storing, tasks
+from tessera.plans.model import Item, Plan
 from tessera.swarm import config
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.git.checkout import Checkout
@@ -33,16 +33,20 @@ class PlanFile:
         *,
         sequential: bool,
         checkout: Checkout | None = None,
+        open_store: Callable[[], Tessera] | None = None,
     ) -> None:
         """Read the plan at `path`. If it is invalid, raise `InvalidRequest` with the line number.
 
         `checkout` is the repository that the agents work on. The plan may be in a different one.
+        `open_store` is called only for a doubtful plan, to find out whether it is already stored.
         """
         self._path = path
         self._queue = queue
         plan = reading.read(path, format, encoding)
         plan.is_sequential |= sequential
-        self._plan = plan_readings.settled(plan)
+        self._plan = plan_readings.settled(
+            plan, lambda: _stored(plan, queue, open_store) if open_store else set()
+        )
         self._flags = [
             *(("--format", self._plan.given_format) if self._plan.given_format else ()),
             *(("--encoding", encoding) if encoding else ()),
@@ -105,7 +109,7 @@ class PlanFile:
                         if task.last.state == "done"
                         else f"did not land. To try again: {advice.command('retry', task.last.task_id)}"
                     )
-                    self._plan.remarks.append(Remark(item.place, f"{item.label} {text}", is_warning=True))
+                    self._plan.warn(item, text)
 
 
 def surroundings(url: str) -> tuple[config.Swarm | None, str]:
@@ -118,6 +122,12 @@ def surroundings(url: str) -> tuple[config.Swarm | None, str]:
     with suppress(InvalidRequest):  # there may be no repository yet, or no commit
         url = default_store.find(Checkout(Path.cwd()), url)
     return config.read(file) if file.exists() else None, url
+
+
+def _stored(plan: Plan, queue: str, open_store: Callable[[], Tessera]) -> set[Item]:
+    with suppress(NotFound), open_store() as store:
+        return matching.stored_unasked(store, plan, queue)
+    return set()
 
 
 def _unlisted(counts: storing.Counts, advice: Advice) -> Iterator[str]:

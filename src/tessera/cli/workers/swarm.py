@@ -96,7 +96,15 @@ def up(
             "--dry-run, --sequential, --format and --encoding need a plan file, as in `tessera up tasks.md`"
         )
     advice = Advice(_store_flags(url, key_file))
-    read_plan = partial(plan_files.PlanFile, format=format, encoding=encoding, sequential=sequential)
+    read_plan = partial(
+        plan_files.PlanFile,
+        format=format,
+        encoding=encoding,
+        sequential=sequential,
+        open_store=lambda: options.opened(
+            plan_files.surroundings(url)[1], _service_key(url, key_file), makes=False, retries=1
+        ),
+    )
     if tasks is not None and dry_run:
         settings, url = plan_files.surroundings(url)
         previewed = read_plan(tasks, settings.queues[0] if settings else config.DEFAULT_QUEUE)

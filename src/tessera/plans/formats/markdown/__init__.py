@@ -9,7 +9,6 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans.formats.markdown import (
-    background,
     backlog,
     bullets,
     checklist,
@@ -18,8 +17,8 @@ from tessera.plans.formats.markdown import (
     items,
     kiro,
     lines,
-    openspec,
-    ralph,
+    plausibility,
+    prose,
     sections,
     spec_kit,
     steps,
@@ -38,10 +37,10 @@ __all__ = ["FORMATS", "read", "read_directory"]
 _READERS: Final[dict[str, Callable[[Document], Plan]]] = {
     module.NAME: module.read
     for module in (
-        *(backlog, spec_kit, kiro, steps, openspec, ralph, checklist),
+        *(backlog, spec_kit, kiro, steps, checklist),
         *(sections, todos, elements, tables, lines, bullets, whole),
     )
-}
+} | {checklist.OPENSPEC: checklist.read, checklist.RALPH: checklist.read_with_priorities}
 FORMATS: Final = tuple(_READERS)
 _SELF_CONTAINED: Final = (backlog.NAME, whole.NAME)  # the task is the whole file
 _WITHOUT_BACKGROUND: Final = (*_SELF_CONTAINED, spec_kit.NAME, lines.NAME)
@@ -62,11 +61,9 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
     plan = _READERS[name](part)
     plan.format = chosen
     plan.remarks += document.remarks if name not in _SELF_CONTAINED else ()
-    if format is None:
-        plan.doubts = document.doubts
     plan.remarks += (Remark(doubt.place, doubt.cause, format is not None) for doubt in document.doubts)
     if name not in _WITHOUT_BACKGROUND:
-        background.attach(document, plan.items)
+        prose.attach_background(document, plan.items)
     if any(item.spans for item in plan.items):
         plan.list_items = _list_items(replace(document, remarks=[], doubts=[]))
     hold_dependents(plan)
@@ -75,14 +72,16 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
         plan.unordered_steps = _unordered_steps(document, plan)
     else:
         plan.is_sequential = document.is_sequential
-    plan.remarks.sort(key=lambda remark: remark.place.line)
+    if format is None:
+        plan.doubts = [*plausibility.doubts(document, plan), *document.doubts]
+    plan.remarks = sorted(dict.fromkeys(plan.remarks), key=lambda remark: remark.place.line)
     return plan
 
 
 def _list_items(document: Document) -> list[Item]:
     """Return an item for each checkbox, or else for each row, line or bullet."""
     name = detection.list_format(document)
-    if name in (openspec.NAME, ralph.NAME, checklist.NAME):
+    if name in (checklist.OPENSPEC, checklist.RALPH, checklist.NAME):
         return items.finish(document, items.of_boxes(document))
     return _READERS[name](document).items if name else []
 
@@ -99,4 +98,6 @@ def _unordered_steps(document: Document, plan: Plan) -> Place | None:
         for item in plan.items
         if item.is_open and (item.place in numbered or _NUMBERED.match(item.title))
     ]
-    return found[0].place if len(found) > 1 and not any(item.after for item in found) else None
+    return (
+        found[0].place if len(found) > 1 and not any(item.after or item.follows for item in found) else None
+    )

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import math
 import re
 from pathlib import PurePath
 from typing import Any, Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.plans import references, settings
+from tessera.plans import numbering, references, settings
 from tessera.plans.formats.markdown import front_matter, marks
 from tessera.plans.formats.markdown.document import Document, split_lines
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
@@ -60,7 +59,7 @@ def _is_task(lines: list[str]) -> bool:
 def _plan(files: list[tuple[str, list[str]]]) -> Plan:
     plan = Plan(NAME, is_excerpt=True)
     found = [_task(name, lines, plan.remarks) for name, lines in files]
-    found.sort(key=lambda task: _ordinal(task[1]))
+    found.sort(key=lambda task: numbering.position(front_matter.text(task[1], "ordinal")))
     # Ids are compared by number, because files keep referring to "task-7" after the prefix changes.
     by_id = {_number(item.key or ""): item for item, _ in sorted(found, key=lambda task: not task[0].skipped)}
     for item, fields in found:
@@ -73,13 +72,7 @@ def _plan(files: list[tuple[str, list[str]]]) -> Plan:
                 item.parent = parent
             elif parent and parent is not item:
                 parent.after.append(item)
-    ordered: dict[Item, None] = {}
-    for item, _ in found:
-        family = [item]
-        while family[-1].parent:
-            family.append(family[-1].parent)
-        ordered |= dict.fromkeys(reversed(family))
-    plan.items = list(ordered)
+    plan.items = references.parents_first(item for item, _ in found)
     return plan
 
 
@@ -106,13 +99,6 @@ def _number(key: str) -> str:
     """Return an id without its prefix and leading zeros, such as "7.1" for "TASK-007.01"."""
     prefix = "draft" if key.lower().startswith("draft") else ""
     return prefix + ".".join(part.lstrip("0") for part in re.findall(r"\d+", key)) or key
-
-
-def _ordinal(fields: dict[str, Any]) -> float:
-    try:
-        return float(front_matter.text(fields, "ordinal"))
-    except ValueError:
-        return math.inf
 
 
 def _natural(name: str) -> str:

@@ -1,4 +1,7 @@
-"""Checklists, such as a TODO.md or a roadmap. Only checkboxes are tasks."""
+"""Checklists, such as a TODO.md or a roadmap. Only checkboxes are tasks.
+
+OpenSpec's `tasks.md` and the `fix_plan.md` of the Ralph agent loop are checklists too.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ from tessera.plans.formats.markdown import (
     items,
     lines,
     marks,
+    parts,
     phases,
     prose,
     sections,
@@ -18,11 +22,12 @@ from tessera.plans.formats.markdown import (
     tables,
 )
 from tessera.plans.formats.markdown.document import Document, Entry, Section
-from tessera.plans.formats.markdown.headings import Role
-from tessera.plans.model import CRITERION, DONE, Item, Plan
+from tessera.plans.model import CRITERION, DONE, PLACEHOLDER, Item, Plan
 from tessera.plans.numbering import Kind
 
 NAME: Final = "checklist"
+OPENSPEC: Final = "openspec"
+RALPH: Final = "ralph-fix-plan"
 _UNNUMBERED_TASK: Final = re.compile(r"[*_]{0,2}Task[*_]{0,2}:")
 
 
@@ -47,13 +52,36 @@ def read(document: Document) -> Plan:
     tables.report_ignored(document)
     if _has_plain_lines(document):
         line = next(section.prose[0] for section in document.sections if section.prose)
-        document.remark(line, "Lines without a checkbox are not tasks in this file.", is_warning=True)
+        document.warn(line, "Lines without a checkbox are not tasks in this file.")
     prose.attach_to_lone_items(document, found)
     _skip_criteria(document, found)
     placed = _place_summaries(document, found)
-    plan = Plan(NAME, items.finish(document, found))
-    plan.is_sequential = _is_ordered(document, found)
-    plan.items += phases.order(document, plan.items, placed)
+    listed = items.finish(document, found)
+    parts.merge(document, found)
+    return Plan(
+        NAME, listed + phases.order(document, listed, placed), is_sequential=_is_ordered(document, found)
+    )
+
+
+def variant(document: Document) -> str:
+    """Return the name of a checklist's format. OpenSpec numbers the checkboxes under `## 2.` as `2.1`."""
+    numbers = ((re.match(r"(\d+\.)\d", box.text), box.section.title) for box in document.boxes)
+    if 2 * sum(title.startswith(number[1]) for number, title in numbers if number) > len(document.boxes):
+        return OPENSPEC
+    names = map(marks.words, (document.file, *(section.title for section in document.sections)))
+    return RALPH if any("fix plan" in name or name == "high priority" for name in names) else NAME
+
+
+def read_with_priorities(document: Document) -> Plan:
+    """Read a checklist, taking priorities from headings such as "High Priority"."""
+    plan = read(document)
+    priorities = {
+        title: marks.priority(title)
+        for title in {title for item in plan.items for title in item.headings}
+        if "priority" in title.lower() or marks.words(title).startswith(("critical", "urgent", "p0", "p1"))
+    }
+    for item in plan.items:
+        item.priority = next((priorities[title] for title in item.headings[::-1] if title in priorities), 0)
     return plan
 
 
@@ -84,16 +112,17 @@ def _is_ordered(document: Document, found: dict[Entry, Item]) -> bool:
 
 def _skip_criteria(document: Document, found: dict[Entry, Item]) -> None:
     """Skip checkboxes such as acceptance criteria, unless the file has no others."""
-    is_design = headings.is_design(document) and not headings.is_list(document)
-    roles = (Role.CRITERIA, Role.CHECKS) if is_design else (Role.CRITERIA,)
+    roles = headings.criteria_roles(document)
     criteria = [
         item
         for entry, item in found.items()
-        if next(headings.roles_above(entry), None) in roles and not numbering.split(entry.text)
+        if headings.role_above(entry) in roles and not numbering.split(entry.text)
     ]
     if len(criteria) < len(found) and (unticked := [item for item in criteria if item.is_open]):
-        text = f"Criteria are background for the tasks ({len(unticked)}, from here). Move one to run it."
-        document.remark(unticked[0].place.line - 1, text, is_warning=True)
+        document.warn(
+            unticked[0].place.line - 1,
+            f"Criteria are background for the tasks ({len(unticked)}, from here). Move one to run it.",
+        )
         for item in unticked:
             item.skipped = CRITERION
 
@@ -107,18 +136,20 @@ def _place_summaries(document: Document, found: dict[Entry, Item]) -> dict[Item,
     summaries, placed = sections.tracking_boxes(document, named), {}
     is_tracked = headings.has_tracker(document)
     for section in named:
-        tasks = [
-            found[box] for box in series.boxes_in(document, section) if box in found and series.is_work(box)
+        boxes = [
+            box
+            for box in series.boxes_in(document, section)
+            if box in found and found[box].skipped not in (CRITERION, PLACEHOLDER)
         ]
+        has_tasks = any(map(series.is_work, boxes))
         own = [found[box] for box in summaries.get(section, ()) if box in found]
-        for item in tasks if own and all(item.skipped == DONE for item in own) else ():
-            item.skipped = item.skipped or DONE
+        for box in boxes if own and all(item.skipped == DONE for item in own) else ():
+            found[box].skipped = found[box].skipped or DONE
         for item in own:
             placed[item] = section
-            item.skipped = item.skipped or ("its section lists the tasks" if tasks else None)
-        if not (tasks or own or is_tracked or sections.stated(document, section)):
-            text = f"'{section.title[:60]}' has no checkbox, so it does not run."
-            document.remark(section.line, text, is_warning=True)
+            item.skipped = item.skipped or ("its section lists the tasks" if has_tasks else None)
+        if not (boxes or own or is_tracked or sections.stated(document, section)):
+            document.warn(section.line, f"'{section.title[:60]}' has no checkbox, so it does not run.")
     return placed
 
 

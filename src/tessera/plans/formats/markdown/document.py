@@ -10,9 +10,9 @@ from functools import cached_property
 from tessera.plans.model import Doubt, Place, Remark
 
 
-def words(text: str) -> str:
-    """Return a text's words in lower case, without punctuation, emphasis or emoji."""
-    return " ".join(re.findall(r"[^\W_]+", text.lower()))
+def words(text: str, *, asides: bool = True) -> str:
+    """Return a text's words in lower case, without punctuation or emoji. `asides` are in parentheses."""
+    return " ".join(re.findall(r"[^\W_]+", (text if asides else re.sub(r"\([^()]*\)", "", text)).lower()))
 
 
 def split_lines(text: str) -> list[str]:
@@ -131,6 +131,10 @@ class Document:
     def remark(self, line: int, text: str, *, is_warning: bool = False) -> None:
         """Record a note for the user about something on `line` that was ignored or guessed."""
         self.remarks.append(Remark(self.place(line), text, is_warning))
+
+    def warn(self, line: int, text: str) -> None:
+        """Record a possible misreading of `line`, which is shown even without `--dry-run`."""
+        self.remark(line, text, is_warning=True)
 
     def text(self, lines: list[int], indent: int = 0) -> str:
         """Return the text of the lines with the given indexes, in file order.

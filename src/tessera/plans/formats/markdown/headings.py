@@ -23,6 +23,7 @@ class Role(Enum):
     WORK = auto()
 
 
+EXPLAINING: Final = (Role.BACKGROUND, Role.CRITERIA)
 # The first role that matches the whole heading is used.
 _PATTERNS: Final = {
     Role.CRITERIA: r"(?:\w+ ){0,2}(?:criteria|kriterien|acceptance|success metrics)"
@@ -50,19 +51,16 @@ _PATTERNS: Final = {
     r"implementa\w+|umsetzung|реализация|кроки .*|"
     r".{0,4}(?:步骤|任务|任务分解|路线图|计划|手順|タスク|実装|단계|작업|태스크)",
 }
-_COMPILED: Final = {role: re.compile(pattern) for role, pattern in _PATTERNS.items()}
 _LIST: Final = re.compile(r"\b(?:to ?dos?|road ?map|backlog|fix plan)\b")
-_ASIDE: Final = re.compile(r"\([^()]*\)")
 
 
 @lru_cache(maxsize=256)
 def role_of(title: str) -> Role | None:
     """Return the purpose that a heading or label states, or None. "Phase 4: Testing" states none."""
-    number = numbering.split(title)
-    if number and number.label:
+    if (number := numbering.parts(title)).label:
         return None
-    name = words(_ASIDE.sub("", number.rest if number else title))
-    return next((role for role, pattern in _COMPILED.items() if pattern.fullmatch(name)), None)
+    name = words(number.rest, asides=False)
+    return next((role for role, pattern in _PATTERNS.items() if re.fullmatch(pattern, name)), None)
 
 
 def roles_above(entry: Entry) -> Iterator[Role]:
@@ -72,15 +70,25 @@ def roles_above(entry: Entry) -> Iterator[Role]:
     return filter(None, map(role_of, filter(None, titles)))
 
 
+def role_above(entry: Entry) -> Role | None:
+    """Return the innermost role above a list item, or None."""
+    return next(roles_above(entry), None)
+
+
+def criteria_roles(document: Document) -> set[Role]:
+    """Return the roles of the sections whose checkboxes are not tasks in this file."""
+    return {Role.CRITERIA, Role.CHECKS} if is_design(document) and not is_list(document) else {Role.CRITERIA}
+
+
 def is_criterion(entry: Entry) -> bool:
     """Return True if a list item says how to verify work, as opposed to describing it."""
-    return next(roles_above(entry), None) in (Role.CRITERIA, Role.CHECKS)
+    return role_above(entry) in (Role.CRITERIA, Role.CHECKS)
 
 
 def is_design(document: Document) -> bool:
     """Return True if the file explains one change, with headings such as "Context" and "Risks"."""
     roles = [role_of(section.title) for section in document.sections if section.level > 1]
-    explaining = roles.count(Role.BACKGROUND) + roles.count(Role.CRITERIA)
+    explaining = sum(role in EXPLAINING for role in roles)
     return explaining + (Role.CHECKS in roles) + bool(document.code) > 1
 
 

@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Collection
-from functools import lru_cache
+from collections.abc import Callable, Collection, Iterator
 from itertools import pairwise
 from typing import Final
 
 from tessera.plans import settings
 from tessera.plans.formats.markdown import marks, references
-from tessera.plans.formats.markdown.document import Document, Entry
-from tessera.plans.model import DONE, DROPPED, Item
+from tessera.plans.formats.markdown.document import Document, Entry, Section
+from tessera.plans.model import DONE, DROPPED, PLACEHOLDER, Item
 from tessera.plans.vocabulary import DEFERRED
 
 _WORD: Final = re.compile(r"\w")
-_of_heading: Final = lru_cache(maxsize=64)(marks.of_heading)
+_PLACEHOLDER: Final = re.compile(
+    r"[\W\d_]*+(?:PLAN\.md\W++)?(?:TB[ADC]|to be (?:determined|defined|planned)|待定|未定)"
+    r"[*_\] ]*+(?:\([^()]*\)|[-\u2013\u2014] run .*)?[\W_]*+",
+    re.I,
+)
+_WRAP_COLUMN_MIN: Final = 60
+_NEW_BLOCK: Final = re.compile(r"[|>#<]|[*_]*+\w[\w ]{0,20}[*_]*+:(?!//)")
+_OPEN_END: Final = re.compile(r"(?:,| (?:an?|the|and|or|of|to|for|with|from|in|on|that))$")
 
 
 def of_boxes(
@@ -44,10 +50,10 @@ def of_boxes(
         item.is_group = entry.mark is None
         if entry.mark is not None:
             item.skipped = _why_skipped(document, entry, item, of_box(entry.mark))
-        elif _of_heading(item.title) == DROPPED or marks.is_struck(item.title):
+        elif marks.is_struck(item.title):
             item.skipped = DROPPED
-        elif _of_heading(item.title) == DEFERRED:
-            item.skipped = DEFERRED
+        elif (state := marks.of_heading(item.title)) in (DROPPED, DEFERRED):
+            item.skipped = state
     for step, owner in owners.items():
         if step.mark is not None:
             items[owner].spans.append(span_of(step))
@@ -85,12 +91,43 @@ def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Ite
         )
         if not _WORD.search(title + body):
             items[entry].skipped = "empty"
+        elif not body and _PLACEHOLDER.fullmatch(title):
+            items[entry].skipped = PLACEHOLDER
+        elif title == settings.stripped(entry.text):
+            items[entry].title_end = "".join(_wrapped_lines(document, entry))
     return items
+
+
+def is_wrapped(above: str, text: str) -> bool:
+    """Return True if the stripped line `text` seems to continue the sentence in the line above it."""
+    if above.rstrip().endswith((*".!?:。", "**")) or _NEW_BLOCK.match(text):
+        return False
+    return text[:1].islower() or len(above.encode()) >= _WRAP_COLUMN_MIN or bool(_OPEN_END.search(above))
+
+
+def _wrapped_lines(document: Document, entry: Entry) -> Iterator[str]:
+    """Yield the lines that finish the sentence in a list entry's first line, each after a space."""
+    for expected, at in enumerate(entry.lines, entry.line + 1):
+        text = document.lines[at].strip()
+        if at != expected or at in document.code or not is_wrapped(document.lines[at - 1], text):
+            return
+        yield f" {text}"
+
+
+def of_section(document: Document, section: Section, lines: list[int], *, is_group: bool) -> Item:
+    """Return an item that is named after a section, with the given lines as its body."""
+    return Item(
+        document.place(section.line),
+        section.title,
+        body=document.text(lines),
+        headings=section.path[:-1],
+        is_group=is_group,
+    )
 
 
 def under_heading(item: Item) -> str | None:
     """Return the reason to skip `item` because of a heading above it, such as "Done", or None."""
-    return next(filter(None, map(_of_heading, item.headings)), None)
+    return next(filter(None, map(marks.of_heading, item.headings)), None)
 
 
 def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
@@ -106,8 +143,10 @@ def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
             item.skipped = item.skipped or DROPPED
         document.remarks += settings.take(item)
         if item.is_group and (item.alone or item.effect_class):
-            text = "alone= and effect= have no effect on a group. Put them on each of its items."
-            document.remark(item.place.line - 1, text, is_warning=True)
+            document.warn(
+                item.place.line - 1,
+                "alone= and effect= have no effect on a group. Put them on each of its items.",
+            )
     explicit = {item.key for item in found}
     for item, key in zip(found, keys, strict=True):
         if item.key is None and counts[key] == 1 and key not in explicit:
@@ -125,7 +164,7 @@ def _why_skipped(document: Document, entry: Entry, item: Item, by_box: str | Non
     if reason:
         cause = f"its checkbox is [{entry.mark}]" if by_box else f"its text or heading marks it as {reason}"
         advice = "Change it to [ ]" if by_box else "Remove that mark or move the item"
-        document.remark(entry.line, f"Skipped because {cause}. {advice} to run it.", is_warning=True)
+        document.warn(entry.line, f"Skipped because {cause}. {advice} to run it.")
     return reason or ("optional" if entry.is_optional else None)
 
 
@@ -139,8 +178,11 @@ def report_ignored(document: Document, chosen: Collection[Entry], *, has_notes: 
     top = [entry for entry in document.entries if entry.parent is None and (entry.text or entry.lines)]
     ignored = [entry for entry in top if entry not in chosen]
     if ignored:
-        text = f"Only checkboxes are tasks in this file. Plain bullets ignored: {len(ignored)}."
-        document.remark(ignored[0].line, text, is_warning=not has_notes and len(ignored) > len(chosen))
+        document.remark(
+            ignored[0].line,
+            f"Only checkboxes are tasks in this file. Plain bullets ignored: {len(ignored)}.",
+            is_warning=not has_notes and len(ignored) > len(chosen),
+        )
     mixed: dict[Entry, None] = {}
     for above, below in pairwise(top):
         box, plain = (above, below) if above in chosen else (below, above)
@@ -148,5 +190,7 @@ def report_ignored(document: Document, chosen: Collection[Entry], *, has_notes: 
         if is_adjacent and box.mark is not None and plain not in chosen and above.label == below.label:
             mixed[plain] = None
     if mixed:
-        text = f"Bullets next to checkboxes are ignored ({len(mixed)}, from here). Add [ ] to run them."
-        document.remark(next(iter(mixed)).line, text, is_warning=True)
+        document.warn(
+            next(iter(mixed)).line,
+            f"Bullets next to checkboxes are ignored ({len(mixed)}, from here). Add [ ] to run them.",
+        )

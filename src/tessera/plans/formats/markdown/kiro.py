@@ -48,8 +48,9 @@ def read(document: Document) -> Plan:
             item.skipped = item.skipped or item.parent.skipped
     for entry, item in found.items():
         if entry.mark in _UNFINISHED and not item.skipped and not item.is_group:
-            text = (
-                f"[{entry.mark}] means started or queued in Kiro, so this task will run. Tick it to skip it."
+            document.remark(
+                entry.line,
+                f"[{entry.mark}] means started or queued in Kiro, so this task will run. Tick it to skip it.",
+                is_warning=entry.mark == "-",
             )
-            document.remark(entry.line, text, is_warning=entry.mark == "-")
     return Plan(NAME, items.finish(document, found), is_sequential=True)

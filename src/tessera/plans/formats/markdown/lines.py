@@ -10,7 +10,8 @@ from tessera.plans.formats.markdown.document import Document, Entry, Section
 from tessera.plans.model import Item, Plan
 
 NAME: Final = "lines"
-_WORD: Final = re.compile(r"[^\W_]")
+LABEL: Final = "a label"
+_LABEL: Final = re.compile(r"(?:\S++ ){0,2}\S{0,30}[:\uff1a][*_]*+")
 _COMMENT: Final = re.compile(r"#(?!\d)")  # "#12 Fix the build" is a task
 _BULLET: Final = re.compile(r"^[-*+•] +")
 _PROSE: Final = re.compile(r"^(?:\*\*|[>!<|\[])|[a-z]{2}[.!?] [A-Z]|[:,]$")
@@ -35,7 +36,7 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return a plan with one task for each line, except headings and comments.
+    """Return a plan with one task for each line, except headings, labels and comments.
 
     A bullet below a line is not a task, but is added to that line's description.
     """
@@ -50,27 +51,27 @@ def read(document: Document) -> Plan:
         text = document.lines[index].strip()
         if index in sections and _is_heading(document, sections[index]):
             section, last = sections[index], None
-        elif index in document.comments or not _WORD.search(text) or _COMMENT.match(text):
+        elif index in document.comments or not marks.words(text) or _COMMENT.match(text):
             continue
         elif last and index in bullets:
             details.setdefault(last, []).append(index)
         else:
-            if last and _is_wrapped(document.lines[index - 1], text):
-                warning = (
-                    "This line is a separate task, but looks like a continuation. If it is, join the lines."
-                )
-                document.remark(index, warning, is_warning=True)
             last = Item(document.place(index), _BULLET.sub("", text), headings=section.path)
             last.skipped = marks.of_text(text) or items.under_heading(last)
+            if _LABEL.fullmatch(text):
+                last.skipped = LABEL
             if box := boxes.get(index):
                 last.title, last.box, last.skipped = box.text, box.box, marks.of_box(box.mark or "")
             found[Entry(index, 0, "", text, section)] = last
     for item, lines in details.items():
         item.body = document.text(lines)
+        if item.skipped == LABEL:  # with its details, it describes work
+            item.skipped = marks.of_text(item.title) or items.under_heading(item)
         document.remark(lines[0], "Bullets are read as details of the line above them.")
     if found and document.is_markdown and len(sections) > 1:
-        text = "This file has no list, so every line except headings is a task."
-        document.remark(next(iter(found)).line, text, is_warning=True)
+        document.warn(
+            next(iter(found)).line, "This file has no list, so every line except headings is a task."
+        )
     return Plan(NAME, items.finish(document, found))
 
 
@@ -87,7 +88,3 @@ def _is_heading(document: Document, section: Section) -> bool:
     if is_heading:
         document.remark(section.line, "This line is underlined, so it is read as a heading.")
     return is_heading
-
-
-def _is_wrapped(above: str, text: str) -> bool:
-    return above[:1].isupper() and text[0].islower() and text.endswith((".", ","))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Final
 
 from tessera.plans import vocabulary
@@ -24,9 +25,11 @@ _EXCLUDED: Final = (
 )
 _NOUNS: Final = "tasks|items|work|features|issues|ideas|proposals|alternatives|approaches"
 _SUFFIX: Final = rf"(?: (?:{_NOUNS}|recently|today|so far|for now))?(?: v?\d[\d ]*)?"
-_DONE_HEADING: Final = re.compile(rf"(?:\d+ )*(?:recently |already |what s )?(?:{_FINISHED}){_SUFFIX}")
-_DROPPED_HEADING: Final = re.compile(rf"(?:\d+ )*(?:{_ABANDONED}|{_EXCLUDED}){_SUFFIX}")
-_DEFERRED_HEADING: Final = re.compile(rf"(?:\d+ )*(?:deferred|postponed|on hold|paused){_SUFFIX}")
+_HEADINGS: Final = {
+    DONE: re.compile(rf"(?:\d+ )*(?:recently |already |what s )?(?:{_FINISHED}){_SUFFIX}"),
+    DROPPED: re.compile(rf"(?:\d+ )*(?:{_ABANDONED}|{_EXCLUDED}){_SUFFIX}"),
+    vocabulary.DEFERRED: re.compile(rf"(?:\d+ )*(?:deferred|postponed|on hold|paused){_SUFFIX}"),
+}
 _NOT_STATES: Final = ("review", "code review", "removed", "deleted", "invalid")  # these can name work to do
 _REMARK: Final = re.compile(r"[(:;,.\u2013\u2014]| - | (?:in|on|to|by) ")  # starts a note after a status
 _DONE_TAG: Final = re.compile(
@@ -34,8 +37,8 @@ _DONE_TAG: Final = re.compile(
     r"(?i:done:|\[x\] |[(\[]done[)\]]))|"
     rf"(?:[{_TICKS}]\ufe0f?|[-:*\u2013\u2014] ?DONE|(?i:[(\[](?:done|completed)[)\]]| \[x\]))(?:\*\*)?$"
 )
+_FULL_WIDTH: Final = str.maketrans("\uff0c\uff1a\uff1b【】", ",,,[]")
 _STRUCK: Final = re.compile(r"(?:\*\*)?(?:T?[\d.]++ )?~~[^~]++~~(?:\*\*)?\s*+(?:$|[^\w\s`]|[A-Z]{4})")
-_ASIDE: Final = re.compile(r"\([^()]*\)")
 
 
 def of_box(mark: str) -> str | None:
@@ -55,23 +58,20 @@ def is_struck(text: str) -> bool:
 
 def of_text(text: str) -> str | None:
     """Return the reason to skip an item whose title is struck through or has a tag such as "✅", or None."""
+    text = text.translate(_FULL_WIDTH)
     state = DONE if _DONE_TAG.search(text) else DROPPED if is_struck(text) else vocabulary.split_tag(text)[1]
     return None if state == vocabulary.OPEN else state
 
 
+@lru_cache(maxsize=64)
 def of_heading(title: str) -> str | None:
     """Return the reason to skip the items under a heading, such as `DONE` for "Done".
 
     Return None for an ordinary heading.
     """
-    name = words(_ASIDE.sub("", title))
-    if _DONE_HEADING.fullmatch(name):
-        return DONE
-    if _DROPPED_HEADING.fullmatch(name):
-        return DROPPED
-    if _DEFERRED_HEADING.fullmatch(name):
-        return vocabulary.DEFERRED
-    state = None if name in _NOT_STATES else vocabulary.state_of(name)
+    name = words(title, asides=False)
+    known = None if name in _NOT_STATES else vocabulary.state_of(name)
+    state = next((state for state, pattern in _HEADINGS.items() if pattern.fullmatch(name)), known)
     if state is None and (state := vocabulary.split_tag(title)[1]) == DONE:
         return None  # an open checkbox in a finished phase is left-over work
     return None if state == vocabulary.OPEN else state

@@ -180,8 +180,10 @@ class _Builder:
         kind = "code block" if is_code else "comment"
         hidden = sum(bool(_LOOSE_BOX.match(line)) for line in content)
         if not is_closed and (hidden or not self.open):
-            text = f"This {kind} is never closed, so no tasks are read up to line {span.stop}. Close it."
-            document.remark(span.start, text, is_warning=True)
+            document.warn(
+                span.start,
+                f"This {kind} is never closed, so no tasks are read up to line {span.stop}. Close it.",
+            )
         elif hidden:
             # A fence that was meant to close a block opens one if an inner block closed the outer.
             is_suspect = is_code and any(line.startswith(token.markup) for line in content)

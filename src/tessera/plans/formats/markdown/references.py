@@ -52,13 +52,11 @@ class Index:
         self._keys = set(counts)
         self._shapes = {_DIGITS.sub("0", key) for key in counts if key}
         self._positions = {item.key: at for at, item in enumerate(self._keyed) if counts[item.key] == 1}
-        numbers = {item: numbering.split(item.title) for item in items}
-        titles = [(words(number.rest if number else item.title), item) for item, number in numbers.items()]
+        numbers = {item: numbering.parts(item.title) for item in items}
+        titles = [(words(number.rest), item) for item, number in numbers.items()]
         counts = Counter(title for title, _ in titles)
         self._titles = {title: item for title, item in titles if title and counts[title] == 1}
-        labels = {
-            number.label for number in numbers.values() if number and number.kind and len(number.label) > 1
-        }
+        labels = {number.label for number in numbers.values() if number.kind and len(number.label) > 1}
         self._separator = re.compile(_SEPARATOR.format(labels="|".join(sorted(labels - {"us"} | {"task"}))))
 
     def titled(self, text: str) -> list[Item]:
@@ -126,11 +124,11 @@ def link(document: Document, items: Sequence[Item]) -> None:
                 )
                 document.doubts.append(Doubt(item.place, cause, is_about_order=True))
             elif unknown and (is_in_title or _RANGE.fullmatch(unknown[0])):
-                warning = (
+                document.warn(
+                    item.place.line - 1,
                     f"The dependency on '{', '.join(unknown)}' is ignored: no single item has this id. "
-                    "To wait for an item, give it id=NAME and add after=NAME here."
+                    "To wait for an item, give it id=NAME and add after=NAME here.",
                 )
-                document.remark(item.place.line - 1, warning, is_warning=True)
 
 
 def _named(text: str, phrase: re.Match[str], index: Index) -> list[Item | str]:
@@ -138,6 +136,5 @@ def _named(text: str, phrase: re.Match[str], index: Index) -> list[Item | str]:
     name = _NAME_END.split(text[phrase.end() : phrase.end() + 300], 1)[0].strip()
     if named := list(index.listed(text, phrase.end())) or list(index.titled(name)):
         return named
-    number = numbering.split(name)
-    is_ordered = number is not None and number.kind is numbering.Kind.PHASE  # phases run in order anyway
+    is_ordered = numbering.parts(name).kind is numbering.Kind.PHASE  # phases run in order anyway
     return [name[:40]] if phrase["verb"] and not is_ordered and not _NOTHING.match(name) else []

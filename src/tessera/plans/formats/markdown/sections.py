@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import cache
 from typing import Final
 
@@ -27,8 +27,7 @@ def read(document: Document) -> Plan:
     state_of = cache(lambda section: stated(document, section))
     made: dict[Entry, Item] = {}
     for section in units:
-        item = Item(document.place(section.line), section.title, headings=section.path[:-1])
-        item.body = document.text(list(range(section.line + 1, section.end)))
+        item = items.of_section(document, section, list(range(section.line + 1, section.end)), is_group=False)
         own, outside = _deciding(series.boxes_in(document, section)), trackers.get(section, [])
         above = (state_of(each) for each in section.lineage)
         item.skipped = (
@@ -36,7 +35,9 @@ def read(document: Document) -> Plan:
         )
         item.spans = [range(section.line + 1, section.end + 1), *(items.span_of(box) for box in outside)]
         item.step_boxes = [(box.line + 1, box.box) for box in own + outside if box.box and not box.mark]
-        made[Entry(section.line, 0, f"{series.number_of(section).value}.", section.title, section)] = item
+        made[Entry(section.line, 0, f"{numbering.parts(section.title).value}.", section.title, section)] = (
+            item
+        )
     _report_neighbours(document, units)
     return Plan(NAME, items.finish(document, made), is_sequential=True)
 
@@ -44,11 +45,15 @@ def read(document: Document) -> Plan:
 def tracking_boxes(document: Document, sections: Sequence[Section]) -> dict[Section, list[Entry]]:
     """Find the checkboxes that stand for one of `sections`, such as "Phase 2" in a summary of the plan."""
     named = _by_name(sections)
-    inside = {box for section in sections for box in series.boxes_in(document, section)}
+    labels = {section: numbering.parts(section.title).label for section in sections}
     found: dict[Section, list[Entry]] = defaultdict(list)
     for box in document.boxes:
-        if box not in inside and not headings.is_criterion(box) and (section := _named(named, box.text)):
-            found[section].append(box)
+        if not headings.is_criterion(box) and (section := _named(named, box.text)):
+            around = {labels[each] for each in box.section.lineage if each in labels}
+            # A release or a milestone may list its phases. In other sections, the checkboxes are steps.
+            is_phase = numbering.parts(section.title).kind is numbering.Kind.PHASE
+            if not around or (is_phase and labels[section] not in around):
+                found[section].append(box)
     return found
 
 
@@ -63,11 +68,10 @@ def stated(document: Document, section: Section) -> str | None:
     if section.level and not section.is_title:
         title, box = settings.stripped(section.title), _BOX.match(section.title)
         is_ticked = box[1] != " " if box else "✅" in title and vocabulary.split_tag(title)[1] is None
-        tagged = marks.of_text(title) or marks.of_text(series.number_of(section).rest)
+        tagged = marks.of_text(title) or marks.of_text(numbering.parts(section.title).rest)
         return DONE if is_ticked else tagged or marks.of_heading(title) or state
     if state in (DONE, DROPPED):
-        text = f"This status marks the whole plan as {state}. Change it to run the plan."
-        document.remark(line, text, is_warning=True)
+        document.warn(line, f"This status marks the whole plan as {state}. Change it to run the plan.")
         return state
     return None
 
@@ -97,7 +101,7 @@ def _by_name(sections: Sequence[Section]) -> dict[object, Section | None]:
     """Index sections by their labelled numbers and their titles. An ambiguous name maps to None."""
     named: dict[object, Section | None] = {}
     for section in sections:
-        number = series.number_of(section)
+        number = numbering.parts(section.title)
         for name in ((number.label, number.value), (number.value, words(number.rest)[:12])):
             named[name] = None if name in named else section
     return named
@@ -119,15 +123,14 @@ def states_in_tables(document: Document, units: Sequence[Section]) -> dict[Secti
 
 def _report_neighbours(document: Document, units: Sequence[Section]) -> None:
     """Name the sections between and after the tasks that are not tasks, although they might be meant so."""
-    for section in _neighbours(units):
-        text = f"'{section.title[:60]}' is background for the tasks. To make it a task, number it like them."
-        is_nested = section.level > 2 and not (section.parent and section.parent.is_title)
-        document.remark(section.line, text, is_warning=is_nested or section.line < units[-1].line)
-
-
-def _neighbours(units: Sequence[Section]) -> Iterator[Section]:
     holding = {section for unit in units for section in unit.lineage}
     for parent, first in {unit.parent: unit for unit in reversed(units)}.items():
         for section in parent.children if parent else ():
             if section not in holding and section.line > first.line and not headings.role_of(section.title):
-                yield section
+                is_nested = section.level > 2 and not (parent and parent.is_title)
+                document.remark(
+                    section.line,
+                    f"'{section.title[:60]}' is background for the tasks. "
+                    "To make it a task, number it like them.",
+                    is_warning=is_nested or section.line < units[-1].line,
+                )

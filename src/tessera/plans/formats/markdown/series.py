@@ -18,9 +18,8 @@ from tessera.plans import numbering
 from tessera.plans.formats.markdown import headings
 from tessera.plans.formats.markdown.document import Document, Entry, Section
 from tessera.plans.formats.markdown.headings import Role
-from tessera.plans.numbering import Kind, Number
+from tessera.plans.numbering import Kind
 
-_EXPLAINING: Final = (Role.BACKGROUND, Role.CRITERIA)
 _PATH: Final = re.compile(r"[\w-]\.(?:[a-z]{2,4}|[ch])(?:`|\]|:\d|$)|\w/[\w-]+\.[a-z]{1,4}\b", re.M)
 VERB: Final = re.compile(
     r"\W*+(?:add|create|update|implement|remove|delete|fix|refactor|write|replace|move|rename|extract|build|"
@@ -58,6 +57,15 @@ class Series:
         """The number of lines."""
         return sum(section.end - section.line for section in self.sections)
 
+    @property
+    def is_weak(self) -> bool:
+        """False if the units are called tasks, or are changes in a phase, such as "1.2 Add the cache"."""
+        changes = sum(
+            bool(VERB.match(numbering.parts(unit.title).rest))
+            for unit in set(self.units) - set(self.sections)
+        )
+        return self.rank < Rank.TASK and 3 * changes < 2 * len(self.units)
+
 
 def find(document: Document) -> list[Series]:
     """Return the document's series, most plausible first."""
@@ -65,7 +73,7 @@ def find(document: Document) -> list[Series]:
     found: list[Series] = []
     current: dict[object, tuple[Series, set[str]]] = {}
     for section in finder.ranked(document.sections[0]):
-        rank, number = finder.ranks[section], number_of(section)
+        rank, number = finder.ranks[section], numbering.parts(section.title)
         key = number.label if rank >= Rank.PHASE else rank
         is_repeated = key in current and rank >= Rank.PHASE and number.value in current[key][1]
         if key not in current or (is_repeated and section.parent is not current[key][0].sections[-1].parent):
@@ -77,11 +85,6 @@ def find(document: Document) -> list[Series]:
         series.units += finder.units(section)
         series.rank = max(series.rank, finder.ranks[series.units[-1]])
     return sorted(found, key=lambda series: (-series.rank, -series.size))
-
-
-def number_of(section: Section) -> Number:
-    """Return the parts of a heading. If it has no number, its label and value are empty."""
-    return numbering.split(section.title) or Number("", "", section.title)
 
 
 def boxes_in(document: Document, section: Section) -> list[Entry]:
@@ -118,7 +121,11 @@ class _Finder:
         """Return the tasks in a ranked section: its numbered subsections, or else the section itself."""
         inner = [] if self.ranks[section] is Rank.TASK else list(self.ranked(section))
         if not any(self.ranks[each] >= Rank.PHASE for each in inner):
-            inner = [each for each in inner if number_of(each).label or "." in number_of(each).value]
+            inner = [
+                each
+                for each in inner
+                if numbering.parts(each.title).label or "." in numbering.parts(each.title).value
+            ]
             # Sections that are numbered from "1." again, or are verified together, are mere steps.
             has_own_boxes = len(boxes_in(self._document, section)) > sum(
                 len(boxes_in(self._document, each)) for each in inner
@@ -130,7 +137,7 @@ class _Finder:
     def _rank_children(self, parent: Section, role: Role | None) -> None:
         runs: dict[str, list[Section]] = defaultdict(list)
         for child in parent.children:
-            if (number := number_of(child)).value:
+            if (number := numbering.parts(child.title)).value:
                 runs[number.label].append(child)
         for run in runs.values():
             self.ranks |= dict.fromkeys(run, self._rank(run, role))
@@ -139,17 +146,19 @@ class _Finder:
             self._rank_children(child, Role.WORK if self.ranks[child] > Rank.POSSIBLE else own or role)
 
     def _rank(self, run: list[Section], above: Role | None) -> Rank:
-        number = number_of(run[0])
+        number = numbering.parts(run[0].title)
         if number.kind is Kind.OTHER or above in (Role.CRITERIA, Role.CHECKS) or run[0].is_title:
             return Rank.NONE
         if number.kind:
             return Rank.TASK if number.kind in (Kind.TASK, Kind.STEP) else Rank.PHASE
         roles = [headings.role_of(section.title) for section in run]
-        explaining = sum(role in _EXPLAINING for role in roles)
+        explaining = sum(role in headings.EXPLAINING for role in roles)
         if above is Role.WORK:
             is_series = len(run) > 1 or "." in number.value or not number.label
             return Rank.LIKELY if is_series and 2 * explaining < len(run) else Rank.NONE
-        has_work_chapter = any(number_of(child).kind for section in run for child in section.children)
+        has_work_chapter = any(
+            numbering.parts(child.title).kind for section in run for child in section.children
+        )
         if above is Role.BACKGROUND or explaining or has_work_chapter or len(run) < 2:
             return Rank.NONE
         # An outline would number its last chapter, such as "Verification", too.
@@ -161,7 +170,7 @@ class _Finder:
 
     def _describes_a_change(self, section: Section) -> bool:
         text = "\n".join(self._document.lines[section.line : section.end])
-        return bool(VERB.match(number_of(section).rest) or _PATH.search(text))
+        return bool(VERB.match(numbering.parts(section.title).rest) or _PATH.search(text))
 
 
 def _is_first_step(box: Entry) -> bool:

@@ -14,6 +14,7 @@ from typing import Final
 from tessera.plans.formats.markdown import items, prose, references
 from tessera.plans.formats.markdown.document import Document, Entry, Section
 from tessera.plans.model import Item, Plan
+from tessera.plans.references import ancestors
 
 NAME: Final = "spec-kit"
 _TASK: Final = re.compile(r"[*`~\[]{0,4}T\d{3}")
@@ -50,15 +51,15 @@ def read(document: Document) -> Plan:
     """Read a spec-kit `tasks.md` file into a plan, with one group of tasks for each phase heading."""
     found = items.of_boxes(document)
     items.report_ignored(document, found, has_notes=True)
-    reported: set[Section] = set()
+    starts: dict[Section, int] = {}  # one warning for each section
     has_tasks = {entry.section for entry in found if _TASK.match(entry.text)}
     for entry, item in found.items():
         if has_tasks and entry.section not in has_tasks and not item.skipped and not item.is_group:
             item.skipped = "not a numbered task"
-            if entry.section not in reported:
-                reported.add(entry.section)
-                text = "This section has no task ids, so it is skipped. To run an item, number it like T099."
-                document.remark(entry.line, text, is_warning=True)
+            document.warn(
+                starts.setdefault(entry.section, entry.line),
+                "This section has no task ids, so it is skipped. To run an item, number it like T099.",
+            )
     tasks = items.finish(document, found)
     phases = _phases(document, found)
     stories = _order_phases(phases)
@@ -75,26 +76,21 @@ def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Ite
     below = prose.following(document, found)
     sections: dict[Section, list[Item]] = defaultdict(list)
     for entry, item in found.items():
-        section = entry.section
-        while (
-            section.parent
-            and section.level > 2
-            and section.parent.level > 1
-            and not _PHASE.match(section.title)
-        ):
-            section = section.parent
         if item.parent is None:
-            sections[section].append(item)
+            sections[next(filter(_is_phase, entry.section.lineage))].append(item)
     phases: dict[Item, list[Item]] = {}
     has_open_parts = {item.parent for item in found.values() if not item.skipped}
     for section, members in sections.items():
-        text = document.text(below.get(section, []))
-        phase = Item(document.place(section.line), section.title or "Tasks", body=text, is_group=True)
-        phase.headings = section.path[:-1]
+        phase = items.of_section(document, section, below.get(section, []), is_group=True)
+        phase.title = phase.title or "Tasks"
         phases[phase] = [item for item in members if not item.skipped or item in has_open_parts]
         for item in members:
             item.parent = phase
     return phases
+
+
+def _is_phase(section: Section) -> bool:
+    return not section.parent or section.parent.level <= 1 or bool(_PHASE.match(section.title))
 
 
 def _order_phases(phases: dict[Item, list[Item]]) -> dict[str, Item]:
@@ -114,10 +110,10 @@ def _order_phases(phases: dict[Item, list[Item]]) -> dict[str, Item]:
         if not members:
             continue
         if story is None:
-            phase.after += since or shared
+            phase.follows += since or shared
             shared, since = [phase], []
         else:
-            phase.after += [*shared, *([stories[story]] if story in stories else [])]
+            phase.follows += [*shared, *([stories[story]] if story in stories else [])]
             since.append(phase)
             stories[story] = phase
     return stories
@@ -135,12 +131,12 @@ def _read_dependency_notes(document: Document, found: dict[Entry, Item], stories
             continue
         for later, earlier in _story_order(text[:500], stories) + _task_order(text[:500], index):
             if earlier.place.line < later.place.line:
-                later.after += [] if later.skipped or earlier in later.after else [earlier]
+                later.follows += [] if later.skipped else [earlier]
             elif earlier is not later and not earlier.skipped and not later.skipped:
-                warning = (
-                    "This note contradicts the order of the tasks, and is ignored. Reorder them to apply it."
+                document.warn(
+                    line,
+                    "This note contradicts the order of the tasks, and is ignored. Reorder them to apply it.",
                 )
-                document.remark(line, warning, is_warning=True)
 
 
 def _story_order(text: str, stories: dict[str, Item]) -> list[tuple[Item, Item]]:
@@ -151,8 +147,7 @@ def _story_order(text: str, stories: dict[str, Item]) -> list[tuple[Item, Item]]
             if not re.search(r"\b(?:no|not|may|n't)\b[^.;]{0,12}$", text[: clause.start()], re.I):
                 pairs += ((subject[1], other) for other in _STORY.findall(_HEDGE.split(clause[1])[0]))
     steps = [_STORY.findall(step) for step in text.split("→") if not _HEDGE.search(text)]
-    for before, after in pairwise(steps):
-        pairs += [(after[0], before[-1])] if before and after else []
+    pairs += ((after[0], before[-1]) for before, after in pairwise(steps) if before and after)
     return [
         (stories[later], stories[earlier])
         for later, earlier in pairs
@@ -183,11 +178,15 @@ def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
     run: list[Item] = []
     postponed: set[Item] = set()  # these wait for a later task, which must not wait for them in turn
     for item in members:
-        for other in [other for other in item.after if isinstance(other, Item) and not other.skipped]:
-            if other.place.line > item.place.line and _phase_of(other) is not item.parent:
+        for other in [
+            each for each in (*item.after, *item.follows) if isinstance(each, Item) and not each.skipped
+        ]:
+            if other.place.line > item.place.line and item.parent not in list(ancestors(other)):
                 item.after.remove(other)
-                text = f"The dependency on {other.key} is ignored: it is in a later phase. Move this task."
-                document.remark(item.place.line - 1, text, is_warning=True)
+                document.warn(
+                    item.place.line - 1,
+                    f"The dependency on {other.key} is ignored: it is in a later phase. Move this task.",
+                )
             elif other.place.line > item.place.line or other in postponed:
                 postponed.add(item)
         is_parallel = "[P]" in item.title
@@ -195,11 +194,10 @@ def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
             before, run = run, []
         if is_parallel and len(before) > _RUN_MAX:
             barriers.append(
-                Item(item.place, "The tests above", after=[*before], parent=item.parent, is_group=True)
+                Item(item.place, "The tests above", follows=[*before], parent=item.parent, is_group=True)
             )
             before = barriers[-1:]
-        stated = set(item.after)
-        item.after += (other for other in before if other not in stated)
+        item.follows += before
         if item not in postponed:
             if is_parallel:
                 run.append(item)
@@ -211,9 +209,3 @@ def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
 def _is_test(item: Item) -> bool:
     """Return True if a task is under a heading for tests, which are written before the implementation."""
     return any(_TESTS.match(title) for title in item.headings[-2:])
-
-
-def _phase_of(item: Item) -> Item:
-    while item.parent:
-        item = item.parent
-    return item

@@ -33,11 +33,8 @@ def read(document: Document) -> Plan:
         prose.attach(document, item, below.get(entry, []))
         if item.parent is None and section.level and section in below:
             if section not in groups:
-                place, text = document.place(section.line), document.text(below[section])
                 document.attached.update(below[section])
-                groups[section] = Item(
-                    place, section.title, body=text, headings=section.path[:-1], is_group=True
-                )
+                groups[section] = items.of_section(document, section, below[section], is_group=True)
             item.parent = groups[section]
     steps = [*groups.values(), *items.finish(document, found)]
     return Plan(NAME, sorted(steps, key=lambda item: item.place.line), is_sequential=True)

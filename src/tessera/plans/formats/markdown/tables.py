@@ -55,8 +55,9 @@ def read(document: Document) -> Plan:
             document.remark(table.line, "This table is ignored, because it is a legend or a history.")
             continue
         if not roles or (has_status and not _has_status(roles) and not _names_tasks(table, roles)):
-            text = "This table is ignored. To read it, give it the columns Task and Status."
-            document.remark(table.line, text, is_warning=True)
+            document.warn(
+                table.line, "This table is ignored. To read it, give it the columns Task and Status."
+            )
             continue
         unknown: dict[str, None] = {}
         parent: Item | None = None
@@ -68,10 +69,7 @@ def read(document: Document) -> Plan:
             arrow = _PART.match(title)
             values["title"] = title[arrow.end() :] if arrow else title
             item = _item(document, table, line, values)
-            if arrow:
-                item.parent = parent
-            else:
-                parent = item
+            item.parent, parent = (parent, parent) if arrow else (None, item)
             others = (at for at in range(len(cells)) if at not in (roles["title"], roles.get("status")))
             item.body = "\n".join(
                 f"{table.columns[at]}: {cells[at]}" for at in others if marks.words(cells[at])
@@ -81,11 +79,14 @@ def read(document: Document) -> Plan:
             if not item.skipped and not marks.is_known(values.get("status", "")):
                 unknown[values["status"][:40]] = None
         if unknown:
-            text = f"Rows with an unknown status will run: {', '.join(list(unknown)[:5])}."
-            document.remark(table.line, text, is_warning=True)
+            document.warn(
+                table.line, f"Rows with an unknown status will run: {', '.join(list(unknown)[:5])}."
+            )
     if document.entries:
-        text = f"Only table rows are tasks in this file. List items ignored: {len(document.entries)}."
-        document.remark(document.entries[0].line, text, is_warning=True)
+        document.warn(
+            document.entries[0].line,
+            f"Only table rows are tasks in this file. List items ignored: {len(document.entries)}.",
+        )
     _link(document, found)
     return Plan(NAME, [*found, *phases.order(document, list(found))])
 
@@ -187,15 +188,17 @@ def _names_tasks(table: Table, roles: dict[str, int]) -> bool:
 def _item(document: Document, table: Table, line: int, values: dict[str, str]) -> Item:
     title, status = values["title"], values.get("status", "")
     box = _BOX.match(title) or _BOX.match(status)
-    item = Item(document.place(line), title[box.end() :] if box and box.string is title else title)
-    item.headings = table.section.path
+    item = Item(
+        document.place(line),
+        title[box.end() :] if box and box.string is title else title,
+        headings=table.section.path,
+    )
     item.key = _LINK.sub(r"\1", values.get("key", "")).strip("*`#. ") or references.key_of(item.title)
     priority = values.get("priority", "")
     item.priority = 2 - int(priority) if re.fullmatch("[0-9]{1,3}", priority) else marks.priority(priority)
     if box:
         item.box = document.lines[line].index(f"[{box[1]}]") + 1
-    if box and box[1] != " ":
-        item.skipped = DONE
+        item.skipped = None if box[1] == " " else DONE
     item.skipped = (
         item.skipped or marks.of_status(status) or marks.of_text(title) or items.under_heading(item)
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, cast
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans.formats.structured import (
@@ -31,22 +31,16 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
     Return None if `text` is unstructured, such as Markdown or plain text. Raise `InvalidRequest` if it is
     structured data that is malformed or matches none of `FORMATS`.
     """
-    plan: Plan
-    if format not in _CSV:
-        documents = records.parse(text, file, is_required=format is not None)
-        if documents is not None:
-            format = format or _json_format(documents)
-            if format is None:
-                raise unknown.json_error(documents, file, FORMATS)
-            plan = _JSON[format].read(documents, file)
-            return plan
+    if format not in _CSV and (documents := records.parse(text, file, is_required=bool(format))) is not None:
+        if not (format := format or _json_format(documents)):
+            raise unknown.json_error(documents, file, FORMATS)
+        return cast(Plan, _JSON[format].read(documents, file))
     for name, module in _CSV.items():
         if format == name or (format is None and tables.header(text, module.matches)):
             header = tables.header(text, module.matches) or tables.header(text, {module.TITLE}.issubset)
             if header is None:
                 raise InvalidRequest(f"{file}:1: not a {name} export: the column {module.TITLE!r} is missing")
-            plan = module.read(tables.rows(text, file, header))
-            return plan
+            return cast(Plan, module.read(tables.rows(text, file, header)))
     unknown.refuse_other_data(text, file, FORMATS)
     return None
 
@@ -61,7 +55,5 @@ def recognize(head: str) -> str | None:
 def _json_format(documents: list[object]) -> str | None:
     if not documents:
         return github.NAME  # `gh` prints an empty array if no issue matches
-    first = documents[0]
-    if not isinstance(first, dict):
-        return None
+    first = documents[0] if isinstance(documents[0], dict) else {}
     return next((name for name, module in _JSON.items() if module.matches(first)), None)

@@ -47,14 +47,21 @@ def read(rows: Iterable[Row]) -> Plan:
             record=row.record,
             parent=parent,
         )
-        if not item.skipped:
-            item.priority = builder.priority(row.place, row.text("priority"))
-            if parent and parent.skipped == DONE:
-                item.skipped = DONE
-                builder.warn(row.place, "subtasks that are open under a completed task are skipped")
+        if not item.skipped and parent and parent.skipped == DONE:
+            item.skipped = DONE
+            builder.warn(row.place, "subtasks that are open under a completed task are skipped")
         after = _references(row.text("blocked_by_(dependencies)", "blocked_by"), names)
         before = _references(row.text("blocking_(dependencies)", "blocking"), names)
-        builder.add(Entry(item, "" if parent else parent_name, after, before, names=[item.key or "", name]))
+        builder.add(
+            Entry(
+                item,
+                "" if parent else parent_name,
+                after,
+                before,
+                names=[item.key or "", name],
+                priority=row.text("priority"),
+            )
+        )
     return builder.finish()
 
 

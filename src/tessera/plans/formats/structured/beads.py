@@ -9,7 +9,7 @@ from tessera.plans.formats.structured.records import Record, objects
 from tessera.plans.model import Item, Place, Plan
 
 NAME: Final = "beads"
-_PRIORITIES: Final = {"0": 2, "1": 1, "2": 0, "3": -1, "4": -2}  # 0 is the most urgent
+_PRIORITIES: Final = {"0": "highest", "1": "high", "2": "medium", "3": "low", "4": "lowest"}
 _BLOCKING: Final = frozenset({"blocks", "blocked-by", "waits-for", ""})
 _INFORMATIVE: Final = frozenset(
     {
@@ -58,11 +58,6 @@ def _entry(builder: Builder, issue: Record) -> Entry:
         skipped=_skipped(builder, issue),
         record=dict(issue),
     )
-    priority = issue.text("priority")
-    if not item.skipped:
-        item.priority = (
-            _PRIORITIES[priority] if priority in _PRIORITIES else builder.priority(item.place, priority)
-        )
     parent, after = issue.text("parent"), []
     for link in issue.values_of("dependencies"):
         kind, other = "", str(link)
@@ -77,7 +72,13 @@ def _entry(builder: Builder, issue: Record) -> Entry:
             parent = other
         elif kind not in _INFORMATIVE and not item.skipped:
             builder.warn(item.place, f"unknown dependency type {kind!r}: such links make no task wait")
-    return Entry(item, parent, after, is_epic=issue.text("issue_type") == "epic")
+    return Entry(
+        item,
+        parent,
+        after,
+        is_epic=issue.text("issue_type") == "epic",
+        priority=_PRIORITIES.get(issue.text("priority"), issue.text("priority")),
+    )
 
 
 def _skipped(builder: Builder, issue: Record) -> str | None:

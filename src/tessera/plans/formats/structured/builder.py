@@ -4,14 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final
 
-from tessera.core.errors import InvalidRequest
 from tessera.core.safe_text import shortened
 from tessera.plans import references, vocabulary
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
-
-DEPTH_MAX: Final = 50
 
 
 @dataclass
@@ -24,6 +20,7 @@ class Entry:
     before: Sequence[str] = ()  # the entries that it blocks
     names: Sequence[str] = ()  # how others refer to it. Default: by its key
     is_epic: bool = False  # it is only a group if it has parts
+    priority: str = ""  # a word such as "High"
 
 
 class Builder:
@@ -43,6 +40,8 @@ class Builder:
         An item that would become a task but has no title is skipped, with a warning.
         """
         item = entry.item
+        if entry.priority and not item.skipped:
+            item.priority = self.priority(item.place, entry.priority)
         item.title = " ".join(item.title.split())
         if not item.title:
             item.title = item.key or "(no title)"
@@ -86,7 +85,7 @@ class Builder:
                 named.setdefault(name, entry.item)
         for entry in self._entries:
             self._link(entry, named)
-        self.plan.items = _parents_first([entry.item for entry in self._entries])
+        self.plan.items = references.parents_first(entry.item for entry in self._entries)
         for item in self.plan.items:
             self._drop_links_to_parents(item)
             self._adjust_state(item)
@@ -112,7 +111,7 @@ class Builder:
 
         A parent waits for its children, so a child that depended on its parent would form a cycle.
         """
-        ancestors = _ancestors(item)
+        ancestors = list(references.ancestors(item, references.DEPTH_MAX))
         if not item.skipped and any(other in ancestors for other in item.after):
             self.warn(item.place, f"{item.label} is blocked by its own parent: that link is ignored")
         item.after = [other for other in dict.fromkeys(item.after) if other not in ancestors]
@@ -137,22 +136,3 @@ def body(description: str, sections: Iterable[tuple[str, str]] = ()) -> str:
     """Join a description and labelled sections, leaving out empty ones."""
     labelled = (f"{label}:\n{text}" for label, text in sections if text)
     return "\n\n".join(filter(None, [description, *labelled]))
-
-
-def _ancestors(item: Item) -> list[Item]:
-    found: list[Item] = []
-    parent = item.parent
-    while parent is not None:
-        if len(found) == DEPTH_MAX:
-            raise InvalidRequest(
-                f"{item.place}: the parents of {item.label} form a cycle, "
-                f"or have more than {DEPTH_MAX} levels"
-            )
-        found.append(parent)
-        parent = parent.parent
-    return found
-
-
-def _parents_first(items: list[Item]) -> list[Item]:
-    """Return the items in their original order, but with each parent before its first child."""
-    return list(dict.fromkeys(each for item in items for each in [*reversed(_ancestors(item)), item]))

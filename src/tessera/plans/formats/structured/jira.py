@@ -57,11 +57,9 @@ def read(rows: Iterable[Row]) -> Plan:
             skipped=_skipped(builder, row),
             record=row.record,
         )
-        if not item.skipped:
-            item.priority = builder.priority(row.place, row.text("priority"))
-            for column in row.cells:
-                if (link := _LINK.fullmatch(column)) and link[1] not in _KNOWN_LINKS:
-                    builder.warn(row.place, f"unknown link type {link[1]!r}: such links make no task wait")
+        for link in filter(None, map(_LINK.fullmatch, row.cells)):
+            if not item.skipped and link[1] not in _KNOWN_LINKS:
+                builder.warn(row.place, f"unknown link type {link[1]!r}: such links make no task wait")
         builder.add(
             Entry(
                 item,
@@ -70,6 +68,7 @@ def read(rows: Iterable[Row]) -> Plan:
                 row.values_of(*_BEFORE),
                 names=[key, number, row.text("custom_field_(epic_name)", "epic_name")],
                 is_epic=row.text("issue_type", "work_type").lower() == "epic",
+                priority=row.text("priority"),
             )
         )
     return builder.finish()

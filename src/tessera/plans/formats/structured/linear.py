@@ -36,11 +36,9 @@ def read(rows: Iterable[Row]) -> Plan:
             skipped=_skipped(builder, row),
             record=row.record,
         )
-        if not item.skipped:
-            priority = row.text("priority")
-            item.priority = builder.priority(row.place, _PRIORITIES.get(priority, priority))
+        priority = _PRIORITIES.get(row.text("priority"), row.text("priority"))
         after, before = (_REFERENCE.findall(row.text(name)) for name in ("blocked_by", "blocking"))
-        builder.add(Entry(item, row.text("parent_issue"), after, before))
+        builder.add(Entry(item, row.text("parent_issue"), after, before, priority=priority))
     return builder.finish()
 
 

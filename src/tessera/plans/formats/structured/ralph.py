@@ -38,7 +38,6 @@ def read(documents: list[Any], file: str) -> Plan:
     The stories run one after another by priority, unless the file lists dependencies.
     """
     builder = Builder(NAME)
-    has_dependencies = False
     found = objects(documents, Place(file, 1))
     if found and _is_story(found[0]):
         found = [Record(stories=found)]
@@ -61,11 +60,9 @@ def read(documents: list[Any], file: str) -> Plan:
                 headings=headings,
                 skipped=_skipped(builder, story),
             )
-            after = [str(other) for other in story.values_of(*_DEPENDENCIES)]
-            has_dependencies = has_dependencies or bool(after)
-            builder.add(Entry(item, after=after))
+            builder.add(Entry(item, after=[str(other) for other in story.values_of(*_DEPENDENCIES)]))
     plan = builder.finish()
-    if not has_dependencies:
+    if not any(item.after for item in plan.items):
         plan.is_sequential = True
         plan.remarks.append(Remark(Place(file, 1), "the stories run one after another, by priority"))
     return plan

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from functools import partial
+from io import StringIO
 from typing import Any, Final
 
 from tessera.core.errors import InvalidRequest
@@ -67,7 +67,7 @@ def parse(text: str, file: str, *, is_required: bool) -> list[Any] | None:
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     try:
         places = _places(text, file)
-        return [_located(value, places) for value in _documents(text)]
+        return [_located(value, places) for _, value in documents(StringIO(text).read)]
     except RecursionError:
         raise InvalidRequest(f"{file}:1: invalid JSON: nested too deeply") from None
     except ValueError as error:
@@ -99,13 +99,9 @@ def beginning(head: str) -> list[Any]:
         if mark == "}" and closers in ([], ["]"]):
             break
     try:
-        return [next(_documents(head[:end] + "".join(reversed(closers))))]
+        return [next(documents(StringIO(head[:end] + "".join(reversed(closers))).read))[1]]
     except (ValueError, RecursionError, StopIteration):
         return []
-
-
-def _documents(text: str) -> Iterator[Any]:
-    return (value for _, value in documents(partial(next, iter([text]), "")))
 
 
 def _places(text: str, file: str) -> Iterator[Place]:

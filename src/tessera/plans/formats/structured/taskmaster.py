@@ -72,15 +72,19 @@ def _add(
         headings=(tag,) if prefix else (),
         skipped=builder.skipped(task.place, task.text("status")),
         parent=parent,
+        priority=parent.priority if parent else 0,
     )
     if parent and parent.skipped and not item.skipped:
         if parent.skipped == DONE:
             builder.warn(task.place, "subtasks that are open under a done task are skipped")
         item.skipped = parent.skipped
-    if not item.skipped:
-        word = task.text("priority")
-        item.priority = parent.priority if parent and not word else builder.priority(task.place, word)
-    builder.add(Entry(item, after=[key(str(other)) for other in task.values_of("dependencies")]))
+    builder.add(
+        Entry(
+            item,
+            after=[key(str(other)) for other in task.values_of("dependencies")],
+            priority=task.text("priority"),
+        )
+    )
     subtasks = task.records("subtasks")
     ids = {subtask.text("id") for subtask in subtasks}
     for subtask in subtasks:

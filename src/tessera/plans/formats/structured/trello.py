@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import math
 from collections import defaultdict
 from typing import Any, Final
 
+from tessera.plans import numbering
 from tessera.plans.formats.structured.builder import Builder, Entry, body
 from tessera.plans.formats.structured.records import Record, objects
 from tessera.plans.model import DONE, Item, Place, Plan
@@ -83,10 +83,7 @@ def _skipped(builder: Builder, card: Record, column: Record | None) -> str | Non
 
 
 def _position(record: Record | None) -> float:
-    try:
-        return float(record.text("pos")) if record else math.inf
-    except ValueError:
-        return math.inf
+    return numbering.position(record.text("pos") if record else "")
 
 
 def _boxes(checklist: Record) -> str:

@@ -60,7 +60,11 @@ def largest_array(document: Any) -> str | None:
             if isinstance(parent, dict)
             for name, value in parent.items()
         ]
-        found += [(len(value), path) for path, value in level if _is_array_of_objects(value)]
+        found += [
+            (len(value), path)
+            for path, value in level
+            if isinstance(value, list) and value and isinstance(value[0], dict)
+        ]
     return max(found)[1] if found else None
 
 
@@ -88,10 +92,6 @@ def _error(file: str, kind: str, formats: Sequence[str], hint: str) -> InvalidRe
         f"{file}:1: this is {kind}, but not a known plan format ({', '.join(formats)}). {hint}. "
         "If the format was not detected correctly, pass --format"
     )
-
-
-def _is_array_of_objects(value: Any) -> bool:
-    return isinstance(value, list) and bool(value) and isinstance(value[0], dict)
 
 
 def _kind(text: str, lines: list[str]) -> str | None:
