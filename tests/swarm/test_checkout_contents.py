@@ -27,16 +27,19 @@ def add_submodules(project: Project, origins: Path, kind: str = "named") -> None
         project.git("clone", "--quiet", ".", str(origin))
     project.git("-C", str(lib), *SUBMODULE, "add", inner.as_uri(), "inner")
     project.git("-C", str(lib), "commit", "-m", "Add inner")
-    if kind == "embedded":
-        project.git("clone", "--quiet", str(lib), "vendor/lib")
-    options = {"named": ["--name", "the.lib"], "shallow": ["--depth=1"], "embedded": []}[kind]
+    if kind == "partial":  # its git directory is also embedded
+        (lib / "README").write_text("The clone lacks the previous version.")
+        project.git("-C", str(lib), "commit", "-am", "Rewrite")
+        project.git("-C", str(lib), "config", "uploadpack.allowFilter", "true")
+        project.git("clone", "--quiet", "--filter=blob:none", lib.as_uri(), "vendor/lib")
+    options = {"named": ["--name", "the.lib"], "shallow": ["--depth=1"], "partial": []}[kind]
     project.git(*SUBMODULE, "add", *options, lib.as_uri(), "vendor/lib")
     project.git(*SUBMODULE, "update", "--init", "--recursive")
     project.git("commit", "-m", "Add lib", "--", "vendor/lib", ".gitmodules")
     shutil.rmtree(origins)
 
 
-@pytest.mark.parametrize("kind", ["named", "shallow", "embedded"])
+@pytest.mark.parametrize("kind", ["named", "shallow", "partial"])
 def test_submodules_need_no_network(project: Project, swarm: Swarm, tmp_path: Path, kind: str) -> None:
     def snapshot() -> dict[Path, int]:
         files = (file for name in (".git/modules", "vendor") for file in (project.path / name).rglob("*"))

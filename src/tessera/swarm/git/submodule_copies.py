@@ -8,18 +8,24 @@ Why: docs/decisions/swarm.md#submodules-come-from-the-checkout
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from tessera.core import untrusted_files
 from tessera.core.file_lock import locked
 from tessera.swarm.git import exchange, settings
-from tessera.swarm.git.clone import FORMAT, Clone, replace_file
-from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError
+from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.clone import FORMAT, Clone, content_of
+from tessera.swarm.git.command import Git, GitError
 
-_INHERITED: Final = re.compile(rf"{FORMAT.pattern}|remote\..*\.(url|fetch)|submodule\..*\.(url|active)")
+_INHERITED: Final = re.compile(
+    rf"{FORMAT.pattern}|remote\..*\.(url|fetch|promisor|partialclonefilter)|submodule\..*\.(url|active)"
+)
+_USERS_REFS: Final = "refs/remotes/checkout/"  # commits below refs/remotes are not an agent's unsaved work
 
 
 def refresh(clone: Clone) -> dict[Path, Path]:
@@ -56,21 +62,43 @@ def _initialized(config: Iterable[settings.Setting]) -> list[str]:
 
 def _copy(source: Path, copy: Path) -> list[settings.Setting]:
     """Create or update the copy of the git directory `source`, and return the settings that it inherits."""
-    head = Git(source).text("rev-parse", "--verify", "HEAD")
-    config = [entry for *_, entry in Git(source).config() if _INHERITED.fullmatch(entry[0])]
+    git = Git(source)
+    config = [entry for *_, entry in git.config() if _INHERITED.fullmatch(entry[0])]
     active = [(f"submodule.{name}.active", "true") for name in _initialized(config)]
-    for name in ("objects", "refs"):
-        (copy / name).mkdir(parents=True, exist_ok=True)
-    replace_file(copy / "config", settings.formatted([*active, *config]))
-    if not (copy / "HEAD").exists():
-        replace_file(copy / "HEAD", b"ref: refs/heads/unborn\n")
-    # Commits below refs/remotes do not count as an agent's unsaved work.
-    Git(copy, settings=["protocol.file.allow=always", "fetch.unpackLimit=1"]).run(
-        *("fetch", "--quiet", "--prune", "--update-shallow", "--", str(source)),
-        *("+refs/tags/*:refs/tags/*", "+refs/remotes/origin/*:refs/remotes/origin/*"),
-        *("+refs/heads/*:refs/remotes/checkout/heads/*", f"+HEAD:refs/remotes/checkout/at-{head}"),
-        env={"GIT_NO_LAZY_FETCH": "1"},  # a partial clone would download into the user's repository
-        timeout=NETWORK_SECONDS,
-    )
-    replace_file(copy / "HEAD", f"{head}\n".encode())
+    head, refs = git.text("rev-parse", "--verify", "HEAD"), git.refs(HEADS, "refs/tags/", "refs/remotes/")
+    packed = "".join(f"{commit} {re.sub(f'^{HEADS}', _USERS_REFS, ref)}\n" for ref, commit in refs.items())
+    files = {
+        "config": settings.formatted([*active, *config]),
+        "shallow": content_of(source / "shallow"),
+        "packed-refs": os.fsencode(packed),
+        **dict.fromkeys(("HEAD", f"{_USERS_REFS}at-{head}"), f"{head}\n".encode()),
+    }
+    if any(content_of(copy / name) != content for name, content in files.items()):
+        _copy_objects(git, copy / "objects", [head, *refs.values()])
+        for name, content in files.items():
+            if content:
+                untrusted_files.write(copy, name, content)
+            else:
+                untrusted_files.remove(copy, name)
     return config
+
+
+def _copy_objects(git: Git, directory: Path, tips: Sequence[str]) -> None:
+    """Add the history of `tips` to an object directory. Unlike a fetch, this works for a partial clone."""
+    (directory / "pack").mkdir(parents=True, exist_ok=True)
+    env = {"GIT_OBJECT_DIRECTORY": str(directory), "GIT_NO_REPLACE_OBJECTS": "1"}
+    present = git.run("cat-file", "--batch-all-objects", "--batch-check=%(objectname)", env=env)
+    wanted = git.run(
+        *(
+            "--no-replace-objects",
+            "rev-list",
+            "--objects",
+            "--no-object-names",
+            "--missing=allow-any",
+            "--stdin",
+        ),
+        stdin="\n".join(tips).encode(),
+    )
+    if new := set(wanted.splitlines(True)).difference(present.splitlines(True)):
+        env["GIT_ALTERNATE_OBJECT_DIRECTORIES"] = settings.quoted(f"{git.git_dir}/objects")
+        git.run("pack-objects", "--quiet", str(directory / "pack/pack"), stdin=b"".join(new), env=env)

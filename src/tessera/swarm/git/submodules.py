@@ -106,7 +106,9 @@ def _lend(worktree: Worktree, source: Path, place: Path) -> None:
     config = settings.URL_SECRETS.sub("", os.fsdecode(files["config"]))
     files["config"] = os.fsencode(re.sub(r"(?m)^\tworktree = .*\n", "", config))
     for file, content in files.items():
-        if file not in ("HEAD", "config") or not untrusted_files.status(agent.path, place / file):
+        if file not in ("HEAD", "config", "packed-refs") or not untrusted_files.status(
+            agent.path, place / file
+        ):
             agent.write(f"{place}/{file}", content)
     agent.borrow(source / "objects")
 
