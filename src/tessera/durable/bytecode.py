@@ -22,7 +22,7 @@ _EXITS: Final = (*_RETURNS, "RERAISE", "RAISE_VARARGS")
 _GOTOS: Final = ("JUMP_FORWARD", "JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT")
 _AWAIT: Final = (
     "GET_AWAITABLE", "LOAD_CONST", "SEND", "YIELD_VALUE", "RESUME", "JUMP_BACKWARD_NO_INTERRUPT",
-    "CLEANUP_THROW", "END_SEND",
+    "CLEANUP_THROW", "END_SEND", "LOAD_COMMON_CONSTANT", "PUSH_NULL",
 )  # fmt: skip
 _TARGETS: Final = ("STORE_", "UNPACK_")
 
@@ -155,7 +155,10 @@ def _ending(frame: FrameType, operand: dis.Instruction, end: dis.Instruction) ->
     reraises = True
     if end.opname in _RETURNS:
         value = end if end.opname == "RETURN_CONST" else operand
-        reraises = value.opcode in dis.hasconst and not value.argval
+        if value.opname == "LOAD_COMMON_CONSTANT":  # its argument is an index into a private table
+            reraises = value.argrepr in ("None", "False", "''")
+        else:
+            reraises = (value.opcode in dis.hasconst or value.opname == "LOAD_SMALL_INT") and not value.argval
     elif end.opname == "RAISE_VARARGS" and end.arg:
         is_variable = end.arg == 1 and operand.opcode in (*dis.haslocal, *dis.hasfree)
         reraises = is_variable and frame.f_locals.get(_variables(operand)[-1]) is sys.exception()
