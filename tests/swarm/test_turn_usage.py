@@ -59,3 +59,16 @@ def test_structured_signals_pause_the_account(meta: dict[str, Any], data: Any, s
     report(usage, meta)
     signal = usage.limit_behind(acp.RequestError.internal_error(data))
     assert paused_until("Not now.", signal, NOW * 10**6) == (seconds and (NOW + seconds) * 10**6)
+
+
+def test_final_usage_is_read_without_the_sdks_model() -> None:
+    usage, counts = (
+        new_usage(),
+        {"totalTokens": 3, "inputTokens": 2, "outputTokens": 1, "thoughtTokens": None},
+    )
+    for reported in (counts, None, "text", counts | {"totalTokens": -1}, counts):
+        usage.read_response({"id": 1, "result": {"stopReason": "end_turn", "usage": reported}})
+        usage.read_response({"id": 2, "result": None})
+        asyncio.run(usage.end())
+
+    assert usage.run.usage == {"total_tokens": 6, "input_tokens": 4, "output_tokens": 2}

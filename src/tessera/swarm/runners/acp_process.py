@@ -6,10 +6,10 @@ import asyncio
 import logging
 import signal
 import subprocess
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import named_programs
@@ -67,11 +67,16 @@ class AcpProcess:
                 raise CannotStart(f"cannot run {program.command[0]}: {error.strerror or error}") from error
             self._granted = cleanup.pop_all()
 
-    async def connect(self, client: acp.Client) -> None:
-        """Open `self.connection`, which passes the agent's requests and notifications to `client`."""
+    async def connect(self, client: acp.Client, observe: Callable[[Any], None]) -> None:
+        """Open `self.connection`, which passes the agent's requests and notifications to `client`.
+
+        `observe` receives each JSON-RPC message before the SDK validates it.
+        """
         logging.getLogger("acp").setLevel(logging.CRITICAL)  # it logs every message that it does not know
         reader, writer = await self._child.streams(LINE_BYTES_MAX)
-        self.connection = acp.connect_to_agent(client, writer, reader)
+        self.connection = acp.connect_to_agent(
+            client, writer, reader, observers=[lambda event: observe(event.message)]
+        )
 
     async def set_up(self, request: Awaitable[T], action: str, advice: str = "") -> T:
         """Await a start-up request and return its response. Raise `CannotStart` if it fails.

@@ -112,7 +112,7 @@ class Conversation:
 
     async def start(self) -> None:
         """Connect to the agent program. Raise `CannotStart` if the protocol handshake fails."""
-        await self._process.connect(cast(acp.Client, self))
+        await self._process.connect(cast(acp.Client, self), self._usage.read_response)
         self._connection = self._process.connection
         request = self._connection.initialize(
             protocol_version=acp.PROTOCOL_VERSION,
@@ -260,12 +260,12 @@ class Conversation:
             raise TurnFailed(await self._process.exit_report()) from error
         self._transcript.end_text()
         if self._is_interrupted and not self._is_cancelled:
-            await self._usage.end(end.usage)
+            await self._usage.end()
             return Turn("", "cancelled", is_interrupted=True)
         answer = self.message
         if answer and self._message_id is None and self._program.labels_messages and not self._is_cancelled:
             raise TurnFailed(answer)  # a message without an id is the program's error
-        await self._usage.end(end.usage)
+        await self._usage.end()
         if end.stop_reason != "cancelled" and (answer or end.stop_reason != "end_turn"):
             self._refused = None
         has_finished = end.stop_reason == "end_turn" and self._refused is None  # it will spend nothing more

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Annotated, Any, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from tessera.core import lenient
 from tessera.swarm.permissions.rules import Request
@@ -24,6 +24,18 @@ _LIMIT_ERRORS: Final = {
     "errorKind": ("rate_limit", "billing_error"),
 }
 _Amount = Annotated[float, Meta(ge=0, le=1e12)]
+_Count = Annotated[int, Meta(ge=0)]
+
+
+class _PromptUsage(Struct, rename="camel"):
+    """The tokens of one prompt, in the agent's response to it."""
+
+    total_tokens: _Count
+    input_tokens: _Count
+    output_tokens: _Count
+    thought_tokens: _Count | None = None
+    cached_read_tokens: _Count | None = None
+    cached_write_tokens: _Count | None = None
 
 
 class _ModelRequest(Struct):
@@ -70,6 +82,7 @@ class TurnUsage:
         self._reports_requests = False  # exact figures arrive for each request, so others are ignored
         self.run = AgentRun("", program.model or program.name)
         self._ended = self.run.usage  # of the prompts that have ended; a refusal can lead to another
+        self._reported: _PromptUsage | None = None  # in the response to the latest prompt
         self.updated = asyncio.Event()
         self.has_stopped_at_limit = False
         self.limit: LimitSignal | None = None
@@ -93,14 +106,19 @@ class TurnUsage:
         self.updated.set()
         return self._over_budget(self.run)
 
-    async def end(self, usage: Any) -> None:
-        """Record the final `usage` from the agent's response to a prompt. Do nothing if it is None.
+    def read_response(self, message: Any) -> None:
+        """Remember the usage in a JSON-RPC message, if it is the response to a prompt.
 
-        `usage` must cover only that prompt, not the whole session.
+        Agent programs send this field, but the SDK's model of the response omits it since version 1.2.
         """
-        if usage is not None and not self._reports_requests:
-            reported = usage.model_dump(exclude_none=True, exclude={"field_meta"})
-            total = {name: count + self._ended.get(name, 0) for name, count in reported.items()}
+        if "stopReason" in (result := lenient.convert(message, dict, key="result") or {}):
+            self._reported = lenient.convert(result, _PromptUsage, key="usage")
+
+    async def end(self) -> None:
+        """Record the final usage of a prompt, if the agent's response reported it."""
+        if self._reported is not None and not self._reports_requests:
+            reported = structs.asdict(self._reported).items()
+            total = {name: count + self._ended.get(name, 0) for name, count in reported if count is not None}
             if total["total_tokens"] >= self.run.usage.get("total_tokens", 0):
                 self.run.usage = total
         self._ended = self.run.usage
