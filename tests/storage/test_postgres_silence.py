@@ -100,3 +100,14 @@ def test_a_server_that_never_responds_is_unavailable(store_dsn: str, monkeypatch
         proxy.silences_all = True
         with pytest.raises(Unavailable, match="cannot be reached"):
             store.define_queue("q")
+
+
+def test_a_psycopg_that_never_calls_wait_is_detected(
+    proxy: SilentProxy, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Operations still replace a silent connection, because they wait for the server themselves."""
+    monkeypatch.delattr("tessera.storage.postgres.connection.Connection.wait")
+
+    test_writers_and_readers_reconnect(proxy, caplog)
+
+    assert "install psycopg 3.3" in caplog.text

@@ -6,7 +6,7 @@ Why: docs/decisions/postgres.md#pooled-connections-keep-no-session-state
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from functools import cached_property
 from typing import Any, Final, cast
@@ -15,7 +15,6 @@ import msgspec
 import psycopg
 from msgspec.structs import replace
 from psycopg import errors, pq
-from psycopg.abc import RV, PQGen
 from psycopg.conninfo import make_conninfo
 from psycopg.types.numeric import Int8Dumper
 
@@ -47,7 +46,7 @@ VERSION_LEAST: Final = 150_000
 ENCODING: Final = "UTF8"  # other database encodings cannot store every character
 ENGINE: Final = catalogue.load(("storage/postgres",), catalogue.POSTGRES)
 
-_POLL_SECONDS: Final = 0.1  # how often a waiting thread checks for a timeout
+POLL_SECONDS: Final = 0.1  # how often a waiting thread checks for a timeout
 _ALWAYS: Final = {
     "lock_timeout": f"{LOCK_SECONDS_MAX * 1_000}",
     "default_transaction_isolation": "read committed",
@@ -83,7 +82,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         self.warnings: list[str] = []
         # Called repeatedly while the server is silent, with the seconds elapsed. Raises an error to give up.
         self.on_silence = give_up_after(CONNECT_SECONDS_MAX)
-        self.is_pooled = self.in_transaction = self._was_writable = False
+        self.is_pooled = self.in_transaction = self._was_writable = self._sees_cursors_wait = False
         self._silent_seconds = 0.0
         self.add_notice_handler(self._note)
 
@@ -98,6 +97,12 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         From now on, the connect timeout no longer applies: a query may be slow as long as the server is
         working on it.
         """
+        if not self._sees_cursors_wait:
+            log.warning(
+                "with psycopg %s, background and maintenance queries notice a silent server only through "
+                "TCP timeouts; upgrade Tessera, or install psycopg 3.3",
+                psycopg.__version__,
+            )
         self.session = session
         # A pooler reports a process id of its own. It does not reveal its mode.
         mode = dsn.pool_mode or ("session" if self.info.backend_pid == session.process else "transaction")
@@ -162,41 +167,52 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         self.run("configure", **self.configuration)
 
     def _configured(self) -> AbstractContextManager[object]:
-        return self.transaction() if self.is_pooled and not self.in_transaction else nullcontext()
+        is_idle = self.pgconn.transaction_status == pq.TransactionStatus.IDLE
+        return self.transaction() if self.is_pooled and is_idle else nullcontext()
 
-    def wait(self, gen: PQGen[RV], interval: float = _POLL_SECONDS, timeout: float | None = None) -> RV:
+    def wait(self, gen: Any, interval: float = POLL_SECONDS, *args: Any, **options: Any) -> Any:
+        """Watch for silence while a cursor waits.
+
+        This method of psycopg is undocumented, so `finish_setup` checks that it is still called.
+        """
+        self._sees_cursors_wait = True
         try:
-            return super().wait(self._watched(gen, interval), interval, timeout)
+            return super().wait(self._watched(gen, interval), interval, *args, **options)
         except psycopg.OperationalError as error:
             if is_lost(self, error):  # a rollback would wait again
                 self.close()
             raise
         finally:
-            self.in_transaction = self.pgconn.transaction_status != pq.TransactionStatus.IDLE
+            self.end_round_trip()
 
-    def _watched(self, gen: PQGen[RV], interval: float) -> PQGen[RV]:
-        """Wrap a psycopg I/O generator to call `on_silence` whenever a poll finds no response.
-
-        Silence is the sum of the polls' timeouts, so a pause of this process is not blamed on the server.
-        """
+    def _watched(self, gen: Generator[Any, Any, Any], interval: float) -> Generator[Any, Any, Any]:
+        """Wrap a psycopg I/O generator to record the outcome of each poll."""
         ready, self._silent_seconds = None, 0.0
         while True:
             try:
-                wanted = next(gen) if ready is None else gen.send(ready)
+                wanted = gen.send(ready)
             except StopIteration as end:
-                return cast(RV, end.value)
+                return end.value
             ready = yield wanted
-            if ready:
-                self._silent_seconds = 0.0
-            elif not self._silent_seconds:
-                self._silent_seconds, self._check_at, self._is_lost = (
-                    interval,
-                    SILENCE_SECONDS_MAX + interval,
-                    False,
-                )
-            else:
-                self._silent_seconds += interval
-                self.on_silence(self._silent_seconds)
+            self.record_poll(bool(ready), interval)
+
+    def record_poll(self, is_ready: bool, seconds: float) -> None:
+        """Record a poll of the socket with a timeout of `seconds`, and call `on_silence` if it timed out.
+
+        Silence is the sum of the polls' timeouts, so a pause of this process is not blamed on the server.
+        """
+        if is_ready:
+            self._silent_seconds = 0.0
+        elif not self._silent_seconds:
+            self._silent_seconds, self._is_lost = seconds, False
+            self._check_at = SILENCE_SECONDS_MAX + seconds
+        else:
+            self._silent_seconds += seconds
+            self.on_silence(self._silent_seconds)
+
+    def end_round_trip(self) -> None:
+        """Record whether a transaction is open, which libpq does not report during the next request."""
+        self.in_transaction = self.pgconn.transaction_status != pq.TransactionStatus.IDLE
 
     def _check_alive(self, seconds: float) -> None:
         """Raise an error if a request that has waited for `seconds` will get no response.

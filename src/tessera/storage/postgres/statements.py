@@ -1,6 +1,6 @@
 """Sends many prepared statements to PostgreSQL in one round trip.
 
-This uses psycopg's pipeline mode without psycopg's cursors. A statement then costs a few µs instead of about
+This uses libpq's pipeline mode without psycopg's cursors. A statement then costs a few µs instead of about
 100 µs. `send()` starts the queued statements without waiting, so that the client can keep working.
 
 Each round trip ends with a pipeline sync point, so that the server counts the connection as idle. If the
@@ -12,20 +12,19 @@ from __future__ import annotations
 import select
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
 import psycopg
-from psycopg import generators
-from psycopg.abc import PQGen
 from psycopg.adapt import Transformer
 from psycopg.errors import error_from_result
 from psycopg.pq import ExecStatus
 from psycopg.pq.abc import PGresult
 
 from tessera.core.errors import Unavailable
-from tessera.storage.postgres.connection import ENGINE, Connection, Prepared
+from tessera.core.limits import CONNECT_SECONDS_MAX
+from tessera.storage.postgres.connection import ENGINE, POLL_SECONDS, Connection, Prepared
 from tessera.storage.sqlite.migrate import UPGRADED
 
 _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
@@ -125,12 +124,15 @@ class Pipeline:
         expected, self._expected, self._sent = self._expected, [], 0
         self._commands.append(self._pg.pipeline_sync)
         try:
-            found = self.connection.wait(self._results(len(expected)))
-        except BaseException:  # unread results could be mistaken for those of later statements
-            self.connection.close()
+            found = self._results(len(expected))
+        except BaseException as failure:  # unread results could be mistaken for those of later statements
+            with closing(self.connection), suppress(psycopg.Error):
+                if isinstance(failure, KeyboardInterrupt | SystemExit):  # free the statement's locks
+                    self.connection.cancel_safe(timeout=CONNECT_SECONDS_MAX)
             raise
         finally:
             self._commands.clear()
+            self.connection.end_round_trip()
         self._is_configured &= self.connection.in_transaction
         error: Exception | None = None
         for entry, results in zip(expected, found, strict=False):
@@ -157,15 +159,31 @@ class Pipeline:
         self.flush()
         return queued
 
-    def _results(self, expected: int) -> PQGen[list[list[PGresult]]]:
+    def _results(self, expected: int) -> list[list[PGresult]]:
         """Send the queued commands and return their results, followed by libpq's pipeline sync result."""
         while self._commands:  # libpq buffers them, so that they need only one system call
             self._commands.popleft()()
-        yield from generators.send(self._pg)
-        found: list[list[PGresult]] = []
-        while len(found) <= expected:
-            found.append((yield from generators.fetch_many(self._pg)))
-        return found
+        while self._pg.flush():
+            either = select.poll()
+            either.register(self._pg.socket, select.POLLIN | select.POLLOUT)
+            self._receive(either)
+        return [self._next_results() for _ in range(expected + 1)]
+
+    def _next_results(self) -> list[PGresult]:
+        """Wait for the results of one command. Each command but the sync point ends with None."""
+        results: list[PGresult] = []
+        while not results or results[-1].status != ExecStatus.PIPELINE_SYNC:
+            while self._pg.is_busy():
+                self._receive(self._incoming)
+            if (result := self._pg.get_result()) is None:
+                break
+            results.append(result)
+        return results
+
+    def _receive(self, socket: select.poll) -> None:
+        """Wait briefly for the socket, and pass any input to libpq."""
+        self.connection.record_poll(bool(socket.poll(POLL_SECONDS * 1_000)), POLL_SECONDS)
+        self._pg.consume_input()
 
     def _take(
         self, entry: PendingResult | str, result: PGresult, error: Exception | None
