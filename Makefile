@@ -39,7 +39,7 @@ wheels: .venv/wheels  ## check that installing on macOS and Windows needs no com
 RESOLVE = MACOSX_DEPLOYMENT_TARGET=14.0 UV_HTTP_RETRIES=8 $(BIN)/uv pip compile --quiet --python $(BIN)/python \
 	--python-platform $$platform --python-version $$version
 .venv/wheels: .venv/dev
-	for platform in aarch64-apple-darwin x86_64-apple-darwin x86_64-pc-windows-msvc; do for version in 3.11 3.14; do \
+	for platform in aarch64-apple-darwin x86_64-apple-darwin x86_64-pc-windows-msvc; do for version in 3.11 3.14 3.15; do \
 		$(RESOLVE) pyproject.toml --constraints constraints.txt > $@.txt && $(RESOLVE) $@.txt --only-binary :all: > /dev/null \
 			|| { echo "Cannot resolve wheels for Python $$version on $$platform"; exit 1; }; \
 	done; done
@@ -71,7 +71,7 @@ site: .venv/docs .venv/mermaid/$(MERMAID_VERSION)  ## build the documentation si
 pictures: browser  ## retake the web UI screenshots for the guide
 	$(BIN)/python -m tests.service.browser.pictures
 
-release: .venv/dev  ## build HEAD into dist/ and test it as installed; URL=https://… is the repository's web address
+release: .venv/dev pgbouncer  ## build HEAD into dist/ and test it as installed; URL=https://… is the repository's web address
 	$(BIN)/python -m release.build --url '$(URL)'
 	$(BIN)/python -m pytest release -p no:schemathesis --numprocesses $(PROCESSES) --exitfirst
 	rm -rf dist && mv build/release dist && ls dist/*

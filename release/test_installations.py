@@ -20,14 +20,13 @@ from pathlib import Path
 import pytest
 
 from release.build import ROOT, UV, git
+from release.pythons import NEWEST, OLDEST, find_python
 from release.test_artifacts import WHEEL
-from tessera.core.file_lock import locked
 from tessera.core.names import VERSION
 from tests.system.repository.test_doc_examples import AGENT, BLOCK, OFFLINE_MODEL, PROLOGUE, free_port
 
 TIMEOUT_SECONDS = 300
 PROJECT = tomllib.loads(git("show", "HEAD:pyproject.toml"))["project"]
-PYTHONS = re.findall(r"Python :: (3\.\d+)", "\n".join(PROJECT["classifiers"]))
 SOURCES = {"wheel": str(WHEEL), "git": f"git+{ROOT.as_uri()}@{git('rev-parse', 'HEAD')}"}
 # The README describes these commands in prose. The approval is rejected until the task has asked for it.
 PIPELINE = f"""
@@ -37,20 +36,9 @@ wait $!
 """
 
 
-@pytest.fixture(params=[PYTHONS[0], PYTHONS[-1]])
+@pytest.fixture(params=[OLDEST, NEWEST])
 def python(request: pytest.FixtureRequest) -> str:
-    """The oldest or the newest supported Python: an installed one, or else the one from conda-forge."""
-    version = request.param
-    find = [UV, "python", "find", "--system", "--no-project", version]
-    if found := subprocess.run(find, capture_output=True, text=True, check=False).stdout.strip():
-        return found
-    assert shutil.which("micromamba"), f"install Python {version} (uv python install {version}) or micromamba"
-    prefix = ROOT / ".venv" / f"python{version}"
-    with locked(ROOT / ".venv" / "python.lock"):
-        if not (prefix / "bin" / "python").exists():
-            options = ["--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
-            subprocess.run(["micromamba", "create", *options, "-p", prefix, f"python={version}"], check=True)
-    return str(prefix / "bin" / "python")
+    return find_python(request.param)
 
 
 @pytest.fixture

@@ -15,10 +15,11 @@ def how_to_install(*requirements: str) -> str:
 
 
 HOW_TO_GET_APPRISE: Final = how_to_install("apprise>=2.4")
-HOW_TO_GET_HEDERA: Final = how_to_install("hiero-sdk-python==0.3.*")
+HOW_TO_GET_HEDERA: Final = how_to_install("hiero-sdk-python>=0.3")
 HOW_TO_GET_OTEL: Final = how_to_install(
     "opentelemetry-sdk>=1.30", "opentelemetry-exporter-otlp-proto-http>=1.30"
 )
-HOW_TO_GET_POSTGRES: Final = how_to_install("psycopg[binary]>=3.3,<3.4")
-HOW_TO_GET_PYDANTIC_AI: Final = how_to_install("pydantic-ai-slim>=2.82,<3")
+HOW_TO_GET_POSTGRES: Final = how_to_install("psycopg[binary]>=3.3")
+HOW_TO_GET_PYAVT: Final = how_to_install("pyavt>=0.1.2")
+HOW_TO_GET_PYDANTIC_AI: Final = how_to_install("pydantic-ai-slim>=2.82")
 HOW_TO_GET_SOCKS: Final = how_to_install("httpx[socks]")

@@ -143,6 +143,7 @@ def run(
     Return the command's exit code, or 128 plus the signal number if it was killed. The command runs even if
     the wake service is down. Prompts arrive once the service is up.
     """
+    display = Display()  # this may fail, so it comes before the command starts
     service = ServiceConnection(client, fields, runtime)
     service.maintain()
     master, slave = os.openpty()
@@ -161,7 +162,7 @@ def run(
             os._exit(127)
     os.close(slave)
     with raw_terminal(), _signals(pid, master):
-        Wrapper(master, terminal, service, runtime, plain=plain, allow_shell=allow_shell).loop()
+        Wrapper(master, terminal, service, runtime, display, plain=plain, allow_shell=allow_shell).loop()
     service.end()
     code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
     return code if code >= 0 else 128 - code
@@ -176,12 +177,13 @@ class Wrapper:
         terminal: str,
         service: ServiceConnection,
         runtime: Runtime,
+        display: Display,
         *,
         plain: bool,
         allow_shell: bool,
     ) -> None:
         self._master, self._service, self._runtime = master, service, runtime
-        self._display = Display()
+        self._display = display
         self._keyboard = Keyboard(
             self._display,
             plain=plain,

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import codecs
 import re
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-import avt
-
+from tessera.core.install_hints import HOW_TO_GET_PYAVT
 from tessera.wake.endpoints.screen_analysis import Cell, Screen
+from tessera.wake.errors import MissingCapability
+
+if TYPE_CHECKING:
+    import avt
 
 _PASTES: Final = re.compile(r"\x1b\[\?(?:\d+;)*2004(?:;\d+)*([hl])")
 _PARTIAL_ESCAPE: Final = re.compile(r"\x1b(?:\[[?;\d]*)?$")  # An incomplete escape sequence.
@@ -20,6 +23,15 @@ class Display:
     """An emulated terminal display that shows an application's output as its user sees it."""
 
     def __init__(self, columns: int = 80, rows: int = 24) -> None:
+        """Create an empty display. Raise `MissingCapability` if the emulator is not installed."""
+        try:
+            import avt
+        except ImportError:
+            raise MissingCapability(
+                "`tessera wake run` needs the terminal emulator pyavt, which is installed automatically only "
+                f"up to Python 3.14. Install Tessera on Python 3.14, or {HOW_TO_GET_PYAVT} "
+                "(this may need Rust)."
+            ) from None
         self.bracketed = False  # The application has enabled bracketed paste.
         self._size = max(columns, _NARROWEST), max(rows, 1)
         self._terminal = avt.Vt(*self._size, 0)

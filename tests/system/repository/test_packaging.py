@@ -36,8 +36,8 @@ def test_every_file_is_packaged() -> None:
     assert sorted(str(path.relative_to(PACKAGE)) for path in beside - packaged) == []
 
 
-def test_unstable_dependencies_have_upper_bounds() -> None:
-    """A dependency below 1.0 is limited, and every range includes the version that the tests use."""
+def test_dependencies_have_no_upper_bounds() -> None:
+    """Every range is open upwards, and includes the version that the tests use."""
     tested = dict(re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "constraints.txt").read_text().lower()))
     tested = {name.replace("_", "-"): version for name, version in tested.items()}
     for requirement in map(Requirement, requirements()):
@@ -46,7 +46,7 @@ def test_unstable_dependencies_have_upper_bounds() -> None:
         version = Version(tested[requirement.name])
 
         assert version in requirement.specifier, requirement
-        assert version.major or f"0.{version.minor + 1}" not in requirement.specifier, requirement
+        assert [clause.operator for clause in requirement.specifier] == [">="], requirement
 
 
 def test_installation_hints_match_the_extras() -> None:
@@ -54,7 +54,7 @@ def test_installation_hints_match_the_extras() -> None:
     hints = [text for name, text in vars(install_hints).items() if name.startswith("HOW_TO_GET_")]
     named = {requirement for hint in hints for requirement in re.findall(r"'(.*?)'", hint)}
 
-    assert named - set(requirements()) == {"httpx[socks]"}
+    assert named - {text.partition(";")[0] for text in requirements()} == {"httpx[socks]"}
     assert [path for path in PACKAGE.rglob("*.py") if b"tessera-swarm[" in path.read_bytes()] == []
 
 

@@ -1,0 +1,58 @@
+"""Test the wheel with the lowest and the newest versions that its requirements allow."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from release.build import ROOT, UV, git
+from release.pythons import NEWEST, OLDEST, find_python
+from release.test_artifacts import WHEEL
+
+TOOLS = ("hypothesis", "pytest", "pytest-timeout", "trustme")
+# The tests that exercise each dependency, by the extras that they need. The last two extras are installed
+# separately, because they narrow the ranges of pydantic and cryptography.
+TESTS = {
+    "postgres,otel,alerts": (
+        "alerts/test_people_channels.py",  # apprise
+        "cli/test_completion.py",  # click
+        "client/test_proxies.py",  # httpx
+        "durable/test_budgets.py",  # genai-prices
+        "durable/test_unwinding.py",  # Python's bytecode
+        "plans/test_markdown.py",  # markdown-it-py
+        "queue/test_input_schema.py",  # jsonschema-rs
+        "service/pages/test_headers.py",  # jinja2
+        "service/test_blob_routes.py",  # uvloop
+        "service/test_metrics.py",  # prometheus-client
+        "service/test_request_head.py",  # httptools
+        "service/test_tls.py",
+        "service/test_traces.py",  # OpenTelemetry
+        "storage/test_postgres_pipeline.py",  # psycopg
+        "storage/test_postgres_silence.py",
+        "swarm/test_permissions.py",  # tree-sitter
+        "swarm/test_turn_usage.py",  # the ACP SDK
+    ),
+    "postgres,pydantic-ai,hedera": ("frameworks/test_pydantic_ai.py", "lite/test_hedera.py"),
+}
+
+
+@pytest.mark.parametrize("extras", TESTS)
+@pytest.mark.parametrize(("resolution", "version"), [("lowest-direct", OLDEST), ("highest", NEWEST)])
+def test_both_ends_of_the_ranges_work(resolution: str, version: str, extras: str, tmp_path: Path) -> None:
+    def uv(*args: str | Path) -> None:
+        subprocess.run([UV, "--quiet", *args], cwd=tmp_path, env=env, check=True)
+
+    venv = tmp_path / "venv"
+    env = {**os.environ, "VIRTUAL_ENV": str(venv), "PATH": f"{venv / 'bin'}{os.pathsep}{os.environ['PATH']}"}
+    (tmp_path / "pyproject.toml").write_text(git("show", "HEAD:pyproject.toml"), encoding="utf-8")
+    uv("venv", "--python", find_python(version), venv)
+    options = ["--resolution", resolution, "--extra", extras, "--only-binary", ":all:", "--no-annotate"]
+    uv("pip", "compile", "pyproject.toml", *options, "--output-file", "versions.txt")
+    print((tmp_path / "versions.txt").read_text(encoding="utf-8"))
+    uv("pip", "install", "--requirements", "versions.txt", WHEEL, *TOOLS)
+
+    command = [venv / "bin" / "python", "-m", "pytest", "-m", "not slow", "--tb=short", "--show-capture=no"]
+    subprocess.run([*command, *(f"tests/{path}" for path in TESTS[extras])], cwd=ROOT, env=env, check=True)
