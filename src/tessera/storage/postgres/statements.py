@@ -173,8 +173,13 @@ class Pipeline:
         """Wait for the results of one command. Each command but the sync point ends with None."""
         results: list[PGresult] = []
         while not results or results[-1].status != ExecStatus.PIPELINE_SYNC:
-            while self._pg.is_busy():
-                self._receive(self._incoming)
+            try:
+                while self._pg.is_busy():
+                    self._receive(self._incoming)
+            except psycopg.OperationalError:
+                if self.connection.closed and results and results[-1].status == ExecStatus.FATAL_ERROR:
+                    break  # the server reported why it ended the session
+                raise
             if (result := self._pg.get_result()) is None:
                 break
             results.append(result)
