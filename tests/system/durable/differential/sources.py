@@ -80,6 +80,7 @@ def _compiled(source: str, disguise: Disguise) -> CodeType:
 def load(source: str, outside: object, disguise: Disguise = Disguise.NONE) -> ModuleType:
     """Import a program afresh, as a new process would. Its calls go to `outside`."""
     module = sys.modules[MODULE] = ModuleType(MODULE)
+    del module.__spec__  # since Python 3.15, formatting a traceback warns if it is None
     module.outside = outside
     exec(_compiled(source, disguise), vars(module))
     return module
