@@ -17,6 +17,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import Worktrees
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.processes import launcher
+from tessera.swarm.supervisor.processes import Signals
 from tessera.swarm.workspace.workspaces import Workspaces
 from tests.support.waiting import until
 from tests.swarm.cli_runner import InProcess
@@ -211,3 +212,11 @@ def test_advice_about_the_sandbox_is_not_for_agents(project: Project, setup: str
     failure = Checker(repository, workspaces).run(repository.local_target())
     assert "[sandbox]" in failure.hint
     assert "[sandbox]" not in failure.describe("the merged state")
+
+
+def test_a_signal_that_interrupts_the_wait_for_one_does_not_deadlock():
+    with Signals() as signals:
+        with signals.stop._cond:
+            signal.raise_signal(signal.SIGTERM)
+            assert signals.any_arrived()
+        assert signals.stop.wait(120)

@@ -159,13 +159,13 @@ from pg_logical_emit_message(true, 'tessera', '');
 
 -- name: reached_without_wal
 -- row: Reached
--- `reached`, for a server that withholds the WAL functions.
+-- Replaces `reached` on a server that withholds the WAL functions.
 select concat((select xmin from events order by seq desc limit 1), ' ', (select xmin from meta where name = 'last_instant')) as version,
   0::bigint as is_durable;
 
 -- name: reach_disk_without_wal
 -- row: Text
--- `reach_disk`, for a server that withholds the WAL functions. A commit waits for the disk only if its transaction
+-- Replaces `reach_disk` on a server that withholds the WAL functions. A commit waits for the disk only if its transaction
 -- wrote something, so this rewrites a marker that no other session uses.
 insert into marks (writer, number, at) values ('sync:' || pg_backend_pid(), 0, (extract(epoch from clock_timestamp()) * 1000000)::bigint)
 on conflict (writer, number) do update set at = excluded.at

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import os
 import signal
 import sys
@@ -52,7 +53,7 @@ class Signals:
     def __init__(self) -> None:
         self.stop = threading.Event()
         self.finish = False
-        self._interrupts = False
+        self._interrupts = self._has_arrived = False
 
     def __enter__(self) -> Signals:
         numbers = [signal.SIGTERM, signal.SIGINT, FINISH]
@@ -67,7 +68,7 @@ class Signals:
 
     def any_arrived(self) -> bool:
         """Return True if a signal has asked the swarm to stop, or to finish its running tasks and exit."""
-        return self.finish or self.stop.is_set()
+        return self._has_arrived or self.stop.is_set()
 
     @contextmanager
     def interrupting(self) -> Iterator[None]:
@@ -84,10 +85,11 @@ class Signals:
             self._interrupts = False
 
     def _handle(self, number: int, _: object) -> None:
+        self._has_arrived = True
         if number == FINISH:
             self.finish = True
         else:
-            self.stop.set()
+            _thread.start_new_thread(self.stop.set, ())  # the interrupted code may hold the event's lock
             if number != signal.SIGHUP:  # closing a terminal may send two
                 signal.signal(number, signal.SIG_DFL)
         if self._interrupts:
