@@ -54,6 +54,25 @@ def test_a_stream_resumes_after_any_event_and_follows_a_requeue(bench: Bench) ->
     assert [event.data for event in client.stream(task_id, reset.id).events] == ["d"]
 
 
+def test_a_stop_lasts_until_the_next_message_is_received(bench: Bench) -> None:
+    """A stop covers a task's children, and is never counted among its unread messages."""
+    client, queue = bench.client, bench.queue()
+    task_id = bench.enqueue(queue)
+    token = bench.claim(queue).fencing_token
+    child = {"task_id": f"{task_id}.child", "kind": "k", "brief": {}, "group": "g"}
+    client.update_waits(task_id, token, children=[child], groups=["g"])
+    for mailbox in ("default", "tessera.stop", "default"):
+        client.send_message(task_id, "text", mailbox=mailbox)
+    before = client.task_messages(task_id, unread=True)
+    assert ([each.number for each in before.messages], before.unread, before.last) == ([1, 3], 2, 3)
+    assert client.task_messages(child["task_id"]).is_stopped
+
+    detail = {"type": "received", "mailbox": "default", "number": 1}
+    client.record_steps(task_id, token, [{"key": "r", "name": "receive", "output": "text", "detail": detail}])
+    after = client.task_messages(task_id)
+    assert ([each.is_received for each in after.messages], after.is_stopped) == ([True, True, False], False)
+
+
 def test_concurrent_messages_are_numbered_and_follow_a_requeue(bench: Bench) -> None:
     """Each key is stored once, and the successor receives the messages in the order of their numbers."""
     client, queue = bench.client, bench.queue(max_attempts=1)

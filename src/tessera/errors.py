@@ -28,11 +28,17 @@ from tessera.core.errors import (
 from tessera.core.plain_json import InvalidValue
 
 if TYPE_CHECKING:
-    from tessera.durable.errors import ApprovalTimeout, CodeChanged, InvalidMessage, MessageTimeout
+    from tessera.durable.errors import (
+        ApprovalTimeout,
+        CodeChanged,
+        InvalidMessage,
+        MessageTimeout,
+        StepStopped,
+    )
 else:
 
     def __getattr__(name: str) -> type[Exception]:
-        if name not in ("ApprovalTimeout", "CodeChanged", "InvalidMessage", "MessageTimeout"):
+        if name not in ("ApprovalTimeout", "CodeChanged", "InvalidMessage", "MessageTimeout", "StepStopped"):
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from tessera.durable import errors  # imported lazily: it loads the worker
 
@@ -61,6 +67,7 @@ __all__ = [
     "RateLimited",
     "ScopeDenied",
     "StaleLease",
+    "StepStopped",
     "TargetTooLong",
     "TaskFailed",
     "TesseraError",

@@ -347,6 +347,10 @@ _ROWS: tuple[Row, ...] = (
         idempotent_with="key",
     ),
     Row(
+        "waits.mailboxes.task_messages", "ListTaskMessages", "TaskMessages", "/v1/tasks/{task_id}/messages",
+        _QUEUE, "tasks show", "GET",
+    ),
+    Row(
         "steps.admission.start_step", "StartStep", "StepAdmission", "/v1/steps/start", _HOLDER, "work",
         idempotent=True,
     ),

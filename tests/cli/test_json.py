@@ -173,6 +173,7 @@ TESTED_ELSEWHERE = {
     "start_step",
     "check_budget",
     "record_costs",
+    "task_messages",
     "workflow_cost",
     "change",
     "export_entries",

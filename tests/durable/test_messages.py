@@ -243,3 +243,15 @@ def test_run_task_sends_messages():
     assert run_task(task, 2, send_messages=["a", "b"]).result == ["a", "b"]
     with pytest.raises(AssertionError, match="not in `send_messages`"):
         run_task(task, 2, send_messages=["a"])
+
+
+@pytest.mark.parametrize("flow", [collect, collect_blocking])
+@pytest.mark.parametrize("unread", [0, 25])
+def test_unread_messages_are_reported_when_a_task_ends(pipeline, caplog, flow, unread):
+    pipeline.enqueue(flow, 1)
+    for number in range(1 + unread):
+        pipeline.handle.send(str(number))
+    listed = pipeline.store.task_messages(pipeline.run().task_id, after=22, unread=True)
+
+    assert (listed.unread, len(listed.messages)) == (unread, 4 if unread else 0)
+    assert (f"ends with unread messages ({unread})" in caplog.text) == bool(unread)

@@ -81,6 +81,7 @@ CALLS: dict[str, Call] = {
     "record_costs": lambda key, queue, task: key.record_costs(task, 1),
     "start_step": lambda key, queue, task: key.start_step(task, 1),
     "check_budget": lambda key, queue, task: key.check_budget("task", task),
+    "task_messages": lambda key, queue, task: key.task_messages(task),
     "workflow_cost": lambda key, queue, task: key.workflow_cost(task),
     "reclaim": lambda key, queue, task: key.reclaim(task, 1),
     "claimable": lambda key, queue, task: key.claimable(queue),

@@ -65,6 +65,7 @@ REQUESTS: dict[str, dict[str, Any]] = {name: {} for name in SURFACE} | {
     "start_step": LEASE,
     "rerun": {"task_id": "t"},
     "check_budget": {"scope": "task", "name": "t"},
+    "task_messages": {"task_id": "t"},
     "workflow_cost": {"task_id": "t"},
     "reclaim": LEASE,
     "claimable": {"queue": "q"},

@@ -93,6 +93,7 @@ REFUSALS: dict[str, set[str]] = {
     "start_step": _LEASE,
     "rerun": _CHANGE | {"idempotency_conflict"},
     "check_budget": {"invalid_request", "not_found", "forbidden"},
+    "task_messages": {"invalid_request", "not_found", "forbidden"},
     "workflow_cost": {"invalid_request", "not_found", "forbidden"},
     "reclaim": _LEASE,
     "claimable": {"scope_denied", "invalid_request", "not_found", "forbidden"},

@@ -13,7 +13,7 @@ from tests.support.refusals import refused
 from tests.support.tables import tables
 from tests.waits.family import Family, asking
 
-VERBS = ("update_waits", "group_results", "send_message")
+VERBS = ("update_waits", "group_results", "send_message", "task_messages")
 
 
 def test_rejections(harness: StoreHarness) -> None:
@@ -208,3 +208,10 @@ def test_the_web_ui_shows_every_open_question(tmp_path: Path) -> None:
             assert text in page.text
             ui.post("/work/tasks/t", {**page.form("/work/tasks/t"), "input": text})
         assert [each.answer for each in store.questions().questions] == [None, "First?", "Second?"]
+
+
+def test_only_the_queues_keys_list_messages(harness):
+    harness.queue("other")
+    refused(harness, "forbidden", harness.key(queues=["other"]).task_messages, harness.enqueue())
+    refused(harness, "not_found", harness.store.task_messages, "none")
+    refused(harness, "invalid_request", harness.store.task_messages, "")

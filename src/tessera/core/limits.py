@@ -328,6 +328,7 @@ STEP_PAGE_BYTES_MAX: Final = 2 << 20
 BLOBS_PER_STEP_MAX: Final = 64
 STEP_INPUT_CHARS_MAX: Final = 16_000
 MESSAGE_VALUE_BYTES_MAX: Final = 128 << 10
+MESSAGES_PER_PAGE_MAX: Final = 20  # each may have the maximum size
 UNREAD_MESSAGES_MAX: Final = 1_000  # of one task
 MAILBOXES_AWAITED_MAX: Final = 20
 REMOVED_STEPS_PAGE: Final = 2_000  # per transaction, unless one task and its descendants have more

@@ -104,4 +104,5 @@ SWARM_QUEUE: Final = "tasks"  # from which coding agents take tasks by default
 CALL_KIND: Final = "tessera.call"  # of a coding agent's task that a workflow has started
 LANDING_KIND: Final = "land"  # of the task that merges an agent's work
 DEFAULT_MAILBOX: Final = "default"
+STOP_MAILBOX: Final = "tessera.stop"  # an unread message in it stops a workflow's stoppable steps
 LAPSED: Final = "lease lapsed"  # the error of an attempt whose lease expired

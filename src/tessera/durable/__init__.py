@@ -18,7 +18,7 @@ from tessera.core.plain_json import InvalidValue
 from tessera.durable.app import App, Task
 from tessera.durable.coding_agents import Check, CodingAgent, Work
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, emit, record_cost
-from tessera.durable.errors import ApprovalTimeout, CodeChanged, InvalidMessage, MessageTimeout
+from tessera.durable.errors import ApprovalTimeout, CodeChanged, InvalidMessage, MessageTimeout, StepStopped
 from tessera.durable.handle import Handle
 from tessera.durable.pauses import Limit, is_rate_limit
 from tessera.durable.stored.custom import register_codec
@@ -36,6 +36,7 @@ __all__ = [
     "InvalidValue",
     "Limit",
     "MessageTimeout",
+    "StepStopped",
     "Stream",
     "SyncTaskContext",
     "Task",

@@ -225,6 +225,7 @@ class BaseContext:
         key: str | None = None,
         uses: Resources | None = None,
         record_inputs: bool | None = None,
+        stoppable: bool | None = None,
     ) -> Self:
         """Return a copy of this context whose steps have the given options.
 
@@ -241,6 +242,8 @@ class BaseContext:
             uses: Limits from `App.limit` that count each try of a step, across all workers. A step waits
                 for its turn before its `timeout` starts.
             record_inputs: Whether to store a step's inputs for people to read. Default: as for the app.
+            stoppable: Let `Handle.stop` end a step as a timeout would. The step then raises `StepStopped`,
+                and its chunks stay in the stream.
 
         Returns:
             The new context.
@@ -261,6 +264,7 @@ class BaseContext:
             "key": None if key is None else str(key),
             "uses": None if uses is None else _resources(uses),
             "record_inputs": record_inputs,
+            "stoppable": stoppable,
         }
         changes = {name: value for name, value in given.items() if value is not None}
         return type(self)(self._calls, replace(self._options, **changes))

@@ -77,7 +77,19 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     result, error = await _conclude(calls)
     with suppress(*(() if error is None else (TesseraError,))):  # the function's own error is more useful
         await execution.journal.flush()
+    if error is None and result is execution.result:
+        await _report_unread(execution)
     return result, error
+
+
+async def _report_unread(execution: Execution) -> None:
+    """Warn if a task that takes messages is returning with some still in its mailboxes."""
+    history, task_id = execution.history, execution.held.lease.task_id
+    if history.received or any(each.identity.kind == "message" for each in history.records.values()):
+        with suppress(TesseraError):
+            if unread := (await execution.held.link.store.task_messages(task_id, limit=0)).unread:
+                text = "%s: ends with unread messages (%d). To see them: tessera tasks show %s"
+                reports.log.warning(text, task_id, unread, task_id)
 
 
 async def _describe_change(execution: Execution, replaced: Record, now: str | None, difference: str) -> str:

@@ -44,6 +44,19 @@ class InvalidMessage(ValueError):
         self.value = value
 
 
+class StepStopped(Failed):
+    """`Handle.stop` has ended a stoppable step. If this is not caught, the task fails without a retry.
+
+    Attributes:
+        chunks: What the step had emitted, as plain JSON. It stays in the stream.
+        text: The chunks that are strings, joined.
+    """
+
+    def __init__(self, name: str, chunks: list[Any]) -> None:
+        super().__init__(f"step {name!r} was stopped: catch StepStopped to continue the task", retry=False)
+        self.chunks, self.text = chunks, "".join(chunk for chunk in chunks if isinstance(chunk, str))
+
+
 class Suspended(BaseException):
     """Raised to exit a synchronous task function that has to wait. The function is replayed later."""
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any, Final, NoReturn, TypeVar
 
 from tessera.core.errors import StaleLease
@@ -27,6 +27,7 @@ from tessera.durable.journal import Journal
 from tessera.durable.pauses import leaves
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.durable.stalls import StallGuard
+from tessera.durable.streams.stops import Stops
 from tessera.durable.usage import running_step
 from tessera.worker.context import Context
 from tessera.worker.held_lease import LeaseStatus
@@ -132,6 +133,11 @@ class Execution:
         self.sleeps: list[Call] = []  # those that follow an open setback
         self.elapsed_us = self.held.link.runtime.elapsed_us
         self._start_us = self.elapsed_us()
+
+    @cached_property
+    def stops(self) -> Stops:
+        """Tells stoppable steps when to end."""
+        return Stops(self.held, self.journal)
 
     def now_us(self) -> int:
         """Return the time on the store's clock, so that workers' clocks need not agree."""

@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Generator
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
 from tessera import models
-from tessera.core.errors import InvalidRequest, InvalidState
+from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import SECOND_US
-from tessera.core.names import DEFAULT_MAILBOX
+from tessera.core.names import DEFAULT_MAILBOX, STOP_MAILBOX
 from tessera.core.plain_json import plain_json
 from tessera.core.states import ENDED_STATES
 from tessera.durable.base_app import BaseApp
@@ -51,7 +52,7 @@ def refuse_in_task(message: str) -> None:
 
 
 class Handle(Generic[R]):
-    """A reference to an enqueued task, used to follow it, send it messages, get its result or cancel it.
+    """A reference to an enqueued task, used to follow it, talk to it, get its result or cancel it.
 
     If the task is requeued under a new id, the handle refers to the new task. In async code, `await handle`
     returns the result.
@@ -131,6 +132,54 @@ class Handle(Generic[R]):
             key: Identifies the message. Sending it again adds nothing.
         """
         await asyncio.to_thread(self.send, value, mailbox=mailbox, key=key)
+
+    def stop(self) -> None:
+        """End the current reply, and keep what it has emitted. The task continues.
+
+        Until the task receives its next message, the steps with `context.options(stoppable=True)` in it and
+        in its children raise `StepStopped`. Stopping an idle or ended task has no effect.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        with suppress(InvalidState):
+            self.send(None, mailbox=STOP_MAILBOX)
+
+    def questions(self) -> list[models.Question]:
+        """List the task's own open questions, such as those of `context.approval`.
+
+        Tessera's questions about budgets and permissions are left out, because they are for an operator.
+
+        Returns:
+            The questions, oldest first.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        store, task_id = self._app.store, self._view().task_id
+        pages = [store.questions(task_id, open=True)]
+        while pages[-1].next:
+            pages.append(store.questions(task_id, open=True, after=pages[-1].next))
+        return [each for page in pages for each in page.questions if each.purpose == "general"]
+
+    def answer(self, question_id: str, value: Any, *, by: str | None = None) -> None:
+        """Answer one of the task's own questions. Repeating an answer has no effect.
+
+        Args:
+            question_id: The id of a question from `questions`. It may come from an untrusted client.
+            value: A JSON value, a dataclass or a model.
+            by: The name of the person who answers.
+
+        Raises:
+            NotFound: The question is not one of this task's own.
+            InvalidState: The question has another answer, or the task no longer waits for one.
+            InvalidRequest: The value has the wrong type.
+        """
+        refuse_in_task("answer a question inside a step: each replay would answer it again")
+        asked = self._app.store.question(question_id)
+        if (asked.task_id, asked.purpose) != (self._view().task_id, "general"):
+            raise NotFound("the question does not exist")
+        self._app.store.answer(question_id, plain_json(value), worker=by)
 
     def stream(self, after: str | None = None) -> Stream:
         """Follow what the task's steps emit, until the task has ended. The wait continues during an outage.

@@ -25,6 +25,7 @@ class StepOptions:
     no_retry: tuple[type[BaseException], ...] = ()
     uses: tuple[str, ...] = ()
     record_inputs: bool | None = None
+    stoppable: bool = False
 
     def is_retryable(self, error: Exception) -> bool:
         """Return True unless `error` rules out another try."""

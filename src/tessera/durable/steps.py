@@ -7,11 +7,13 @@ import inspect
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import wait
+from concurrent.futures import Future, wait
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from types import FunctionType
 from typing import Any, Final
+
+import msgspec
 
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
@@ -19,7 +21,7 @@ from tessera.core.plain_json import InvalidValue
 from tessera.durable import admission, prices, threads, values
 from tessera.durable.charges import Meter, charge
 from tessera.durable.dispatch import Dispatcher
-from tessera.durable.errors import OverBudget, Skipped, Suspended
+from tessera.durable.errors import OverBudget, Skipped, StepStopped, Suspended
 from tessera.durable.hidden import WORKER_EVENTS, Hidden, hide
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import THREAD
@@ -44,6 +46,10 @@ from tessera.worker.outcomes import Failed, Stopped
 CANCEL_MARGIN_SECONDS: Final = 1.0
 POLL_SECONDS: Final = 0.1  # while a step waits to start
 _STREAM_ADVICE: Final = ". To show its chunks as they arrive, pass them to context.emit"
+
+
+class _Stop(BaseException):
+    """Ends the tries of a stoppable step. It never reaches the step's or the task's function."""
 
 
 class StepCall(Call):
@@ -74,6 +80,7 @@ class StepCall(Call):
         super().__init__("step", name, inputs or calls.reader.of_step(name, function))
         self._meter, self._seconds = Meter(calls.execution, name), 0.0
         self._columns: dict[str, Any] = {}  # of the current try's row
+        self._chunks: list[bytes] = []  # what that try has emitted, if the step is stoppable
         self._uses = () if options.uses and interceptor.get() else options.uses  # a test's clock is stopped
         self._activity = activity.Activity(
             f"step {name!r}", None, options.timeout, calls.execution.worker.activity
@@ -134,8 +141,8 @@ class StepCall(Call):
         self.cancellations, value, error = task.cancelling(), None, None
         with self._occupying(task):
             try:
-                value = await self._attempts()
-            except (Exception, Hidden, asyncio.CancelledError) as raised:
+                value = await (self._until_stopped() if self._options.stoppable else self._attempts())
+            except (Exception, Hidden, _Stop, asyncio.CancelledError) as raised:
                 error = raised
             entry, result = self._record(value, error, task.cancelling() > self.cancellations)
         try:
@@ -154,9 +161,7 @@ class StepCall(Call):
             self._execution.history.append(events.Amended(entry.key, changes))
         if scheduler is not None:
             self._execution.sharing.switch(to_function=True)
-        if error is not None:
-            raise self._execution.raising(error, entry)
-        return result
+        return self._outcome(entry, result, error)
 
     def _run_blocking(self) -> Any:
         if (entry := self._calls.outcome_blocking(self)) is not None:
@@ -165,8 +170,8 @@ class StepCall(Call):
         execution, value, error = self._execution, None, None
         self._changes.start()
         try:
-            value = self._attempts_blocking()
-        except (Exception, Hidden) as raised:
+            value = self._until_stopped_blocking() if self._options.stoppable else self._attempts_blocking()
+        except (Exception, Hidden, _Stop) as raised:
             error = raised
         with execution.history.lock:
             entry, result = self._record(value, error, was_cancelled=False)
@@ -174,8 +179,13 @@ class StepCall(Call):
         if entry.key in execution.journal.unsent:
             execution.blocking(execution.journal.flush(entry.key))
         self._calls.delivered(self, entry)
+        return self._outcome(entry, result, error)
+
+    def _outcome(self, entry: Entry, result: Any, error: BaseException | None) -> Any:
+        if isinstance(error, _Stop):
+            return self._replay(entry)
         if error is not None:
-            raise execution.raising(error, entry)
+            raise self._execution.raising(error, entry)
         return result
 
     def _legacy_identity(self, name: str) -> list[str]:
@@ -210,6 +220,8 @@ class StepCall(Call):
 
     def _replay(self, entry: Entry) -> Any:
         execution, event = self._execution, entry.event
+        if isinstance(event, events.Stopped):
+            raise StepStopped(self.name, self._take_output(entry))
         try:
             if isinstance(event, events.Returned):
                 return self._restore(entry, event.types)
@@ -245,6 +257,43 @@ class StepCall(Call):
 
     # Running
 
+    async def _until_stopped(self) -> Any:
+        """Run the step's tries, and cancel them if a stop comes first."""
+        execution, task = self._execution, asyncio.current_task()
+        assert task is not None
+        if await execution.on_loop(execution.stops.is_requested()):
+            raise _Stop
+        stop, was_stopped = asyncio.wrap_future(execution.submit(execution.stops.wait())), False
+
+        def cancel(_: object) -> None:
+            nonlocal was_stopped
+            if not (stop.cancelled() or stop.exception()) and is_running:
+                was_stopped = task.cancel()
+
+        is_running = True
+        stop.add_done_callback(cancel)
+        try:
+            return await self._attempts()
+        except asyncio.CancelledError:
+            if was_stopped and task.cancelling() == self.cancellations + 1:
+                raise _Stop from None
+            raise
+        finally:
+            is_running = False
+            stop.cancel()
+            if was_stopped:
+                task.uncancel()
+
+    def _until_stopped_blocking(self) -> Any:
+        execution = self._execution
+        if execution.blocking(execution.stops.is_requested()):
+            raise _Stop
+        stop = execution.submit(execution.stops.wait())
+        try:
+            return self._attempts_blocking(stop)
+        finally:
+            stop.cancel()
+
     async def _attempts(self) -> Any:
         execution, seconds, pause = self._execution, self._options.timeout, 0.0
         while True:
@@ -260,7 +309,7 @@ class StepCall(Call):
                 pause = self._retry_pause(error)
             await execution.on_loop(execution.journal.flush())
 
-    def _attempts_blocking(self) -> Any:
+    def _attempts_blocking(self, stop: Future[None] | None = None) -> Any:
         execution, seconds, pause = self._execution, self._options.timeout, 0.0
         while True:
             for delay in self._delays(pause):
@@ -268,17 +317,25 @@ class StepCall(Call):
                     threading.Event().wait(delay)
                 else:
                     execution.blocking(self._prepare(self._rest()))
+                self._check_stop(stop)
             try:
                 with self._attempt(threading.current_thread()) as function, loop_hooks.paused():
-                    if seconds is None:
+                    if seconds is None and stop is None:
                         return self._meter.count(threads.completed(function))
                     future = self._meter.thread = threads.in_thread(partial(threads.completed, function))
-                    if wait([future], seconds).not_done:
+                    if future not in wait([future, stop or future], seconds, "FIRST_COMPLETED").done:
+                        self._check_stop(stop)
                         raise TimeoutError(self._report_timeout())
                     return self._meter.count(future.result())
             except Exception as error:
                 pause = self._retry_pause(error)
             execution.blocking(execution.journal.flush())
+
+    def _check_stop(self, stop: Future[None] | None) -> None:
+        if stop and stop.done():
+            with self._execution.interrupting():
+                stop.result()
+            raise _Stop
 
     def _delays(self, pause: float) -> Iterator[float]:
         """Yield the seconds to sleep before the step may start, and 0 when its effect must be prepared.
@@ -425,8 +482,11 @@ class StepCall(Call):
             raise asyncio.CancelledError
         if self._execution.worker.lost and asyncio._get_running_loop() is not self._execution.worker.loop:
             self._execution.interrupt(StaleLease())
-        if meter.is_open:
-            self._execution.emit(self.identity.key, self.name, chunk)
+        with self._execution.history.lock:  # so that a stop records exactly the chunks in the stream
+            if meter.is_open and not meter.is_abandoned:
+                self._execution.emit(self.identity.key, self.name, chunk)
+                if self._options.stoppable:
+                    self._chunks.append(chunk)
 
     def _idempotency_key(self) -> str:
         """Return the step's idempotency key, which derives from its arguments.
@@ -473,6 +533,10 @@ class StepCall(Call):
             raise error
         changes = self._changes.find()
         call.check = self._changes.check()
+        if isinstance(error, _Stop):
+            with execution.history.lock:
+                chunks = list(map(msgspec.json.decode, self._chunks))
+            return self._append(events.Stopped(call, was_cancelled, changes), chunks), None
         if is_cancelled:
             event = events.Abandoned(call, was_cancelled, changes, seconds=execution.run_seconds())
             return self._append(event, None, error), None
@@ -493,7 +557,7 @@ class StepCall(Call):
     def _append(self, event: events.Event, output: Any, error: BaseException | None = None) -> Entry:
         *others, own = self._meter.close() or [{}]  # a row has only one model
         columns = {"kind": "step", "duration_seconds": self._seconds, **own, **self._columns}
-        self._columns, self._meter = {}, Meter(self._execution, self.name)
+        self._columns, self._chunks, self._meter = {}, [], Meter(self._execution, self.name)
         if error is not None:
             self._execution.emit(self.identity.key, self.name, None)
             columns["error"] = truncate_error(f"{type(error).__name__}: {text_of(error)}")

@@ -86,6 +86,25 @@ class ApplicationMethods:
         """
         return self._call("send_message", task_id=task_id, value=value, mailbox=mailbox, key=key)
 
+    def task_messages(
+        self, task_id: str, *, after: int = 0, limit: int = 20, unread: bool = False
+    ) -> models.TaskMessages:
+        """List one page of the messages that were sent to a task, oldest first.
+
+        Args:
+            task_id: The task's id. If the task was requeued, its replacement has the messages.
+            after: Start after the message with this number.
+            limit: The maximum number of messages, up to 20.
+            unread: Only the messages that the task has not received.
+
+        Returns:
+            The `messages`, the number of the `last` one that was sent, and how many are `unread`.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        return self._call("task_messages", task_id=task_id, after=after, limit=limit, unread=unread)
+
     def start_step(
         self,
         task_id: str,

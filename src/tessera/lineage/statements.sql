@@ -169,6 +169,7 @@ on conflict (serial, origin) do update set child = excluded.child, is_pending = 
 select s.serial as value from json_each(:serials) j cross join steps s on s.serial = j.value and s.key = :key;
 
 -- name: inherit_messages
--- Move the messages of their predecessors to the successors in `task_ids` (a JSON array).
-update task_messages set serial = (select max(t.serial) from tasks t where t.requeued_from = task_messages.serial)
+-- Move the messages of their predecessors to the successors in `task_ids` (a JSON array). A stop ends.
+update task_messages set serial = (select max(t.serial) from tasks t where t.requeued_from = task_messages.serial),
+  is_received = case when mailbox = 'tessera.stop' then 1 else is_received end
 where serial in (select t.requeued_from from json_each(:task_ids) j cross join tasks t on t.task_id = j.value);

@@ -183,7 +183,8 @@ select s.serial as value from unnest(array(select json_array_elements_text(cast(
   join lateral (select * from steps where serial = j.value and key = :key offset 0) s on true;
 
 -- name: inherit_messages
--- Move the messages of their predecessors to the successors in `task_ids` (a JSON array).
-update task_messages set serial = (select max(t.serial) from tasks t where t.requeued_from = task_messages.serial)
+-- Move the messages of their predecessors to the successors in `task_ids` (a JSON array). A stop ends.
+update task_messages set serial = (select max(t.serial) from tasks t where t.requeued_from = task_messages.serial),
+  is_received = case when mailbox = 'tessera.stop' then 1 else is_received end
 where serial = any (array(
   select t.requeued_from from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value));

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from types import SimpleNamespace
+from typing import Literal
 
+import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
@@ -14,6 +17,7 @@ from tessera.core import limits, text_sizes
 from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.models import After, Name
 from tessera.core.runtime import Runtime
 from tessera.queue import leases, tasks, transitions
 from tessera.queue.rows import TaskRow
@@ -22,6 +26,7 @@ from tessera.steps.charges import Charges
 from tessera.steps.models import ReadSteps, RecordSteps, Steps, StepsRecorded
 from tessera.steps.rows import StepBlobRow
 from tessera.storage.port import Transaction
+from tessera.waits import mailboxes
 
 
 def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordSteps) -> StepsRecorded:
@@ -48,6 +53,14 @@ def record_many(
     return outcomes
 
 
+class _Reception(Struct):
+    """The `detail` with which a durable task records that it has taken a message from a mailbox."""
+
+    type: Literal["received", "refused"]
+    mailbox: Name
+    number: After
+
+
 class _NewSteps(Struct):
     """The steps that a transaction has accepted, but not written yet."""
 
@@ -55,6 +68,7 @@ class _NewSteps(Struct):
     used: dict[tuple[int, str], StepBlobRow] = {}  # by task serial and hash
     charges: Charges = field(default_factory=Charges)
     recovered: dict[int, TaskRow] = {}  # crashed tasks that have made progress, by serial
+    received: list[tuple[int, _Reception]] = []  # with the task's serial
 
     def add(self, tx: Transaction, caller: Caller, request: RecordSteps) -> StepsRecorded:
         """Accept all of a request's new steps, or raise an error and accept none."""
@@ -81,6 +95,9 @@ class _NewSteps(Struct):
         for step, values in accepted:
             row = SimpleNamespace(serial=task.serial, attempt=task.attempts, recorded_at=tx.now, **values)
             self.rows[task.serial, step.key] = row
+            if step.name == "receive":
+                with suppress(msgspec.ValidationError):  # such as the start of the wait
+                    self.received.append((task.serial, msgspec.json.decode(step.detail, type=_Reception)))
             if task.lapse and queue.max_crashes and step.kind != "internal" and not step.error:
                 self.recovered[task.serial] = task
         self.charges.add(tx, task.key_id, task, task.fencing_token, [step for step, _ in accepted])
@@ -90,6 +107,8 @@ class _NewSteps(Struct):
         """Save the steps."""
         if self.rows:
             tx.save_all("insert_step", list(self.rows.values()))
+        for serial, reception in self.received:
+            mailboxes.mark_received(tx, serial, reception.mailbox, reception.number)
         for task in self.recovered.values():
             tasks.save(tx, replace(transitions.revised(task), lapse=None))  # progress resets the crash count
             tx.ready(task.queue)  # its worker may now take another crashed task

@@ -82,9 +82,9 @@ select t.serial, b.sha256, b.size, b.upload, 1
 from tasks t cross join step_blobs b on b.serial = :serial and b.is_used = 1 where t.task_id = :task_id;
 
 -- name: copy_messages
--- Copy a task's messages to a new task.
+-- Copy a task's messages to a new task, to which no stop applies.
 insert into task_messages (serial, number, mailbox, key, sent_at, is_received, value)
-select t.serial, m.number, m.mailbox, m.key, m.sent_at, m.is_received, m.value
+select t.serial, m.number, m.mailbox, m.key, m.sent_at, case when m.mailbox = 'tessera.stop' then 1 else m.is_received end, m.value
 from tasks t cross join task_messages m on m.serial = :serial where t.task_id = :task_id;
 
 -- name: insert_rerun_step

@@ -1,4 +1,4 @@
-"""Send messages to a task, and report the next ones to the worker that holds its lease.
+"""Send messages to a task, list them, and report the next ones to the worker that holds its lease.
 
 Why: docs/decisions/applications.md#messages
 """
@@ -12,8 +12,9 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState
-from tessera.core.limits import MESSAGE_VALUE_BYTES_MAX, UNREAD_MESSAGES_MAX
+from tessera.core.limits import INTEGER_MAX, MESSAGE_VALUE_BYTES_MAX, UNREAD_MESSAGES_MAX
 from tessera.core.models import raw
+from tessera.core.names import STOP_MAILBOX
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, STATES
 from tessera.core.timestamps import rfc3339
@@ -22,7 +23,15 @@ from tessera.queue import input_schema, schema_text, tasks
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.waits import suspensions, wakes
-from tessera.waits.models import MessageSent, SendMessage, WaitMailbox, WaitMessage
+from tessera.waits.models import (
+    ListTaskMessages,
+    MessageSent,
+    SendMessage,
+    TaskMessage,
+    TaskMessages,
+    WaitMailbox,
+    WaitMessage,
+)
 
 
 def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: SendMessage) -> MessageSent:
@@ -46,7 +55,7 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
             f"the task cannot receive messages, because it has ended ({STATES[task.state]}){advice}"
         )
     counts = tx.one("message_counts", serial=task.serial, mailbox=request.mailbox)
-    if counts.unread >= UNREAD_MESSAGES_MAX:
+    if counts.unread >= UNREAD_MESSAGES_MAX and request.mailbox != STOP_MAILBOX:
         raise InvalidState(
             f"the task's mailbox is full, with {counts.unread:,} unread messages: send again when it has "
             "received some"
@@ -65,6 +74,29 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
         wakes.wake(tx, task, caller.key_id)
     runtime.reach("send_message.written")
     return MessageSent(number, rfc3339(tx.now))
+
+
+def task_messages(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: ListTaskMessages
+) -> TaskMessages:
+    """List the messages that were sent to a task, or to its replacement, and whether it has received them."""
+    current_id = lineages.current(tx, tasks.readable_task(tx, caller, request.task_id)).task_id
+    serial = tasks.readable_task(tx, caller, current_id).serial
+    counts = tx.one("message_counts", serial=serial, mailbox="")
+    page = dict(serial=serial, after=request.after, unread=int(request.unread), limit=request.limit)
+    messages = [
+        TaskMessage(row.mailbox, row.number, raw(row.value), rfc3339(row.sent_at), bool(row.is_received))
+        for row in (tx.all("messages_page", **page) if request.limit else ())
+    ]
+    return TaskMessages(messages, counts.last, counts.unread, bool(tx.one("stop_in_force", serial=serial)))
+
+
+def mark_received(tx: Transaction, serial: int, mailbox: str, number: int) -> None:
+    """Record that a task has received a message. That begins its next reply, so any stop ends."""
+    ends = ((mailbox, number), (STOP_MAILBOX, INTEGER_MAX))
+    tx.save_any(
+        "mark_received", [SimpleNamespace(serial=serial, mailbox=name, after=end) for name, end in ends]
+    )
 
 
 class Mailboxes:

@@ -155,3 +155,34 @@ class MessageSent(Answer, frozen=True):
     """The message's position among those that were sent to the task, from 1."""
     sent_at: str
     """When the message was stored."""
+
+
+class ListTaskMessages(Model, frozen=True):
+    """A request for a page of the messages that were sent to a task."""
+
+    task_id: KnownId
+    after: After = 0
+    """Start after the message with this number."""
+    limit: Annotated[int, Meta(ge=0, le=limits.MESSAGES_PER_PAGE_MAX)] = limits.MESSAGES_PER_PAGE_MAX
+    unread: bool = False
+    """List only the messages that the task has not received."""
+
+
+class TaskMessage(WaitMessage, frozen=True):
+    """A message that was sent to a task."""
+
+    is_received: bool
+    """True if the task has received the message."""
+
+
+class TaskMessages(Answer, frozen=True):
+    """A page of a task's messages, oldest first."""
+
+    messages: list[TaskMessage]
+    """The messages on this page."""
+    last: int
+    """The number of the task's newest message, or 0 if it has none."""
+    unread: int
+    """How many messages the task has not received, apart from stops."""
+    is_stopped: bool
+    """True if the task or an ancestor was sent a stop, and has received no message since."""

@@ -49,6 +49,12 @@ class MessageRow(Row, frozen=True):
     value: str
 
 
+class ListedMessage(MessageRow, frozen=True):
+    """A message, and whether its task has received it."""
+
+    is_received: int
+
+
 class MessageCounts(Row, frozen=True):
     """The number of a task's last message, and of its unread ones in all mailboxes and in one."""
 

@@ -141,10 +141,28 @@ order by number limit 1;
 
 -- name: message_counts
 -- row: MessageCounts
--- Get the number of a task's last message, and count its unread ones.
+-- Get the number of a task's last message, and count its unread ones, apart from stops.
 select coalesce((select max(number) from task_messages where serial = :serial), 0) as last, count(*) as unread,
   count(case when mailbox = :mailbox then 1 end) as unread_here
-from task_messages where serial = :serial and is_received = 0;
+from task_messages where serial = :serial and is_received = 0 and mailbox <> 'tessera.stop';
+
+-- name: messages_page
+-- row: ListedMessage
+-- List a task's messages after a number, or only the unread ones that are not stops.
+select number, mailbox, sent_at, value, is_received from task_messages
+where serial = :serial and number > :after and (:unread = 0 or (is_received = 0 and mailbox <> 'tessera.stop'))
+order by number limit :limit;
+
+-- name: stop_in_force
+-- row: Scalar
+-- Find an unread stop that was sent to a task or to one of its ancestors.
+with recursive line (serial) as (
+  select serial from tasks where serial = :serial
+  union all select (select parent from tasks where serial = line.serial) from line where line.serial is not null
+)
+select line.serial as value from line where (
+  select count(*) from task_messages m where m.serial = line.serial and m.mailbox = 'tessera.stop' and m.is_received = 0) > 0
+limit 1;
 
 -- name: insert_message
 -- Insert an unread message.

@@ -111,6 +111,10 @@ class Received(Returned):
     number: int = 0
 
 
+class Stopped(Returned):
+    """A step was stopped, which no retry undoes. The output lists the chunks that it had emitted."""
+
+
 class Refused(Raised):
     """The message with this number had the wrong type. Unlike other failures, this outlasts a retry."""
 
@@ -206,6 +210,7 @@ AnyEvent = (
     | Continued
     | Received
     | Refused
+    | Stopped
     | Emitted
     | Forked
 )

@@ -128,6 +128,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "update_job": "Forbidden InvalidState NotFound ScopeDenied",
     "update_statistics": "ScopeDenied",
     "update_waits": "Forbidden NotFound ScopeDenied StaleLease",
+    "task_messages": "Forbidden NotFound",
     "workflow_cost": "Forbidden NotFound",
     "workspace": "NotFound",
     "workspace_secret": "NotFound ScopeDenied",
