@@ -2,7 +2,7 @@
 
     python -m benchmarks.lists [TASKS]
 
-Prints each query's median time on a store with TASKS finished tasks and records (default: 300,000), and the
+Prints each query's median time on a store with TASKS finished tasks and records (default: 1,000,000), and the
 ratio to a store with 10,000. A ratio near 1 means that the cost is independent of size.
 """
 
@@ -29,7 +29,8 @@ NUMBERS = "with recursive g (i) as (select 1 union all select i + 1 from g where
 def store(path: str, size: int) -> tessera.Tessera:
     """Create a store with `size` finished tasks, records and objects.
 
-    Ten of the tasks are dead and have a rare kind. Every task has a note and a question.
+    Ten of the tasks are dead and have a rare kind. Every task has a note and a question. All belong to
+    one tenant, and each user has 250, spread over the whole store.
     """
     with tessera.open(path) as store:
         store.define_queue("q")
@@ -47,6 +48,9 @@ def store(path: str, size: int) -> tessera.Tessera:
         "select 't' || printf('%08d', i), 1 + (i > ?3), 1 + (i > ?3), 3 + (i > ?3), 0, ?2, ?2 from g",
         (size, now, size - 10),
     )
+    execute("update tasks set labels = 'tenant=acme,user=' || (serial % ?)", (size // 250,))
+    for label in ("'tenant=acme'", "substr(labels, length('tenant=acme,') + 1)"):
+        execute(f"insert into task_labels select serial, {label}, lane, state from tasks")
     execute(
         "insert into briefs (serial, sha256, brief) select serial, ?, ? from tasks",
         (briefs.digest(BRIEF), BRIEF),
@@ -78,6 +82,7 @@ def store(path: str, size: int) -> tessera.Tessera:
 def queries(store: Any, size: int) -> dict[str, Callable[[], Any]]:
     """Return the queries to measure, keyed by label."""
     late = f"{size - 50:08d}"
+    tenant, user = {"tenant": "acme"}, {"user": "7"}
     return {
         "records, first page": lambda: store.list_records("s", limit=20),
         "records, near the end": lambda: store.list_records("s", limit=20, after=late),
@@ -88,6 +93,11 @@ def queries(store: Any, size: int) -> dict[str, Callable[[], Any]]:
         "tasks of a rare kind": lambda: store.tasks(kind="rare", limit=20),
         "tasks of an unused kind": lambda: store.tasks(kind="none", limit=20),
         "tasks of a small queue": lambda: store.tasks(queue="small", limit=20),
+        "tasks of a rare label": lambda: store.tasks(labels=user, limit=20),
+        "search for a rare label": lambda: store.find_tasks(labels=user, limit=20),
+        "search for a common label": lambda: store.find_tasks(labels=tenant, limit=20),
+        "common label, rare state": lambda: store.find_tasks(labels=tenant, state="dead", limit=20),
+        "runs with two labels": lambda: store.find_tasks(labels=tenant | user, runs=True, limit=20),
         "notes of a small queue": lambda: store.notes(queue="small", limit=20),
         "questions of a small queue": lambda: store.questions(queue="small", limit=20),
         "open questions of a small queue": lambda: store.questions(queue="small", open=True, limit=20),
@@ -110,7 +120,7 @@ def median_us(query: Callable[[], Any]) -> float:
 
 def main() -> None:
     """Build a small and a large store, and print each query's time and ratio."""
-    size = int(sys.argv[1]) if len(sys.argv) > 1 else 300_000
+    size = int(sys.argv[1]) if len(sys.argv) > 1 else 1_000_000
     with tempfile.TemporaryDirectory(prefix="tessera-lists-") as directory:
         small, large = (store(str(Path(directory) / f"{count}.db"), count) for count in (BASE, size))
         with small, large:

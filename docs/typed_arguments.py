@@ -76,6 +76,8 @@ def _type(kind: Any) -> str:
         return "None"
     if get_origin(kind) is Literal:
         return "str"
+    if get_origin(kind) is dict:
+        return f"Mapping[{', '.join(map(_type, get_args(kind)))}]"
     if get_origin(kind) is list:
         return f"Sequence[{_type(*get_args(kind))}]"
     if options := get_args(kind):

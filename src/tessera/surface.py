@@ -363,6 +363,14 @@ _ROWS: tuple[Row, ...] = (
         idempotent=True,
     ),
     Row(
+        "limits.label_budgets.define_budget", "DefineBudget", "BudgetRule", "/v1/budgets/define",
+        "admin for all queues", "limits budget", idempotent=True,
+    ),
+    Row(
+        "limits.label_budgets.budgets", "AskBudgets", "Budgets", "/v1/budgets",
+        "admin for all queues; any key with `label`", "limits budgets", "GET",
+    ),
+    Row(
         "steps.rerun.rerun", "Rerun", "Enqueued", "/v1/tasks/{task_id}/rerun", "admin", "rerun",
         idempotent_with="new_task_id",
     ),

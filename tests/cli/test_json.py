@@ -31,6 +31,8 @@ SCRIPT: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("limits", ("limits", "show", "q")),
     ("define_shared_limit", ("limits", "define", "--all-queues", "--resource", "provider:x")),
     ("shared_limits", ("limits", "show", "--all-queues")),
+    ("define_budget", ("limits", "budget", "tenant=acme", "--usd", "5")),
+    ("budgets", ("limits", "budgets")),
     ("remove_shared_limit", ("limits", "unshare", "provider:x")),
     ("enqueue", ("enqueue", "q", "k", '{"n": 1.5}', "--task-id", "a")),
     ("enqueue_batch", ("enqueue-batch", "tasks.jsonl")),

@@ -64,6 +64,7 @@ REQUESTS: dict[str, dict[str, Any]] = {name: {} for name in SURFACE} | {
     "record_costs": LEASE,
     "start_step": LEASE,
     "rerun": {"task_id": "t"},
+    "define_budget": {"label": "tenant", "usd": 5},
     "check_budget": {"scope": "task", "name": "t"},
     "task_messages": {"task_id": "t"},
     "workflow_cost": {"task_id": "t"},

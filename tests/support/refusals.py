@@ -92,6 +92,8 @@ REFUSALS: dict[str, set[str]] = {
     "record_costs": {"invalid_request", "not_found", "forbidden"},
     "start_step": _LEASE,
     "rerun": _CHANGE | {"idempotency_conflict"},
+    "define_budget": {"invalid_request", "forbidden", "scope_denied"},
+    "budgets": {"invalid_request", "forbidden", "scope_denied"},
     "check_budget": {"invalid_request", "not_found", "forbidden"},
     "task_messages": {"invalid_request", "not_found", "forbidden"},
     "workflow_cost": {"invalid_request", "not_found", "forbidden"},

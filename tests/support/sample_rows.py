@@ -64,6 +64,7 @@ def a_task(**changes: Any) -> TaskRow:
         uses=None,
         lapse=None,
         budget=None,
+        labels=None,
         kind="k",
         effect=0,
         worker=None,

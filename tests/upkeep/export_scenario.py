@@ -23,7 +23,7 @@ CARRIED = (
     "instructions", "limits", "limit_states", "schedules", "records", "record_heads", "nouns", "reflexes",
     "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
     "object_heads", "blobs", "chunks", "transcripts", "steps", "step_blobs", "shared_limits",
-    "task_waits", "group_members", "task_messages", "budgets",
+    "task_waits", "group_members", "task_messages", "budgets", "task_labels", "budget_rules",
 )  # fmt: skip
 REBUILT = (
     "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",
@@ -258,7 +258,9 @@ class Scenario:
 
     def _chat(self) -> None:
         store = self.store
-        held = "chat", self.lease("chat", "work", budget_usd=0.5, budget_tokens=9).fencing_token
+        store.define_budget("tenant", usd=5)
+        lease = self.lease("chat", "work", budget_usd=0.5, budget_tokens=9, labels={"tenant": "ü"})
+        held = "chat", lease.fencing_token
         parts = [{"step": "s", "name": "say", "chunks": chunks} for chunks in ('["a"]', None, '["ü", 1.0]')]
         store.append_streams([{"task_id": "chat", "fencing_token": held[1], "key": "k", "parts": parts}])
         for value in ("\0\ufdd0ü", {"a": None}):

@@ -11,7 +11,7 @@ from msgspec.structs import asdict
 from tessera import models
 from tessera.core import limits, old_markers
 from tessera.core.canonical_json import ordered_json, request_json, strict_json
-from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.errors import Forbidden, InvalidRequest, TesseraError
 from tessera.core.loggers import logger
 from tessera.core.names import DEFAULT_MAILBOX, OCTETS
 from tessera.core.purposes import NoteKind, Purpose, Subject
@@ -161,6 +161,7 @@ class AsyncVerbs:
                 budget_usd: The dollars that a durable task and its children may spend before a person is
                     asked.
                 budget_tokens: The same limit in tokens.
+                labels: Up to 8 pairs, such as `{"tenant": "acme"}`. Children and retries inherit them.
                 unique_key: A deduplication key. No task is created while another task in the queue holds the
                     same key.
                 unique_until: When the task gives up its `unique_key`: once "claimed", or once "ended"
@@ -282,6 +283,7 @@ class AsyncVerbs:
         *,
         limit: int = 100,
         after: str | None = None,
+        labels: Mapping[str, str] | None = None,
     ) -> models.Tasks:
         """List one page of tasks, oldest first.
 
@@ -293,6 +295,7 @@ class AsyncVerbs:
             kind: Only tasks of this kind.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
+            labels: Only tasks with all these labels.
 
         Returns:
             The `tasks` and the `next` cursor, which is None on the last page.
@@ -300,7 +303,9 @@ class AsyncVerbs:
         Raises:
             NotFound: The queue does not exist.
         """
-        return await self._call("tasks", queue=queue, state=state, kind=kind, limit=limit, after=after)
+        return await self._call(
+            "tasks", queue=queue, state=state, kind=kind, limit=limit, after=after, labels=labels
+        )
 
     async def results(self, task_id: str) -> list[models.Result]:
         """List every result submitted for a task, including failures.
@@ -1371,6 +1376,70 @@ class AsyncVerbs:
         """
         return await self._call("shared_limits", resource=resource, limit=limit, after=after)
 
+    async def define_budget(
+        self,
+        label: str,
+        value: str | None = None,
+        *,
+        usd: float | None = None,
+        tokens: int | None = None,
+        per: str = "month",
+    ) -> models.BudgetRule:
+        """Give each value of a label a budget across all queues. Requires admin permission for all queues.
+
+        What was already spent in the period counts. Without `usd` and `tokens`, the rule is removed.
+
+        Args:
+            label: The label's key, such as "tenant".
+            value: Set the amounts of only this value, in place of those for every value.
+            usd: The dollars that durable tasks may spend before a person is asked.
+            tokens: The same limit in tokens.
+            per: "month" or "day", in UTC, or "total".
+
+        Returns:
+            The rule.
+        """
+        return await self._call("define_budget", label=label, value=value, usd=usd, tokens=tokens, per=per)
+
+    async def budgets(
+        self,
+        label: str | None = None,
+        value: str | None = None,
+        *,
+        limit: int = 100,
+        after: str | None = None,
+    ) -> models.Budgets:
+        """List the budgets of labels. Without `label`, this requires admin permission for all queues.
+
+        Args:
+            label: Look up only the rule for this key.
+            value: Look up only this value of `label`.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The declared `rules`, what each value has `used`, and the `next` cursor.
+        """
+        return await self._call("budgets", label=label, value=value, limit=limit, after=after)
+
+    async def budget(self, label: str, value: str) -> models.LabelBudget:
+        """Get what the tasks with a label have spent in the current period, and what they may spend.
+
+        Args:
+            label: The label's key, such as "tenant".
+            value: Its value.
+
+        Returns:
+            `spent_usd`, and the allowed `usd`, which is None if it is unlimited. Tokens are reported too.
+
+        Raises:
+            Forbidden: The label has tasks in a queue that the API key cannot read.
+        """
+        found: models.Budgets = await self._call("budgets", label=label, value=value)
+        if not found.used:
+            raise Forbidden("the API key cannot read all tasks with this label: use a key for their queues")
+        return found.used[0]
+
     async def pause_starts(
         self,
         queue: str,
@@ -1410,6 +1479,7 @@ class AsyncVerbs:
         *,
         limit: int = 100,
         after: str | None = None,
+        labels: Mapping[str, str] | None = None,
     ) -> models.Overview:
         """List one page of task summaries, oldest first.
 
@@ -1421,6 +1491,7 @@ class AsyncVerbs:
             kind: Only tasks of this kind.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
+            labels: Only tasks with all these labels.
 
         Returns:
             The summaries in `tasks`, and the `next` cursor, which is None on the last page.
@@ -1428,7 +1499,9 @@ class AsyncVerbs:
         Raises:
             NotFound: The queue does not exist.
         """
-        return await self._call("overview", queue=queue, state=state, kind=kind, limit=limit, after=after)
+        return await self._call(
+            "overview", queue=queue, state=state, kind=kind, limit=limit, after=after, labels=labels
+        )
 
     async def handover(self, task_id: str) -> models.Handover:
         """Get the information left for a task's next worker.
@@ -3144,6 +3217,8 @@ class AsyncVerbs:
                 min_priority: The lowest priority to include.
                 max_priority: The highest priority to include.
                 id_prefix: Only tasks whose id starts with this text. They are listed by id, not by age.
+                labels: Only tasks with all these labels, such as `{"tenant": "acme"}`.
+                runs: Omit children, clean-up tasks, and tasks that a requeue has replaced.
 
         Returns:
             The `tasks` and the `next` cursor, which is None on the last page.
@@ -3440,7 +3515,13 @@ class AsyncVerbs:
         return await self._call("workers", beyond=beyond)
 
     async def costs(
-        self, queue: str | None = None, since: str | None = None, until: str | None = None
+        self,
+        queue: str | None = None,
+        since: str | None = None,
+        until: str | None = None,
+        *,
+        labels: Mapping[str, str] | None = None,
+        by_label: str | None = None,
     ) -> models.Costs:
         """Sum the cost of recorded LLM calls.
 
@@ -3448,6 +3529,8 @@ class AsyncVerbs:
             queue: Only calls in this queue.
             since: Only calls from this time on (RFC 3339).
             until: Only calls from before this time (RFC 3339).
+            labels: Only calls of tasks with all these labels.
+            by_label: A label's key, such as "tenant". The result's `labels` then has the cost of each value.
 
         Returns:
             `total_usd`, and the cost by queue, worker, model and day. `whole` is False if only the newest
@@ -3457,7 +3540,7 @@ class AsyncVerbs:
             NotFound: The queue does not exist.
         """
         return await self._call(
-            "costs", queue=queue, since=since, **{} if until is None else {"until": until}
+            "costs", queue=queue, since=since, until=until, by_label=by_label, labels=labels
         )
 
     async def set_retention(self, what: str, name: str, days: float | None) -> models.Term:
@@ -3566,7 +3649,7 @@ class AsyncVerbs:
                 Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
                 "objects" and "blobs". Format 3 adds "transcripts", format 4 "steps" and
                 "shared_limits", format 5 "groups", "messages", "budgets" and "step_inputs", and format 6
-                "named_budgets".
+                "named_budgets" and "budget_rules".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.

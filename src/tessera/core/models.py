@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Raw, Struct, structs
 
-from tessera.core import limits, names
+from tessera.core import label_text, limits, names
 from tessera.core.canonical_json import call_on_fresh_stack, canonical
 from tessera.core.errors import InvalidRequest
 
@@ -42,6 +42,8 @@ BudgetTokens = Annotated[int, Meta(ge=1, le=limits.INTEGER_MAX)]
 Resource = Annotated[str, Meta(pattern=names.RESOURCE_PATTERN)]
 ResourceOrAll = Annotated[str, Meta(pattern=names.RESOURCES_PATTERN)]
 Resources = Annotated[list[Resource], Meta(max_length=limits.RESOURCES_PER_TASK_MAX)]
+LabelValue = Annotated[str, Meta(pattern=names.LABEL_VALUE_PATTERN)]
+Labels = Annotated[dict[Name, LabelValue], Meta(max_length=limits.LABELS_PER_TASK_MAX)]
 Prefix = Annotated[str, Meta(max_length=256)]
 Version = Annotated[int, Meta(ge=1, le=limits.INTEGER_MAX)]
 
@@ -98,14 +100,18 @@ def decode(document: bytes, model: type[AnyModel], elsewhere: Collection[str] = 
     return _sanitize(request) if has_escape or has_fdd0 else request
 
 
-def convert(fields: dict[str, str], model: type[AnyModel]) -> AnyModel:
+def convert(fields: dict[str, Any], model: type[AnyModel]) -> AnyModel:
     """Build a request from path and query parameters. Raises `InvalidRequest` naming the invalid field.
 
-    An empty pagination cursor (`?after=`) is ignored, so it selects the first page.
+    An empty pagination cursor (`?after=`) is ignored, so it selects the first page. `labels` is a JSON
+    object, or a text such as `tenant=acme,user=7`.
     """
     if fields.get("after") == "":
         fields = {name: value for name, value in fields.items() if name != "after"}
     try:
+        if (text := fields.get("labels")) is not None:
+            parse = msgspec.json.decode if text.startswith("{") else label_text.decode
+            fields = fields | {"labels": parse(text)}
         return _sanitize(msgspec.convert(fields, type=model, strict=False))
     except msgspec.MsgspecError as error:
         from tessera.core.decoding_errors import expected

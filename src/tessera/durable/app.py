@@ -28,6 +28,7 @@ from tessera.durable.notices import NoticeLog
 from tessera.durable.options import Duration, TaskOptions
 from tessera.durable.pauses import ExceptionClasses, Limit, exception_classes
 from tessera.durable.stored.credentials import task_packages
+from tessera.durable.targets import BUDGET, SettingName
 from tessera.library import Tessera
 from tessera.library.typed_arguments import QueueSettings
 from tessera.worker import Worker, monitoring, outages
@@ -275,8 +276,43 @@ class App(BaseApp):
             )
         return limit
 
+    def budget(
+        self,
+        label: str,
+        value: str | None = None,
+        *,
+        usd: float | None = None,
+        tokens: int | None = None,
+        per: str = "month",
+    ) -> None:
+        """Declare a budget for each value of a label, such as each tenant, across all queues.
+
+        Once it is spent, the tasks with that value start no more steps. They continue when a person allows
+        more, the amount is raised or the period ends.
+
+        Args:
+            label: The label's key.
+            value: Declare the amounts of only this value, in place of those for every value.
+            usd: The dollars that need no approval.
+            tokens: The same limit in tokens.
+            per: "month" or "day", in UTC, or "total".
+
+        Raises:
+            ValueError: An argument is not valid, or the budget is already declared with other amounts.
+
+        Example:
+            app.budget("tenant", usd=50, per="month")
+        """
+        target = SettingName(BUDGET, label if value is None else f"{label}={value}")
+        settings = {"usd": usd, "tokens": tokens, "per": per}
+        options.check_request(models.DefineBudget, str(target), label=label, value=value, **settings)
+        if not (usd or tokens):
+            raise ValueError(f"{target} has no amount; pass `usd` or `tokens`")
+        if self._budgets.setdefault(target, settings) != settings:
+            raise ValueError(f"{target} is already declared with other amounts; declare it once")
+
     def setup(self) -> None:
-        """Create or update the app's queues, limits and schedules. A worker also does this when it starts.
+        """Create or update the app's queues, limits, budgets and schedules, as a starting worker does.
 
         Call this once with an admin key if the app's workers have ordinary keys.
 

@@ -23,6 +23,7 @@ from tessera.durable.pauses import Limit
 from tessera.durable.signatures import Signature
 from tessera.durable.store_setup import StoreSetup
 from tessera.durable.streams.reader import Poller
+from tessera.durable.targets import SettingName, Settings
 from tessera.library import Tessera
 from tessera.library.typed_arguments import QueueSettings
 from tessera.worker import slots
@@ -38,6 +39,7 @@ class BaseApp:
         self._streams = Poller(lambda: self._connection)
         self._declarations: dict[str, Declaration] = {}
         self._limits: dict[str, Limit] = {}
+        self._budgets: dict[SettingName, Settings] = {}
         self._background: list[BackgroundWorker] = []
         self._signatures: dict[Declaration, Signature] = {}
         self._serving: dict[int, slots.Settings] = {}  # the workers of `serve`, by thread
@@ -90,7 +92,12 @@ class BaseApp:
     def _store_setup(self, store: Tessera | None = None) -> StoreSetup:
         owner = f"{module_name(self._module).rpartition('.')[2]} (queue {self._queue})"
         return StoreSetup(
-            store or self.store, owner, self._settings, self._declarations.values(), self._limits.values()
+            store or self.store,
+            owner,
+            self._settings,
+            self._declarations.values(),
+            self._limits.values(),
+            self._budgets,
         )
 
     def _signature(self, task: Declaration) -> Signature:

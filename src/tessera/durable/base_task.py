@@ -9,7 +9,10 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast
 
+from msgspec.structs import replace
+
 from tessera import models
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, IdempotencyConflict, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
@@ -23,6 +26,7 @@ from tessera.durable.stored import results
 from tessera.durable.usage import idempotency_key
 from tessera.library import Tessera
 from tessera.queue import titles
+from tessera.triage.full_pages import full_page
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
@@ -48,6 +52,7 @@ _CHILD_FIELDS: Final[tuple[str, ...]] = (
     "title",
     "uses",
     "alone",
+    "labels",
 )
 
 
@@ -98,7 +103,8 @@ class BaseTask(Generic[P, R]):
         Args:
             **given: Any of the following. Durations are seconds or a `timedelta`.
                 task_id: Your own id. Reusing it with the same arguments returns the existing task.
-                title: A label for task lists. Derived from the arguments by default.
+                title: A name for task lists. Derived from the arguments by default.
+                labels: Up to 8 pairs, such as `{"tenant": "acme"}`. All tasks that it starts inherit them.
                 delay: How long to wait before the task can start, up to 30 days.
                 unique_key: Skip the enqueue while an unfinished task of this function has the same key.
                 depends_on: The ids of up to 100 tasks that must end first.
@@ -218,6 +224,35 @@ class BaseTask(Generic[P, R]):
         """
         return Handle(self._app, self._declaration, task_id)
 
+    def runs(
+        self,
+        labels: Mapping[str, str],
+        *,
+        state: str | None = None,
+        limit: int = 100,
+        after: str | None = None,
+    ) -> models.FoundTasks:
+        """List the runs of this function that have all the given labels, newest first, without children.
+
+        A requeued run is listed once, at the time of its requeue, with the id that it was enqueued with.
+
+        Args:
+            labels: The labels, such as `{"user": "ada"}`.
+            state: Only runs in this state, such as "done".
+            limit: The maximum number of runs per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `tasks`, each with its `task_id`, `title` and `state`, and the `next` cursor or None.
+
+        Raises:
+            InvalidRequest: A label is not valid.
+        """
+        find = partial(self._app.store.find_tasks, kind=self.name, labels=labels, state=state, runs=True)
+        page = full_page(find, limit, after)
+        runs = [replace(run, task_id=run.original_id or run.task_id) for run in page.tasks]
+        return replace(page, tasks=runs)
+
     def child(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         """Build the fields of a child task that calls this function, for `context.call` and `map`.
 
@@ -277,13 +312,15 @@ class BaseTask(Generic[P, R]):
             details = ", ".join(f"{name}: {value}" for name, value in scalars)
         return {"title": (f"{self.name} ({details})" if details else self.name)[:TITLE_CHARS_MAX]}
 
-    def _enqueuer(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> partial[str]:
+    def _enqueuer(
+        self, args: tuple[Any, ...], kwargs: Mapping[str, Any], inherited: Mapping[str, str]
+    ) -> partial[str]:
         """Validate the arguments, and return a step function that enqueues the task.
 
         Running the returned function again creates no duplicate: unless a `task_id` was given, the id comes
-        from the running step's idempotency key.
+        from the running step's idempotency key. `inherited` has the caller's labels.
         """
-        spec = self._spec_of_call(args, kwargs)
+        spec = self._spec_of_call(args, kwargs, inherited)
 
         def enqueue(*identity: object) -> str:
             if "task_id" in spec:
@@ -292,24 +329,30 @@ class BaseTask(Generic[P, R]):
 
         return partial(enqueue, spec["brief"], spec.get("task_id"), spec.get("unique_key"))
 
-    def _spec_of_call(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    def _spec_of_call(
+        self, args: tuple[Any, ...], kwargs: Mapping[str, Any], inherited: Mapping[str, str] | None = None
+    ) -> dict[str, Any]:
         names = (
             kwargs.keys() & CallOptions.__optional_keys__
         ) - self._declaration.parameters.signature.parameters.keys()
         task = self.options(**{name: kwargs[name] for name in names}) if names else self
+        if inherited:
+            task = task.options(labels=label_text.extended(inherited, task._fields.get("labels", {})))
         return task._spec(args, {name: value for name, value in kwargs.items() if name not in names})
 
     def _send_one(self, spec: dict[str, Any]) -> Handle[R]:
         (handle,) = self._send([spec])
         is_own_id = handle.task_id == spec.get("task_id")
-        if is_own_id and (difference := self._difference(handle.task_id, spec["brief"])):
+        if is_own_id and (difference := self._difference(handle.task_id, spec["brief"], spec.get("labels"))):
             raise IdempotencyConflict(
                 f"task {handle.task_id} already exists {difference}, so nothing was enqueued. Use a new "
                 "task_id for this call, or omit task_id to start a new task each time"
             )
         return handle
 
-    def _difference(self, task_id: str, brief: Mapping[str, Any]) -> str | None:
+    def _difference(
+        self, task_id: str, brief: Mapping[str, Any], labels: Mapping[str, str] | None
+    ) -> str | None:
         """Describe how the stored task `task_id` differs from the task that is being enqueued.
 
         `brief` holds the new task's arguments. Return None if the two match, or if the stored task cannot be
@@ -320,6 +363,8 @@ class BaseTask(Generic[P, R]):
             view = store.task(task_id)
             if view.kind != self.name:
                 return f"as a call of {view.kind}, not {self.name}"
+            if (view.labels or {}) != (labels or {}):
+                return "with other labels"
             if view.brief is None or parameters.are_same(view.brief, brief):
                 return None
             original = store.task(task_id, original=True).brief  # an operator may have edited the task
@@ -349,9 +394,10 @@ class BaseTask(Generic[P, R]):
         elif unique := self._declaration.unique:
             call = self._declaration.parameters.signature.bind(*args, **kwargs)
             call.apply_defaults()
-            spec["unique_key"] = self._key(
-                unique(*call.args, **call.kwargs) if callable(unique) else call.arguments
-            )
+            identity = unique(*call.args, **call.kwargs) if callable(unique) else call.arguments
+            spec["unique_key"] = self._key(identity)
+            if labels := spec.get("labels"):  # or else one tenant could get another's task
+                spec["unique_key"] = self._key([spec["unique_key"], label_text.encode(labels)])
         return spec
 
     def _key(self, value: object) -> str:

@@ -14,7 +14,7 @@ from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, SupportsFloat
 import msgspec
 
 from tessera import models
-from tessera.core.errors import TaskFailed
+from tessera.core.errors import InvalidRequest, TaskFailed
 from tessera.core.limits import DETAIL_CHARS_MAX, RESOURCES_PER_TASK_MAX
 from tessera.core.names import DEFAULT_MAILBOX, NAME_PATTERN, RESOURCE_PATTERN
 from tessera.core.plain_json import plain_json
@@ -135,6 +135,11 @@ class BaseContext:
         """The id of the running task, or of the cancelled one during a clean-up. A requeue changes it."""
         cancellation = self._execution.history.cancellation
         return self.lease.task_id if cancellation is None else cancellation.output["task_id"]
+
+    @property
+    def labels(self) -> dict[str, str]:
+        """The task's labels, including inherited ones. They never change."""
+        return dict(self.lease.labels or {})
 
     @property
     def lease(self) -> models.Lease:
@@ -329,8 +334,8 @@ class BaseContext:
     def _enqueue(self, task: BaseTask[..., Any], args: Any, kwargs: Any) -> StepCall:
         _check_task(task)
         try:
-            enqueue = task._enqueuer(args, kwargs)
-        except (values.InvalidValue, TypeError) as error:
+            enqueue = task._enqueuer(args, kwargs, self.labels)
+        except (values.InvalidValue, InvalidRequest, TypeError) as error:
             raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
         inputs = Inputs.of_data([task._arguments(args, kwargs), enqueue.args[1]])
         return StepCall(self._calls, f"enqueue {task.name}", enqueue, self._options, inputs)
@@ -607,7 +612,7 @@ class TaskContext(BaseContext):
     ) -> Coroutine[Any, Any, Handle[T]]:
         """Start another task without waiting for it. A replay, a crash or a retry does not start it again.
 
-        The new task is not a child, so it continues if this task ends or is cancelled.
+        The new task is not a child, so it continues if this task ends or is cancelled. It inherits labels.
 
         Args:
             task: A function that is decorated with `@app.task`. Use `task.options(delay=...)` for a delay.
@@ -774,7 +779,7 @@ class SyncTaskContext(BaseContext):
     def enqueue(self, task: BaseTask[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Handle[T]:
         """Start another task without waiting for it. A replay, a crash or a retry does not start it again.
 
-        The new task is not a child, so it continues if this task ends or is cancelled.
+        The new task is not a child, so it continues if this task ends or is cancelled. It inherits labels.
 
         Args:
             task: A function that is decorated with `@app.task`. Use `task.options(delay=...)` for a delay.

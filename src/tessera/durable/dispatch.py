@@ -261,7 +261,8 @@ class Dispatcher:
     async def _set_budget(self) -> None:
         """Give the task its declared budget. Whoever enqueued it may not have known the declaration."""
         execution, held = self.execution, self.execution.held
-        is_settled = execution.has_budget and execution.history.records  # by an earlier run
+        has_own = execution.has_budget and not held.lease.labels  # labels also set `has_budget`
+        is_settled = has_own and execution.history.records  # by an earlier run
         if execution.policy.budget and not (is_settled or execution.policy.is_dry_run):
             await held.request(
                 partial(held.link.store.start_step, held.lease.task_id, **execution.policy.budget)

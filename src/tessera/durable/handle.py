@@ -84,6 +84,17 @@ class Handle(Generic[R]):
         """
         return self._view().state
 
+    def labels(self) -> dict[str, str]:
+        """Read the task's labels, for example to check that it belongs to the user who asks for it.
+
+        Returns:
+            The labels, which never change.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        return self._view().labels or {}
+
     def cancel(self, reason: str = "cancelled by its caller") -> bool:
         """Cancel the task and its unfinished children.
 

@@ -27,7 +27,16 @@ _DURATIONS: Final = {
 }
 _warn_once: Final = cache(logging.getLogger("tessera").warning)
 BUDGET_NAMES: Final = ("budget_usd", "budget_tokens")
-_SAME_NAMES: Final = ("queue", "task_id", "priority", "title", "effect_class", "depends_on", *BUDGET_NAMES)
+_SAME_NAMES: Final = (
+    "queue",
+    "task_id",
+    "priority",
+    "title",
+    "effect_class",
+    "depends_on",
+    "labels",
+    *BUDGET_NAMES,
+)
 
 
 class Timedelta(Protocol):
@@ -63,6 +72,7 @@ class CallOptions(CommonOptions, total=False):
     delay: Duration
     unique_key: str
     depends_on: Sequence[str]
+    labels: Mapping[str, str]
 
 
 class TaskOptions(CommonOptions, total=False):

@@ -51,6 +51,7 @@ class StoreSetup:
         settings: Mapping[str, Any],
         tasks: Collection[Declaration],
         limits: Iterable[Limit],
+        budgets: Mapping[SettingName, Settings],
     ) -> None:
         """Prepare to save an app's queues, limits and schedules. Nothing is written until `apply`.
 
@@ -69,6 +70,7 @@ class StoreSetup:
         self._wanted = {target: settings for target, settings in self._of_tasks.items() if settings} | {
             SettingName(SHARED_LIMIT, limit.resource): targets.numbers(limit) for limit in limits
         }
+        self._wanted |= budgets
 
     def create_queue(self, name: str) -> None:
         """Create a queue if it does not exist.
@@ -106,7 +108,7 @@ class StoreSetup:
         current = targets.read(
             self._store,
             self._queues.keys() & {*names, *(target.queue for target in known)},
-            {target.name for target in known if target.form == SHARED_LIMIT},
+            set(known),
         )
         entries += self._remove_stale(current, recorded, names)
         if recorded is not None:  # before the definitions, so that a crash cannot leave one unrecorded

@@ -20,7 +20,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied, VersionConflic
 from tessera.durable.pauses import Limit
 from tessera.library import Tessera
 
-LIMIT, SHARED_LIMIT, SCHEDULE = "limit", "shared limit", "schedule"
+LIMIT, SHARED_LIMIT, SCHEDULE, BUDGET = "limit", "shared limit", "schedule", "budget"
 RETRIES: Final = "retries"  # a queue's `max_attempts`, raised for a task's retries
 RECORD: Final = ("app-declarations", "limits-and-schedules")
 _FLAGS: Final = {"effect_class": "effect", "cancel_after_seconds": "cancel-after", "every_seconds": "every"}
@@ -35,6 +35,7 @@ class SettingName(NamedTuple):
 
     - "limit": a limit on one task function in one queue.
     - "shared limit": a limit on a resource in all queues. `queue` is empty.
+    - "budget": the amounts for the label `KEY` or `KEY=VALUE`. `queue` is empty.
     - "schedule": a recurring task.
     - "retries": a queue's `max_attempts`.
     """
@@ -58,14 +59,16 @@ class Declared(msgspec.Struct, frozen=True):
     is_applied: bool = False  # the store has had these settings, so any difference is a later change
 
 
-def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dict[SettingName, Settings]:
+def read(
+    store: Tessera, queues: Iterable[str], known: Collection[SettingName]
+) -> dict[SettingName, Settings]:
     """Read the current settings of limits and schedules from the store.
 
     Every schedule that the API key can see is included.
 
     Args:
         queues: The queues whose per-function limits to read.
-        resources: The resources, such as "provider:openai", whose shared limits to read.
+        known: The shared limits and budgets to read. Other targets are ignored.
     """
     found = {
         SettingName(SCHEDULE, each.name, _task(each)["queue"]): {
@@ -79,7 +82,10 @@ def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dic
     for queue in queues:
         limits = store.limits(queue, limit=1).limits
         found |= {SettingName(LIMIT, limit.kind, queue): numbers(limit) for limit in limits if limit.kind}
-    for resource in resources:
+    for target in (each for each in known if each.form == BUDGET):
+        for rule in store.budgets(*target.name.split("=", 1)).rules:
+            found[target] = {"usd": rule.usd, "tokens": rule.tokens, "per": rule.per}
+    for resource in (each.name for each in known if each.form == SHARED_LIMIT):
         shared = store.shared_limits(resource).limits
         found |= {SettingName(SHARED_LIMIT, limit.resource): numbers(limit) for limit in shared}
     return found
@@ -106,6 +112,8 @@ def define(store: Tessera, target: SettingName, settings: Settings, current: Set
         store.define_limit(target.queue, kind=target.name, **settings)
     elif target.form == SHARED_LIMIT:
         store.define_shared_limit(target.name, **settings)
+    elif target.form == BUDGET:
+        store.define_budget(*target.name.split("=", 1), **settings)
     else:  # the store merges the task's fields with the old ones, and null removes a field
         task = dict.fromkeys(current["task"] if current else ()) | settings["task"]
         fields: Any = settings | {"task": task}
@@ -115,8 +123,8 @@ def define(store: Tessera, target: SettingName, settings: Settings, current: Set
 def remove(store: Tessera, target: SettingName) -> None:
     """Remove `target`, a limit or schedule, from the store. Do nothing if it is already gone."""
     with suppress(NotFound):
-        if target.form == LIMIT:
-            store.define_limit(target.queue, kind=target.name)
+        if target.form in (LIMIT, BUDGET):
+            define(store, target, {}, None)
         elif target.form == SHARED_LIMIT:
             store.remove_shared_limit(target.name)
         else:
@@ -129,6 +137,8 @@ def define_command(target: SettingName, settings: Settings) -> str:
         return command("limits define", target.queue, kind=target.name, **settings)
     if target.form == SHARED_LIMIT:
         return command("limits define --all-queues", resource=target.name, **settings)
+    if target.form == BUDGET:
+        return command("limits budget", target.name, **settings)
     times = {name: value for name, value in settings.items() if name != "task" and value != "UTC"}
     return command("schedules define", target.name, **times, **settings["task"] | {"brief": "{}"})
 
@@ -137,6 +147,8 @@ def remove_command(target: SettingName) -> str:
     """Return the `tessera` shell command that removes a limit or schedule."""
     if target.form == LIMIT:
         return command("limits define", target.queue, kind=target.name)
+    if target.form == BUDGET:
+        return command("limits budget --remove", target.name)
     return command("limits unshare" if target.form == SHARED_LIMIT else "schedules remove", target.name)
 
 

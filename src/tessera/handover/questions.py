@@ -121,7 +121,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         )
     elif row.answer_schema is not None and not withdraws:
         input_schema.validate_input(document, row.answer_schema, "answer")
-    approval = budgets.Approval(tx, task, request.question_id)
+    approval = budgets.Approval(tx, task, question)
     author = worker or _name_of(tx, caller)
     runtime.reach("answer.read")
 

@@ -25,6 +25,7 @@ class HandoverMethods:
         *,
         limit: int = 100,
         after: str | None = None,
+        labels: Mapping[str, str] | None = None,
     ) -> models.Overview:
         """List one page of task summaries, oldest first.
 
@@ -36,6 +37,7 @@ class HandoverMethods:
             kind: Only tasks of this kind.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
+            labels: Only tasks with all these labels.
 
         Returns:
             The summaries in `tasks`, and the `next` cursor, which is None on the last page.
@@ -43,7 +45,9 @@ class HandoverMethods:
         Raises:
             NotFound: The queue does not exist.
         """
-        return self._call("overview", queue=queue, state=state, kind=kind, limit=limit, after=after)
+        return self._call(
+            "overview", queue=queue, state=state, kind=kind, limit=limit, after=after, labels=labels
+        )
 
     def handover(self, task_id: str) -> models.Handover:
         """Get the information left for a task's next worker.

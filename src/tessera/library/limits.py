@@ -1,4 +1,4 @@
-"""`Tessera` methods for concurrency limits, rate limits and timed pauses."""
+"""`Tessera` methods for concurrency limits, rate limits, the budgets of labels and timed pauses."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tessera import models
+from tessera.core.errors import Forbidden
 
 
 class LimitMethods:
@@ -133,6 +134,70 @@ class LimitMethods:
             with its number of leased tasks and the end of any pause.
         """
         return self._call("shared_limits", resource=resource, limit=limit, after=after)
+
+    def define_budget(
+        self,
+        label: str,
+        value: str | None = None,
+        *,
+        usd: float | None = None,
+        tokens: int | None = None,
+        per: str = "month",
+    ) -> models.BudgetRule:
+        """Give each value of a label a budget across all queues. Requires admin permission for all queues.
+
+        What was already spent in the period counts. Without `usd` and `tokens`, the rule is removed.
+
+        Args:
+            label: The label's key, such as "tenant".
+            value: Set the amounts of only this value, in place of those for every value.
+            usd: The dollars that durable tasks may spend before a person is asked.
+            tokens: The same limit in tokens.
+            per: "month" or "day", in UTC, or "total".
+
+        Returns:
+            The rule.
+        """
+        return self._call("define_budget", label=label, value=value, usd=usd, tokens=tokens, per=per)
+
+    def budgets(
+        self,
+        label: str | None = None,
+        value: str | None = None,
+        *,
+        limit: int = 100,
+        after: str | None = None,
+    ) -> models.Budgets:
+        """List the budgets of labels. Without `label`, this requires admin permission for all queues.
+
+        Args:
+            label: Look up only the rule for this key.
+            value: Look up only this value of `label`.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The declared `rules`, what each value has `used`, and the `next` cursor.
+        """
+        return self._call("budgets", label=label, value=value, limit=limit, after=after)
+
+    def budget(self, label: str, value: str) -> models.LabelBudget:
+        """Get what the tasks with a label have spent in the current period, and what they may spend.
+
+        Args:
+            label: The label's key, such as "tenant".
+            value: Its value.
+
+        Returns:
+            `spent_usd`, and the allowed `usd`, which is None if it is unlimited. Tokens are reported too.
+
+        Raises:
+            Forbidden: The label has tasks in a queue that the API key cannot read.
+        """
+        found: models.Budgets = self._call("budgets", label=label, value=value)
+        if not found.used:
+            raise Forbidden("the API key cannot read all tasks with this label: use a key for their queues")
+        return found.used[0]
 
     def pause_starts(
         self,

@@ -281,6 +281,7 @@ class Tessera(
                 budget_usd: The dollars that a durable task and its children may spend before a person is
                     asked.
                 budget_tokens: The same limit in tokens.
+                labels: Up to 8 pairs, such as `{"tenant": "acme"}`. Children and retries inherit them.
                 unique_key: A deduplication key. No task is created while another task in the queue holds the
                     same key.
                 unique_until: When the task gives up its `unique_key`: once "claimed", or once "ended"
@@ -399,6 +400,7 @@ class Tessera(
         *,
         limit: int = 100,
         after: str | None = None,
+        labels: Mapping[str, str] | None = None,
     ) -> models.Tasks:
         """List one page of tasks, oldest first.
 
@@ -410,6 +412,7 @@ class Tessera(
             kind: Only tasks of this kind.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
+            labels: Only tasks with all these labels.
 
         Returns:
             The `tasks` and the `next` cursor, which is None on the last page.
@@ -417,7 +420,9 @@ class Tessera(
         Raises:
             NotFound: The queue does not exist.
         """
-        return self._call("tasks", queue=queue, state=state, kind=kind, limit=limit, after=after)
+        return self._call(
+            "tasks", queue=queue, state=state, kind=kind, limit=limit, after=after, labels=labels
+        )
 
     def results(self, task_id: str) -> list[models.Result]:
         """List every result submitted for a task, including failures.

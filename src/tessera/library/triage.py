@@ -50,6 +50,8 @@ class TriageMethods:
                 min_priority: The lowest priority to include.
                 max_priority: The highest priority to include.
                 id_prefix: Only tasks whose id starts with this text. They are listed by id, not by age.
+                labels: Only tasks with all these labels, such as `{"tenant": "acme"}`.
+                runs: Omit children, clean-up tasks, and tasks that a requeue has replaced.
 
         Returns:
             The `tasks` and the `next` cursor, which is None on the last page.
@@ -344,7 +346,13 @@ class TriageMethods:
         return self._call("workers", beyond=beyond)
 
     def costs(
-        self, queue: str | None = None, since: str | None = None, until: str | None = None
+        self,
+        queue: str | None = None,
+        since: str | None = None,
+        until: str | None = None,
+        *,
+        labels: Mapping[str, str] | None = None,
+        by_label: str | None = None,
     ) -> models.Costs:
         """Sum the cost of recorded LLM calls.
 
@@ -352,6 +360,8 @@ class TriageMethods:
             queue: Only calls in this queue.
             since: Only calls from this time on (RFC 3339).
             until: Only calls from before this time (RFC 3339).
+            labels: Only calls of tasks with all these labels.
+            by_label: A label's key, such as "tenant". The result's `labels` then has the cost of each value.
 
         Returns:
             `total_usd`, and the cost by queue, worker, model and day. `whole` is False if only the newest
@@ -360,7 +370,7 @@ class TriageMethods:
         Raises:
             NotFound: The queue does not exist.
         """
-        return self._call("costs", queue=queue, since=since, **({} if until is None else {"until": until}))
+        return self._call("costs", queue=queue, since=since, until=until, by_label=by_label, labels=labels)
 
 
 def _listed_ids(task_ids: Iterable[str]) -> list[str]:

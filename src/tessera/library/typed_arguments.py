@@ -44,6 +44,7 @@ class TaskFields(TypedDict, total=False):
     alone: Sequence[str]
     budget_usd: float | None
     budget_tokens: int | None
+    labels: Mapping[str, str]
 
 
 class ScheduleSettings(TypedDict, total=False):
@@ -108,3 +109,5 @@ class TaskFilterFields(TypedDict, total=False):
     min_priority: int | None
     max_priority: int | None
     id_prefix: str | None
+    labels: Mapping[str, str] | None
+    runs: bool

@@ -1,4 +1,4 @@
-"""Charge budgets, and pause a workflow whose budget is spent.
+"""Charge budgets, and pause the tasks of a workflow or label whose budget is spent.
 
 A task names its workflow's budget. The id of a child's own budget is a path, `PARENT/OWN`, so the enclosing
 budgets are known without a query. Budgets of other scopes are found by name (see `named_budgets.py`).
@@ -14,19 +14,27 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.core import label_text, old_markers
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import DELAY_SECONDS_MAX
+from tessera.core.limits import DAY_SECONDS, DELAY_SECONDS_MAX, SECOND_US
+from tessera.core.names import CLEANUP_PREFIX
+from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.timestamps import rfc3339
+from tessera.limits.label_budgets import LabelBudgets, waiting_tasks
 from tessera.limits.rows import BudgetRow
 from tessera.lineage import lineages
 from tessera.queue import stored_questions, tasks, transitions
+from tessera.queue.models import Question
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.waits import suspensions, wakes
 
 _ANSWER_SCHEMA: Final = json_text({"enum": ["allow"]})
 _RECHECK_SECONDS: Final = 600
+_WITHDRAWAL: Final = dict(
+    answer="null", answered_by=old_markers.withdrawer("budget"), answer_key=None, closed_as="withdrawn"
+)
 
 
 def of_task(tx: Transaction, task: TaskRow) -> BudgetRow | None:
@@ -37,7 +45,7 @@ def of_task(tx: Transaction, task: TaskRow) -> BudgetRow | None:
 def may_cover(tx: Transaction, task: TaskRow) -> bool:
     """Return False if no budget covers a task, so that `charge` can be skipped."""
     queue = tasks.queue_of(tx, task)
-    return bool(task.budget or queue.has_budgets or queue.name.endswith(".landing"))
+    return bool(task.budget or task.labels or queue.has_budgets or queue.name.endswith(".landing"))
 
 
 def charge(tx: Transaction, task: TaskRow, usd: float, tokens: int) -> None:
@@ -76,31 +84,55 @@ class Shortage:
     """
 
     def __init__(self, tx: Transaction, task: TaskRow) -> None:
-        self._task, self.is_spent, self.wait_seconds = task, False, 0
-        self._owner: TaskRow | None = None
-        self._budget = next((budget for budget in _read(tx, task, "budget_named") if budget.is_spent), None)
-        if self._budget is None:
-            return
-        owner = _owner(tx, task, self._budget)  # every operation locks tasks before their budget
-        self._budget = tx.one("budget_to_change", budget=self._budget.budget)
-        if self._budget is None or not self._budget.is_spent:
-            return
-        asked = tx.one("task_of_open_question", question_id=self._budget.question_id)
-        self.is_spent, self._owner = True, None if asked else owner
-        # Requeued children can outlive their parent. If another one has the question, it may end unanswered.
-        self.wait_seconds = _RECHECK_SECONDS if asked and asked.value != owner.serial else DELAY_SECONDS_MAX
+        self._task, self.wait_seconds = task, 0.0
+        self._new: list[BudgetRow] = []
+        self._obsolete: list[BudgetRow] = []  # they have a question, but are no longer spent
+        owner, budget = task, next((each for each in _read(tx, task, "budget_named") if each.is_spent), None)
+        if budget is not None:
+            owner = _owner(tx, task, budget)  # every operation locks tasks before their budget
+            budget = tx.one("budget_to_change", budget=budget.budget)
+        if task.labels and not (budget and budget.is_spent) and not _is_cleanup(tx, task):
+            owner, budget = task, self._check_labels(tx, "label_budgets")
+            if budget or self._new or self._obsolete:
+                budget = self._check_labels(tx, "label_budgets_to_change")
+        self.is_spent, self._owner = budget is not None and budget.is_spent, owner
+        self._unasked: BudgetRow | None = None
+        if budget is not None and self.is_spent:
+            asked = tx.one("task_of_open_question", question_id=budget.question_id)
+            self._unasked = None if asked else budget
+            # If another task has the question, that task may end without an answer.
+            seconds = _RECHECK_SECONDS if asked and asked.value != owner.serial else DELAY_SECONDS_MAX
+            until_midnight = DAY_SECONDS - tx.now / SECOND_US % DAY_SECONDS  # when a period can end
+            self.wait_seconds = min(seconds, until_midnight) if budget.period else seconds
 
-    def ask(self, tx: Transaction, question_id: str) -> None:
-        """Ask whether the workflow may spend more, unless that question is open already."""
-        task, owner, budget = self._task, self._owner, self._budget
-        if owner is None or budget is None:
+    def _check_labels(self, tx: Transaction, statement: str) -> BudgetRow | None:
+        """Return a spent budget of the task's labels, or None, and note the rows that must be written."""
+        labels = label_text.pairs(self._task.labels)
+        found = LabelBudgets(tx, labels, statement)
+        current = [found.current(label) for label in labels if found.rule(label)]
+        spent = {each.budget: each for each in current if each.is_spent}
+        self._new = [_stored(each) for each in current if each.budget not in found.stored]
+        self._obsolete = [row for row in found.stored.values() if row.question_id and row.budget not in spent]
+        return next(iter(spent.values()), None)
+
+    def write(self, tx: Transaction, runtime: Runtime) -> None:
+        """Store new budgets, withdraw obsolete questions, and ask for more unless that question is open."""
+        for row in self._new:
+            tx.save("insert_named_budget", row)
+        for row in self._obsolete:
+            tx.save("save_budget", replace(row, question_id=None))
+            withdrawal = SimpleNamespace(question_id=row.question_id, now=tx.now, **_WITHDRAWAL)
+            tx.save_any("answer_question", [withdrawal])
+        task, owner, budget = self._task, self._owner, self._unasked
+        if budget is None:
             return
-        text = _question(budget, owner.task_id)
+        question_id, text = runtime.new_id("q_"), _question(budget, owner.task_id)
+        subject = {"scope": budget.scope} | ({"label": budget.name} if budget.name else {})
         values = stored_questions.question_values(
-            owner, task.key_id, text, _ANSWER_SCHEMA, None, "budget", {"scope": budget.scope}
+            owner, task.key_id, text, _ANSWER_SCHEMA, None, "budget", subject
         )
         tx.write("insert_question", question_id=question_id, now=tx.now, **values | {"worker": task.worker})
-        tx.save("save_budget", replace(budget, question_id=question_id))
+        tx.save("save_budget", _stored(budget, question_id))
         data = json_text({"question_id": question_id})
         tx.event("asked", owner.queue, owner.task_id, task.worker, key_id=task.key_id, data=data)
 
@@ -108,11 +140,14 @@ class Shortage:
 class Approval:
     """The effect of an answer, if its question asks for more budget. The constructor only reads."""
 
-    def __init__(self, tx: Transaction, task: TaskRow, question_id: str) -> None:
-        locked = _read(tx, task, "budget_to_change")
-        self._budget = next((budget for budget in locked if budget.question_id == question_id), None)
-        self._waiting: list[TaskRow] = []
-        if self._budget is not None:
+    def __init__(self, tx: Transaction, task: TaskRow, question: Question) -> None:
+        if label := question.subject.get("label"):
+            locked = [LabelBudgets(tx, [label], "label_budgets_to_change").current(label)]
+        else:
+            locked = _read(tx, task, "budget_to_change")
+        self._budget = next((each for each in locked if each.question_id == question.question_id), None)
+        self._waiting = waiting_tasks(tx, label) if self._budget and label else []
+        if self._budget and not label:
             found = tx.all("waiting_for_budget", budget=self._budget.budget, awaited=suspensions.FOR_BUDGET)
             self._waiting = list(tasks.numbered(tx, (row.value for row in found)).values())
 
@@ -120,9 +155,20 @@ class Approval:
         """Allow the amount again on top of what was spent, unless `withdraws`, and wake the waiting tasks."""
         if self._budget is not None:
             usd, tokens = (0, 0) if withdraws else self._budget.exhausted
-            tx.save("save_budget", self._budget.granted(usd, tokens))
+            tx.save("save_budget", _stored(self._budget.granted(usd, tokens)))
         for task in self._waiting:
             wakes.wake(tx, task, key_id)
+
+
+def _stored(budget: BudgetRow, question_id: str | None = None) -> BudgetRow:
+    """Return the row to save, with its open question. That of a named budget has grants, but no amounts."""
+    return replace(budget.resized(0, 0) if budget.name else budget, question_id=question_id)
+
+
+def _is_cleanup(tx: Transaction, task: TaskRow) -> bool:
+    """Return True if a task cleans up after a cancelled one, which no budget may hold up."""
+    may_be = task.requeued_from or task.task_id.startswith(CLEANUP_PREFIX)
+    return bool(may_be and tx.all("steps_keyed", task_id=task.task_id, keys=json_text(["cancelled"])))
 
 
 def _path(task: TaskRow) -> list[str]:
@@ -152,6 +198,12 @@ def _question(budget: BudgetRow, task_id: str) -> str:
     if budget.lacks_tokens:
         spent.append(f"{budget.spent_tokens:,} of {budget.allowed_tokens:,} tokens")
         more.append(f"{budget.tokens:,} tokens")
+    if budget.name:
+        period = f" in {budget.period}" if budget.period else ""
+        return (
+            f"The tasks with the label {budget.name} have spent {' and '.join(spent)}{period}, and start no "
+            f"more steps. May they spend another {' and '.join(more)}?"
+        )
     return (
         f"This workflow has spent {' and '.join(spent)}, and starts no more steps. May it spend another "
         f"{' and '.join(more)}? To stop it instead, cancel the task {task_id}."

@@ -1,12 +1,13 @@
-"""The request and response of `check_budget`."""
+"""Requests and responses about budgets."""
 
 from __future__ import annotations
 
 from typing import Literal
 
-from tessera.core.models import Answer, BudgetTokens, BudgetUsd, KnownId, Model
+from tessera.core.models import Answer, BudgetTokens, BudgetUsd, KnownId, LabelValue, ListNames, Model, Name
 
 BudgetScope = Literal["queue", "task", "family"]
+BudgetPeriod = Literal["month", "day", "total"]
 
 
 class CheckBudget(Model, frozen=True):
@@ -36,7 +37,56 @@ class Budget(Answer, frozen=True):
     spent_tokens: int
     """The tokens that count against the budget."""
     question_id: str | None
-    """The open question that asks for more for a workflow."""
+    """The open question that asks for more for a workflow or a label."""
+
+
+class DefineBudget(Model, frozen=True):
+    """The amounts that the tasks with a label may spend. Without amounts, the rule is removed."""
+
+    label: Name
+    """The label's key, such as `tenant`."""
+    value: LabelValue | None = None
+    """One value of the label. Default: each value that has no rule of its own."""
+    usd: BudgetUsd | None = None
+    """The dollars that need no approval. Default: unlimited."""
+    tokens: BudgetTokens | None = None
+    """The tokens that need no approval. Default: unlimited."""
+    per: BudgetPeriod = "month"
+    """The calendar period, in UTC, after which spending and approvals start from zero."""
+
+
+class BudgetRule(DefineBudget, Answer, frozen=True, forbid_unknown_fields=False):
+    """The amounts that are declared for one value of a label, or for each."""
+
+
+class AskBudgets(ListNames, frozen=True):
+    """A request for a page of the budgets of labels, or for one of them."""
+
+    label: Name | None = None
+    """Look up only the rule for this key or, with `value`, one budget."""
+    value: LabelValue | None = None
+    """The label's value."""
+
+
+class LabelBudget(Budget, frozen=True):
+    """What the tasks with a label may spend and have spent in the current period."""
+
+    label: str
+    """The label's key."""
+    value: str
+    """The label's value."""
+    period: str
+    """The month or day, such as `2026-11`. Empty for a total."""
+
+
+class Budgets(Answer, frozen=True):
+    """A page of the budgets of labels. `next` is the cursor of the next page, or null on the last page."""
+
+    rules: list[BudgetRule]
+    """The declared amounts."""
+    used: list[LabelBudget]
+    """The budget of each value that has started a step, has its own rule or was looked up."""
+    next: str | None
 
 
 def is_reached(limit: float | None, spent: float) -> bool:

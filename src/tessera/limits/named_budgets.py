@@ -19,14 +19,15 @@ from tessera.access.grants import Caller
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.timestamps import instant_us, rfc3339
 from tessera.limits.models import Budget, CheckBudget
 from tessera.limits.rows import BudgetRow
 from tessera.queue import handover, tasks
 from tessera.queue.token_counts import tokens_in
 from tessera.storage.port import Transaction
 
-_PERIOD_CHARS: Final = {"total": 0, "day": len("2026-01-31")}  # a period is a prefix of a timestamp
+_PERIOD_CHARS: Final = {"total": 0, "month": len("2026-01"), "day": len("2026-01-31")}  # of a timestamp
+_SPENDING: Final = {"queue": "spending_of_queue", "label": "spending_of_label"}
 _QUESTION_PRECISION: Final = 1e-6
 
 
@@ -36,15 +37,9 @@ def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: Che
     The first request creates the budget from the recorded costs. Every request stores the amounts that people
     have granted since the last one. The caller enforces the budget, and asks for more.
     """
-    period = rfc3339(tx.now)[: _PERIOD_CHARS[request.period]]
-    key = f"{request.scope}:{request.name}:{request.period}"
-    empty = BudgetRow(
-        key, 0, 0, 0, 0, 0, 0, None, request.scope, request.name, _queue(tx, caller, request), period
-    )
-    stored: BudgetRow | None = tx.one("budget_to_change", budget=key)
-    budget = stored or _with_recorded_costs(tx, empty)
-    if budget.period < period:
-        budget = empty
+    new = empty(tx, request.scope, request.name, request.period, _queue(tx, caller, request))
+    stored: BudgetRow | None = tx.one("budget_to_change", budget=new.budget)
+    budget = stored.at(rfc3339(tx.now)) if stored else with_recorded_costs(tx, new)
     usd, tokens = _approved_limits(tx, budget)
     current = budget.resized(request.usd, request.tokens)
     limits = ((usd, current.allowed_usd), (tokens, current.allowed_tokens))
@@ -57,7 +52,7 @@ def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: Che
     runtime.reach("check_budget.read")
 
     if budget != stored:
-        tx.save("save_named_budget" if stored else "insert_named_budget", budget)
+        tx.save("save_budget" if stored else "insert_named_budget", budget)
         tx.save_any("flag_budgets", [budget])
     runtime.reach("check_budget.written")
     return budget.resized(request.usd, request.tokens).to_model()
@@ -73,12 +68,17 @@ def _queue(tx: Transaction, caller: Caller, request: CheckBudget) -> int:
     return tasks.readable_task(tx, caller, request.name).queue
 
 
-def _with_recorded_costs(tx: Transaction, budget: BudgetRow) -> BudgetRow:
-    if budget.scope == "queue":
-        day = tx.now // (DAY_SECONDS * SECOND_US) if budget.period else 0
-        rows = tx.all("spending_of_queue", name=budget.name, day=day)
-    else:
-        rows = tx.all("spending_of_family", name=budget.name, scope=budget.scope)
+def empty(tx: Transaction, scope: str, name: str, per: str, queue: int | None = None) -> BudgetRow:
+    """Return a named budget for the current period, of which nothing is spent."""
+    period = rfc3339(tx.now)[: _PERIOD_CHARS[per]]
+    return BudgetRow(f"{scope}:{name}:{per}", 0, 0, 0, 0, 0, 0, None, scope, name, queue, period)
+
+
+def with_recorded_costs(tx: Transaction, budget: BudgetRow) -> BudgetRow:
+    """Return a new budget with what its tasks have already spent in its period."""
+    day = instant_us(budget.period + rfc3339(0)[len(budget.period) :]) // (DAY_SECONDS * SECOND_US)
+    statement = _SPENDING.get(budget.scope, "spending_of_family")
+    rows = tx.all(statement, name=budget.name, scope=budget.scope, day=day)
     tokens = sum(int(row.tokens) + row.jobs * tokens_in(row.usage) for row in rows)
     return replace(
         budget, spent_usd=sum(row.usd for row in rows), spent_tokens=min(max(tokens, 0), INTEGER_MAX)

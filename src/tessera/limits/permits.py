@@ -49,7 +49,9 @@ class Permits:
         shared, self._task, self._permit = SharedResources(tx), task, permit
         shared_usage.lock(tx)
         shared.read(uses)
-        tenant = sha256(f"{task.queue} {task.uses} {sorted(uses)}".encode()).hexdigest()[:16]
+        tenant = sha256(f"{task.queue} {task.uses} {sorted(uses)}{task.labels or ''}".encode()).hexdigest()[
+            :16
+        ]
         names = dict.fromkeys(uses) if in_line else shared.usages
         self._gates = [_Gate(tx, name, shared.usages.get(name), permit) for name in names]
         if any(gate.is_held for gate in self._gates):  # the request is a repeat

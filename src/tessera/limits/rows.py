@@ -128,8 +128,8 @@ class BudgetRow(Row, frozen=True):
     spent_tokens: int
     question_id: str | None
     scope: str
-    name: str | None  # this field and the next are None for a workflow
-    queue: int | None
+    name: str | None  # None for a workflow
+    queue: int | None  # None for a workflow or a label
     period: str  # the prefix of the timestamps that it counts, such as a date; empty for all time
 
     @property
@@ -158,7 +158,6 @@ class BudgetRow(Row, frozen=True):
             self,
             allowed_usd=_allowance(self.usd, usd, self.allowed_usd),
             allowed_tokens=_allowance(self.tokens, tokens, self.allowed_tokens),
-            question_id=None,
         )
 
     def resized(self, usd: float | None, tokens: int | None) -> BudgetRow:
@@ -166,6 +165,12 @@ class BudgetRow(Row, frozen=True):
         return replace(self, usd=usd, tokens=tokens, allowed_usd=usd, allowed_tokens=tokens).granted(
             (self.allowed_usd or 0) - (self.usd or 0), (self.allowed_tokens or 0) - (self.tokens or 0)
         )
+
+    def at(self, time: str) -> BudgetRow:
+        """Return a named budget as of a timestamp. In a later period, nothing is spent or granted."""
+        if (period := time[: len(self.period)]) <= self.period:
+            return self
+        return replace(self, period=period, allowed_usd=0, allowed_tokens=0, spent_usd=0, spent_tokens=0)
 
     def to_model(self) -> Budget:
         """Convert the row to its API model."""
@@ -176,6 +181,16 @@ class BudgetRow(Row, frozen=True):
 
 def _allowance(amount: float | None, granted: float, before: float | None) -> float | None:
     return None if amount is None else min(max(amount + granted, before or 0), INTEGER_MAX)
+
+
+class BudgetRuleRow(Row, frozen=True):
+    """The amounts for the label `name`, which is `KEY=VALUE`, or `KEY` for each value."""
+
+    name: str
+    usd: float | None
+    tokens: int | None
+    per: str
+    defined_at: int
 
 
 class RecordedSpending(Row, frozen=True):

@@ -39,7 +39,7 @@ def define_shared_limit(
     pauses it in all queues. Existing leases continue, and count towards the limit. Each queue's own limits
     apply as well. Repeating the request with the same values changes nothing.
     """
-    _require_admin_of_all_queues(caller)
+    require_admin_of_all_queues(caller)
     row = SharedLimitRow(request.resource, request.at_once, request.per_minute, request.tokens_per_minute)
     if row in tx.all("shared_limits_page"):
         return shown(row)
@@ -59,7 +59,7 @@ def remove_shared_limit(
 
     Afterwards, pausing the resource in one queue no longer pauses it in the others.
     """
-    _require_admin_of_all_queues(caller)
+    require_admin_of_all_queues(caller)
     row = next((row for row in tx.all("shared_limits_page") if row.resource == request.resource), None)
     if row is None:
         raise NotFound("no shared limit has this name: list them with `tessera limits show --all-queues`")
@@ -84,7 +84,7 @@ def shared_limits(
         rule = SharedRules(tx).of(request.resource) if grants.sees_workspace(caller, None) else None
         found = [] if rule is None else [shown(rule)]
         return SharedLimits(limits=found, used=[], next=None)
-    _require_admin_of_all_queues(caller)
+    require_admin_of_all_queues(caller)
     rows = tx.all("shared_in_use", after=request.after or "", now=tx.now, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "value")
     shared = SharedResources(tx)
@@ -140,7 +140,8 @@ def _changed(
     caller.record(tx, "limit_defined", None, kind=None, resource=row.resource, **numbers, shared=shared)
 
 
-def _require_admin_of_all_queues(caller: Caller) -> None:
+def require_admin_of_all_queues(caller: Caller, subject: str = "a shared limit") -> None:
+    """Raise an error unless the caller may manage `subject`, which applies to every queue."""
     grants.require_admin(caller)
     if caller.queues is not None:
-        raise Forbidden("a shared limit applies to every queue: use an admin key that covers all queues")
+        raise Forbidden(f"{subject} applies to every queue: use an admin key that covers all queues")

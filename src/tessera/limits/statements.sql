@@ -544,7 +544,7 @@ update budgets set spent_usd = spent_usd + :usd,
 where budget = :budget;
 
 -- name: charge_named_budgets
--- Charge the budgets of a task, its families and its queue. One whose period has ended at `time` starts again.
+-- Charge the budgets of a task, its families, its labels and its queue. One whose period has ended at `time` starts again.
 update budgets set period = max(period, substr(:time, 1, length(period))),
   allowed_usd = case when period < substr(:time, 1, length(period)) then usd else allowed_usd end,
   allowed_tokens = case when period < substr(:time, 1, length(period)) then tokens else allowed_tokens end,
@@ -559,6 +559,7 @@ where budget in (
   scopes (scope, name) as (
     select 'family', task_id from line
     union all select 'task', task_id from tasks where serial = :serial
+    union all select 'label', label from task_labels where serial = :serial
     union all select 'queue', name from queues where queue = (select queue from tasks where serial = :serial)
     union all select 'queue', substr(name, 1, length(name) - length('.landing')) from queues
       where queue = (select queue from tasks where serial = :serial) and name like '%.landing')
@@ -566,25 +567,20 @@ where budget in (
 
 -- name: named_budgets_page
 -- row: BudgetRow
--- List the budgets of queues, tasks and families.
+-- List the budgets of queues, tasks, families and labels.
 select * from budgets where budget > :after and scope <> 'workflow' order by budget limit :limit;
 
 -- name: insert_named_budget
--- Create the budget of a queue, task or family, unless it exists.
-insert into budgets (budget, usd, tokens, allowed_usd, allowed_tokens, spent_usd, spent_tokens, scope, name, queue, period)
-values (:budget, 0, 0, :allowed_usd, :allowed_tokens, :spent_usd, :spent_tokens, :scope, :name, :queue, :period)
+-- Create the budget of a queue, task, family or label, unless it exists.
+insert into budgets (budget, usd, tokens, allowed_usd, allowed_tokens, spent_usd, spent_tokens, scope, name, queue, period,
+                     question_id)
+values (:budget, 0, 0, :allowed_usd, :allowed_tokens, :spent_usd, :spent_tokens, :scope, :name, :queue, :period,
+        :question_id)
 on conflict do nothing;
 
 -- name: flag_budgets
 -- Record that a queue, or one of its tasks, has a named budget.
 update queues set has_budgets = 1 where queue = :queue and has_budgets = 0;
-
--- name: save_named_budget
--- Save what a budget allows. If its period changes, nothing is spent.
-update budgets set allowed_usd = :allowed_usd, allowed_tokens = :allowed_tokens, period = :period,
-  spent_usd = case when period = :period then spent_usd else 0 end,
-  spent_tokens = case when period = :period then spent_tokens else 0 end
-where budget = :budget;
 
 -- name: spending_of_queue
 -- row: RecordedSpending
@@ -629,9 +625,11 @@ where t.task_id > :prefix || ':' and t.task_id < :prefix || ':~'
   and t.queue + 0 = (select queue from queues where name = 'agent-limits') order by 1;
 
 -- name: save_budget
--- Save what a workflow may spend, and its open question.
-update budgets set allowed_usd = :allowed_usd, allowed_tokens = :allowed_tokens, question_id = :question_id
-where budget = :budget;
+-- Save what a budget allows, and its open question. If its period changes, nothing is spent.
+update budgets set allowed_usd = :allowed_usd, allowed_tokens = :allowed_tokens, question_id = :question_id, period = :period,
+  spent_usd = case when period = :period then spent_usd else 0 end,
+  spent_tokens = case when period = :period then spent_tokens else 0 end
+where budget = :budget and period <= :period;
 
 -- name: task_of_open_question
 -- row: Scalar
@@ -736,3 +734,69 @@ from (
   select w.resource, t.queue, 1 from places w cross join tasks t on t.serial = w.serial
   where w.is_waiting = 1 and w.due_at > :overdue and t.state < 3) u
 where u.queue = :queue or :queue = 0 group by u.resource order by count(*) desc, u.resource limit :limit;
+
+-- name: label_budgets
+-- row: BudgetRow
+-- Get the budgets of the labels in the JSON array `names`.
+select * from budgets where name in (select value from json_each(:names)) and scope = 'label';
+
+-- name: label_budgets_to_change
+-- row: BudgetRow
+-- Get the rows of `label_budgets` in order to change them, or to wait for a change.
+select * from budgets where name in (select value from json_each(:names)) and scope = 'label';
+
+-- name: budget_rules
+-- row: BudgetRuleRow
+-- Get the rules in the JSON array `names`.
+select * from budget_rules where name in (select value from json_each(:names));
+
+-- name: budget_rules_page
+-- row: BudgetRuleRow
+-- List the rules for the budgets of labels.
+select * from budget_rules where name > :after order by name limit :limit;
+
+-- name: label_budget_names
+-- row: Text
+-- List the names of rules, and the labels that have a stored budget.
+select name as value from (select name from budget_rules where name > :after order by name limit :limit) r
+union
+select name from (select distinct name from budgets where name > :after and scope = 'label' order by name limit :limit) b
+order by 1 limit :limit;
+
+-- name: save_budget_rule
+-- Create or replace a rule.
+insert into budget_rules (name, usd, tokens, per, defined_at) values (:name, :usd, :tokens, :per, :defined_at)
+on conflict (name) do update set usd = excluded.usd, tokens = excluded.tokens, per = excluded.per,
+  defined_at = excluded.defined_at;
+
+-- name: remove_budget_rule
+-- Delete a rule. Its budgets are still charged, so they are correct if it is declared again.
+delete from budget_rules where name = :name;
+
+-- name: spending_of_label
+-- row: RecordedSpending
+-- Add up the costs of the label `name` from the day number `day` on, including those of removed tasks. `replace` is the
+-- search for a substring that all engines have.
+select case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) as jobs, coalesce(sum(j.cost_usd), 0) as usd,
+  coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens
+from task_labels x cross join jobs j on j.serial = x.serial where x.label = :name and j.created_at >= :day * 86400000000
+group by 1
+union all
+select '{}', 0, coalesce(sum(cost_usd), 0), 0 from removed_costs
+where day >= :day and replace(',' || labels || ',', ',' || :name || ',', '') <> ',' || labels || ',';
+
+-- name: queues_of_label
+-- row: Text
+-- List the queues that have tasks with the label `name`.
+select distinct q.name as value from lanes a cross join queues q on q.queue = a.queue
+where (select 1 from task_labels x where x.label = :name and x.lane = a.lane limit 1) = 1;
+
+-- name: waiting_for_label_budget
+-- row: Scalar
+-- List the delayed tasks that are suspended with this value of `awaited`, of the labels in a range that have a question.
+select t.serial as value from budgets b cross join lanes a on true
+  cross join task_labels x on x.label = b.name and x.lane = a.lane and x.state = 0
+  cross join task_waits w on w.serial = x.serial cross join tasks t on t.serial = x.serial
+where b.name >= :first and b.name <= :last and b.scope = 'label' and b.question_id is not null
+  and t.due + 0 is not null and w.suspended_attempt = t.attempts and w.awaited = :awaited
+group by t.serial order by t.serial;

@@ -441,7 +441,7 @@ select (
   order by lane, priority desc, created_at, task_id limit 1) as value;
 
 -- name: charge_named_budgets
--- Charge the budgets of a task, its families and its queue. One whose period has ended at `time` starts again.
+-- Charge the budgets of a task, its families, its labels and its queue. One whose period has ended at `time` starts again.
 update budgets set period = greatest(period, substr(:time, 1, length(period))),
   allowed_usd = case when period < substr(:time, 1, length(period)) then usd else allowed_usd end,
   allowed_tokens = case when period < substr(:time, 1, length(period)) then tokens else allowed_tokens end,
@@ -456,6 +456,7 @@ where budget = any (array(
   scopes (scope, name) as (
     select 'family', task_id from line
     union all select 'task', task_id from tasks where serial = :serial
+    union all select 'label', label from task_labels where serial = :serial
     union all select 'queue', name from queues where queue = (select queue from tasks where serial = :serial)
     union all select 'queue', substr(name, 1, length(name) - length('.landing')) from queues
       where queue = (select queue from tasks where serial = :serial) and name like '%.landing')
@@ -465,3 +466,18 @@ where budget = any (array(
 -- row: BudgetRow
 -- Get the budgets with the given ids (a JSON array).
 select * from budgets where budget = any (array(select json_array_elements_text(cast(:ids as json))));
+
+-- name: label_budgets
+-- row: BudgetRow
+-- Get the budgets of the labels in the JSON array `names`.
+select * from budgets where name = any (array(select json_array_elements_text(cast(:names as json)))) and scope = 'label';
+
+-- name: label_budgets_to_change
+-- row: BudgetRow
+-- Get the rows of `label_budgets` in order to change them, or to wait for a change.
+select * from budgets where name = any (array(select json_array_elements_text(cast(:names as json)))) and scope = 'label';
+
+-- name: budget_rules
+-- row: BudgetRuleRow
+-- Get the rules in the JSON array `names`.
+select * from budget_rules where name = any (array(select json_array_elements_text(cast(:names as json))));

@@ -58,6 +58,10 @@ class Lineages:
         members = self.members(serial)
         return members[0].serial if members else serial
 
+    def original_id(self, task: TaskRow) -> str:
+        """Return the id of the first task in the given task's chain of requeues."""
+        return next((member.task_id for member in self.members(task.serial)), task.task_id)
+
     def current(self, serial: int) -> int:
         """Return the serial (row number) of the current task in a chain of requeues.
 

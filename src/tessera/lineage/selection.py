@@ -282,6 +282,7 @@ class Selection:
             title=titles.of_task(self._titles.get(source.serial), brief.text),
             uses=source.uses,
             budget=source.budget,
+            labels=source.labels,
         )
         if source.state != CANCELLED:
             return new

@@ -100,16 +100,14 @@ class Tool(Struct, frozen=True):
         """Encode a response as the JSON that the HTTP API would return.
 
         The response to a claim is wrapped in `Claimed`, whose `lease` is null if no task was claimed. If the
-        response is a task or a list of queues, the fields that are newer than the tool are omitted.
+        response is a task, a lease or a list of queues, fields that are newer than the tool are omitted.
         """
-        if issubclass(self.row.ask, Claim):
-            if isinstance(response, Empty):
-                response = Claimed(None, response.retry_after_seconds)
-            else:
-                response = Claimed(response)
-        if isinstance(response, TaskView):
-            newer = self.hidden.intersection(response.__struct_fields__)
+        if isinstance(response, TaskView | Lease):
+            newer = self.hidden.intersection(response.__struct_fields__) | {"labels"}
             response = structs.replace(response, **dict.fromkeys(newer, UNSET))
+        if issubclass(self.row.ask, Claim):
+            is_empty = isinstance(response, Empty)
+            response = Claimed(None, response.retry_after_seconds) if is_empty else Claimed(response)
         if isinstance(response, Queues):
             response = Queues(
                 [structs.replace(queue, max_crashes=UNSET) for queue in response.queues], response.next

@@ -16,7 +16,7 @@ from tessera.core.limits import REASON_BYTES_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATES
 from tessera.limits import reservations, task_groups
-from tessera.queue import cancelled_jobs, dependencies, tasks, transitions
+from tessera.queue import cancelled_jobs, dependencies, label_index, tasks, transitions
 from tessera.queue.dependencies import Waiter
 from tessera.queue.models import Cancel, TaskView
 from tessera.queue.rows import Descendant, TaskRow
@@ -109,6 +109,7 @@ def cancel_under(
 ) -> None:
     """Cancel descendant tasks with bulk SQL statements, and record one event for each task."""
     tx.write("cancel_tasks", serials=json_text([task.serial for task in under]), reason=reason, now=tx.now)
+    label_index.save(tx, under, CANCELLED)
     if leased := [task.serial for task in under if task.state == LEASED]:
         tx.write("end_leases", serials=json_text(leased))
         task_groups.freed(tx, [task for task in under if task.state == LEASED])

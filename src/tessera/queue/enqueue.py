@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, TesseraError
 from tessera.core.limits import DETAIL_CHARS_MAX, SECOND_US
@@ -252,6 +253,7 @@ def _planned(
         budget=runtime.new_id("b_") if spec.budget_usd or spec.budget_tokens else None,
         budget_usd=spec.budget_usd,
         budget_tokens=spec.budget_tokens,
+        labels=label_text.encode(spec.labels) if spec.labels else None,
     )
     if spec.unique_key is None:
         return task

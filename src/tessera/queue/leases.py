@@ -8,6 +8,7 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.core import label_text
 from tessera.core.errors import StaleLease
 from tessera.core.limits import LEASE_OUTPUTS_BYTES_MAX
 from tessera.core.models import NULL
@@ -100,7 +101,8 @@ def shown(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
         dependencies=contents.dependencies,
         inputs=contents.inputs,
         handover=contents.handover,
-        has_budget=task.budget is not None or UNSET,
+        has_budget=task.budget is not None or task.labels is not None or UNSET,
+        labels=label_text.decode(task.labels) if task.labels else UNSET,
     )
 
 

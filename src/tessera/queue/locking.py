@@ -52,7 +52,7 @@ POSTGRES = Hints(
     skip_checks=_SKIP_CHECKS,
     empty_results=(Empty,),
     optimistic={"enqueue": _is_plain},
-    optimistic_writes=frozenset({"insert_task", "insert_brief", "insert_budget"}),
+    optimistic_writes=frozenset({"insert_task", "insert_brief", "insert_budget", "index_label"}),
     assumed_empty=frozenset({"tasks_named"}),
 )
 D1 = Hints(
@@ -67,5 +67,5 @@ D1 = Hints(
     # `save_task` checks candidates when it writes them. The other results only had to be true when read.
     may_change=_CANDIDATES
     | _SKIP_CHECKS
-    | {"earliest_due", "slot_clock", "next_groups", "held_in_lanes", "budget_named"},
+    | {"earliest_due", "slot_clock", "next_groups", "held_in_lanes", "budget_named", "label_budgets"},
 )

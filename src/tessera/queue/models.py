@@ -21,6 +21,7 @@ from tessera.core.models import (
     Expiry,
     IdempotencyKey,
     KnownId,
+    Labels,
     Limit,
     Model,
     Name,
@@ -41,19 +42,23 @@ from tessera.core.purposes import Purpose, Subject
 # Fields added to each operation after its MCP tool was released. Released tools omit them, because clients
 # validate responses against the schema they already have. The short-form tools include them.
 NEWER: Final[dict[str, frozenset[str]]] = {
-    "claim": frozenset({"handover", "lease.handover", "has_budget", "lease.has_budget"}),
-    "heartbeat": frozenset({"progress", "fraction", "checkpoint", "renew", "handover", "has_budget"}),
+    "claim": frozenset(
+        {"handover", "lease.handover", "has_budget", "lease.has_budget", "labels", "lease.labels"}
+    ),
+    "heartbeat": frozenset(
+        {"progress", "fraction", "checkpoint", "renew", "handover", "has_budget", "labels"}
+    ),
     "enqueue": frozenset(
         {"title", "cancel_after_seconds", "unique_key", "unique_until", "unique_seconds", "uses", "alone"}
-        | {"budget_usd", "budget_tokens"}
+        | {"budget_usd", "budget_tokens", "labels"}
     ),
     "queues": frozenset({"queues.max_crashes"}),
     "submit": frozenset({"retry"}),
-    "split": frozenset({"children.title", "children.uses", "children.alone"}),
-    "task": frozenset({"cancel_at", "follow", "original"}),
-    "park": frozenset({"cancel_at", "purpose", "subject"}),
-    **dict.fromkeys(("resume", "cancel"), frozenset({"cancel_at"})),
-    "release": frozenset({"cancel_at", "pause_seconds", "resource"}),
+    "split": frozenset({"children.title", "children.uses", "children.alone", "children.labels"}),
+    "task": frozenset({"cancel_at", "labels", "follow", "original"}),
+    "park": frozenset({"cancel_at", "labels", "purpose", "subject"}),
+    **dict.fromkeys(("resume", "cancel"), frozenset({"cancel_at", "labels"})),
+    "release": frozenset({"cancel_at", "labels", "pause_seconds", "resource"}),
 }
 Line = Annotated[str, Meta(max_length=limits.PROGRESS_BYTES_MAX)]
 Fraction = Annotated[float, Meta(ge=0, le=1)]
@@ -346,6 +351,8 @@ class TaskSpec(Model, frozen=True):
     """The dollars that the task, its children and their retries may spend before a person is asked."""
     budget_tokens: BudgetTokens | None = None
     """The tokens that the task, its children and their retries may use before a person is asked."""
+    labels: Labels = {}
+    """Up to 8 pairs that never change. Children, retries and reruns inherit them."""
 
 
 class TaskBatch(Model, frozen=True):
@@ -425,6 +432,8 @@ class ListTasks(Model, frozen=True):
     kind: Name | None = None
     limit: Limit = limits.PAGE_DEFAULT
     after: AfterId | None = None
+    labels: Labels | None = None
+    """Only tasks with all these labels. In a URL, write `tenant=acme,user=7` or a JSON object."""
 
 
 class TaskView(Answer, frozen=True):
@@ -470,6 +479,8 @@ class TaskView(Answer, frozen=True):
     """The task that this one replaces."""
     cancel_at: str | UnsetType = UNSET
     """When the task will be cancelled if it has not finished."""
+    labels: dict[str, str] | UnsetType = UNSET
+    """The task's labels, if it has any."""
 
 
 class Tasks(Answer, frozen=True):
@@ -699,7 +710,9 @@ class Lease(Answer, frozen=True):
     handover: Handover | UnsetType = UNSET
     """Context for the worker, such as notes and answered questions."""
     has_budget: bool | UnsetType = UNSET
-    """True if the task counts against a budget. Call `start_step` before spending."""
+    """True if the task may count against a budget. Call `start_step` before spending."""
+    labels: dict[str, str] | UnsetType = UNSET
+    """The task's labels, if it has any."""
 
 
 class Leases(Answer, frozen=True):
@@ -926,6 +939,8 @@ class Child(Model, frozen=True):
     # if both `uses` and `alone` are omitted, the parent's resources are inherited
     uses: Resources | None = None
     alone: Resources | None = None
+    labels: Labels = {}
+    """Labels in addition to the parent's, which a child cannot change."""
 
 
 class Split(Model, frozen=True):

@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import PAGE_BRIEFS_BYTES_MAX, PARKED_COUNTED_MAX, SECOND_US
+from tessera.core.limits import PAGE_BRIEFS_BYTES_MAX, PAGE_MAX, PARKED_COUNTED_MAX, SECOND_US
 from tessera.core.models import NULL, ListNames, Nothing, raw
 from tessera.core.names import EVENT_TYPES, VERSION
 from tessera.core.paging import page_of
@@ -17,7 +18,7 @@ from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.timestamps import rfc3339
 from tessera.limits import stalled, waiting
 from tessera.lineage import lineages
-from tessera.queue import briefs, leases, stored_results
+from tessera.queue import briefs, label_index, leases, stored_results
 from tessera.queue import tasks as task_rows
 from tessera.queue.define_queue import shown
 from tessera.queue.models import (
@@ -101,17 +102,20 @@ def page_of_tasks(tx: Transaction, caller: Caller, request: ListTasks) -> list[T
     """Return the rows for a page of tasks, plus one extra row if there is a next page."""
     after = 0 if not request.after else task_rows.get_task(tx, caller, request.after).serial
     queues = task_rows.covered(tx, caller, request.queue)
-    if request.state is request.kind is queues is None:
-        return tx.all("tasks_page", after=after, limit=request.limit + 1)
+    labels, size = label_text.of_filter(request.labels), request.limit + 1
+    if not labels and request.state is request.kind is queues is None:
+        return tx.all("tasks_page", after=after, limit=size)
     states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
-    return tx.all(
-        "tasks_page_of",
-        after=after,
-        limit=request.limit + 1,
-        queues=queues,
-        kind=request.kind,
-        states=json_text([*states]),
-    )
+    lanes = dict(queues=queues, kind=request.kind, effect=None, states=json_text([*states]))
+    if not labels:
+        return tx.all("tasks_page_of", after=after, limit=size, **lanes)
+    found: list[TaskRow] = []
+    while rows := label_index.candidates(tx, labels, lanes, after, size, oldest_first=True):
+        found += [row for row in rows if label_text.has_all(row.labels, labels)]
+        if len(found) > request.limit or len(rows) < size:
+            break
+        after, size = rows[-1].serial, PAGE_MAX
+    return found[: request.limit + 1]
 
 
 def results(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Results:

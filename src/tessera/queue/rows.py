@@ -104,6 +104,7 @@ class TaskRow(Row, frozen=True):
     uses: str | None  # in the format of `limits/resources.py`
     lapse: str | None  # in the format of `lapses.py`
     budget: str | None  # see `limits/budgets.py`
+    labels: str | None  # in the format of `core/label_text.py`
     kind: str
     effect: int
     worker: str | None
@@ -192,6 +193,7 @@ class Descendant(Row, frozen=True):
     uses: str | None
     dependents: int
     worker: str | None
+    labels: str | None
 
 
 class Inherited(Row, frozen=True):

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import DESCENDANTS_UNFINISHED_MAX, NESTING_LEVELS_MAX
@@ -166,6 +167,8 @@ def _child(
             "broadest: read, write-internal, write-repo, public)"
         )
     _check_workspace(parent_queue, queue, kind, brief, f"children[{index}]")
+    if child.labels and queue.workspace_id is not None:  # its agents could charge other tenants' budgets
+        raise InvalidRequest(f"children[{index}].labels: a task in a workspace cannot have labels: omit them")
     depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after))
     return NewTask(
         task_id=task_ids[index],
@@ -184,7 +187,12 @@ def _child(
         traceparent=trace,
         uses=_uses(parent, child),
         budget=parent.budget,
+        labels=_labels(parent, child) if child.labels else parent.labels,
     )
+
+
+def _labels(parent: TaskRow, child: Child) -> str | None:
+    return label_text.encode(label_text.extended(label_text.decode(parent.labels), child.labels))
 
 
 def _uses(parent: TaskRow, child: Child) -> str | None:

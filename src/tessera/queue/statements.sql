@@ -454,10 +454,10 @@ select serial, sha256 from briefs where serial in (select value from json_each(:
 -- Insert a task. Its fencing tokens start above the store's epoch, and so above every token from before a restore.
 insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
                    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
-                   budget, fencing_token)
+                   budget, labels, fencing_token)
 values (:task_id, :queue, (select lane from lanes where queue = :queue and kind = :kind and effect = :effect),
         :state, :priority, :now, :now, :due, :not_before, :parent, :depth, :dependencies, :pending_deps,
-        :wait_reason, :requeued_from, :requirement, :cancel_at, :uses, :budget,
+        :wait_reason, :requeued_from, :requirement, :cancel_at, :uses, :budget, :labels,
         coalesce((select value from meta where name = 'epoch'), 0));
 
 -- name: insert_brief
@@ -651,13 +651,13 @@ select count(*) - 1 as value from family;
 -- row: Descendant
 -- List a task's unfinished descendants, breadth first.
 with recursive family as (
-  select serial, task_id, queue, state, fencing_token, uses, dependents, children, 1 as generation
+  select serial, task_id, queue, state, fencing_token, uses, dependents, children, labels, 1 as generation
   from tasks where parent = :serial and state < 3
   union all
-  select t.serial, t.task_id, t.queue, t.state, t.fencing_token, t.uses, t.dependents, t.children, f.generation + 1
+  select t.serial, t.task_id, t.queue, t.state, t.fencing_token, t.uses, t.dependents, t.children, t.labels, f.generation + 1
   from family f cross join tasks t on t.parent = f.serial and t.state < 3 where f.children > 0
 )
-select f.serial, f.task_id, f.queue, f.state, f.fencing_token, f.uses, f.dependents, h.worker
+select f.serial, f.task_id, f.queue, f.state, f.fencing_token, f.uses, f.dependents, h.worker, f.labels
 from family f left join leases h on h.serial = f.serial
 order by f.generation, f.serial;
 
@@ -888,3 +888,40 @@ order by w.heir, w.serial;
 -- name: count_dependencies
 -- Increase a task's number of dependencies.
 update tasks set dependencies = dependencies + :added, revision = revision + 1 where task_id = :task_id;
+
+-- name: index_label
+-- rows: as arrays
+-- Record the lane and state of a task under one of its labels.
+insert into task_labels (serial, label, lane, state)
+select t.serial, :label, t.lane, :state from given_rows j cross join tasks t where t.task_id = :task_id
+on conflict (serial, label) do update set lane = excluded.lane, state = excluded.state;
+
+-- name: latest_labelled
+-- row: Scalar
+-- List the serials of the newest tasks with a label before the serial `last`. Filters as in `latest_tasks_of`.
+select i.value from lanes a cross join json_each(:states) s cross join json_each((
+  select json_group_array(y.serial) from (
+    select serial from task_labels where label = :label and lane = a.lane and state = s.value and serial < :last
+    order by serial desc limit :limit) y)) i
+where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
+  and (:queues is null or a.queue in (select value from json_each(:queues)))
+order by i.value desc limit :limit;
+
+-- name: earliest_labelled
+-- row: Scalar
+-- List the serials of the oldest tasks with a label after the serial `last`. Filters as in `latest_tasks_of`.
+select i.value from lanes a cross join json_each(:states) s cross join json_each((
+  select json_group_array(y.serial) from (
+    select serial from task_labels where label = :label and lane = a.lane and state = s.value and serial > :last
+    order by serial limit :limit) y)) i
+where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
+  and (:queues is null or a.queue in (select value from json_each(:queues)))
+order by i.value limit :limit;
+
+-- name: count_labelled
+-- row: Scalar
+-- Count the tasks with a label, using only the index. Filters as in `latest_tasks_of`.
+select count(*) as value from lanes a cross join json_each(:states) s
+  cross join task_labels x on x.label = :label and x.lane = a.lane and x.state = s.value
+where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
+  and (:queues is null or a.queue in (select value from json_each(:queues)));

@@ -14,9 +14,9 @@ from given_rows j where tasks.serial = :serial and tasks.revision = :revision - 
 -- epoch.
 insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
                    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
-                   budget, fencing_token)
+                   budget, labels, fencing_token)
 select :task_id, :queue, l.lane, :state, :priority, :now, :now, :due, :not_before, :parent, :depth,
-  :dependencies, :pending_deps, :wait_reason, :requeued_from, :requirement, :cancel_at, :uses, :budget,
+  :dependencies, :pending_deps, :wait_reason, :requeued_from, :requirement, :cancel_at, :uses, :budget, :labels,
   coalesce((select value from meta where name = 'epoch'), 0)
 from given_rows j cross join lanes l on l.queue = :queue and l.kind = :kind and l.effect = :effect
 order by j.key;

@@ -27,17 +27,17 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from 
 with changed as (
   insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
                      dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
-                     budget, fencing_token)
+                     budget, labels, fencing_token)
   select v.task_id, v.queue, l.lane, v.state, v.priority, coalesce(server_now, v.now), coalesce(server_now, v.now),
     v.due, v.not_before, v.parent, v.depth,
-    v.dependencies, v.pending_deps, v.wait_reason, v.requeued_from, v.requirement, v.cancel_at, v.uses, v.budget,
+    v.dependencies, v.pending_deps, v.wait_reason, v.requeued_from, v.requirement, v.cancel_at, v.uses, v.budget, v.labels,
     coalesce((select value from meta where name = 'epoch'), 0)
   from unnest(:task_id::text[], :queue::bigint[], :kind::text[], :effect::smallint[], :state::smallint[],
     :priority::integer[], :now::bigint[], :due::bigint[], :not_before::bigint[], :parent::bigint[], :depth::bigint[],
     :dependencies::bigint[], :pending_deps::bigint[], :wait_reason::smallint[], :requeued_from::bigint[],
-    :requirement::bigint[], :cancel_at::bigint[], :uses::text[], :budget::text[])
+    :requirement::bigint[], :cancel_at::bigint[], :uses::text[], :budget::text[], :labels::text[])
     with ordinality v (task_id, queue, kind, effect, state, priority, now, due, not_before, parent, depth,
-    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses, budget, place)
+    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses, budget, labels, place)
     join lanes l on l.queue = v.queue and l.kind = v.kind collate "C" and l.effect = v.effect
   order by v.place
   returning 1)
@@ -626,3 +626,42 @@ select w.heir, w.serial as dependency from earlier w join tasks t on t.serial = 
 where t.state < 3 and w.serial <> w.heir and w.serial not in (select serial from cancelled)
   and not exists (select 1 from task_deps d where d.dependency = w.serial and d.dependent = w.heir offset 0)
 order by w.heir, w.serial;
+
+-- name: index_label
+-- rows: as arrays
+-- Record the lane and state of a task under one of its labels.
+insert into task_labels (serial, label, lane, state)
+select t.serial, v.label, t.lane, v.state
+from unnest(:label::text[], :state::bigint[], :task_id::text[]) v (label, state, task_id)
+  join tasks t on t.task_id = v.task_id collate "C"
+on conflict (serial, label) do update set lane = excluded.lane, state = excluded.state;
+
+-- name: latest_labelled
+-- row: Scalar
+-- List the serials of the newest tasks with a label before the serial `last`. Filters as in `latest_tasks_of`.
+select i.serial as value from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
+  join lateral (
+    select serial from task_labels where label = :label and lane = a.lane and state = s.value::bigint and serial < :last
+    order by serial desc limit :limit) i on true
+where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
+  and (cast(:queues as text) is null or a.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+order by i.serial desc limit :limit;
+
+-- name: earliest_labelled
+-- row: Scalar
+-- List the serials of the oldest tasks with a label after the serial `last`. Filters as in `latest_tasks_of`.
+select i.serial as value from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
+  join lateral (
+    select serial from task_labels where label = :label and lane = a.lane and state = s.value::bigint and serial > :last
+    order by serial limit :limit) i on true
+where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
+  and (cast(:queues as text) is null or a.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+order by i.serial limit :limit;
+
+-- name: count_labelled
+-- row: Scalar
+-- Count the tasks with a label, using only the index. Filters as in `latest_tasks_of`.
+select count(*) as value from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
+  join task_labels x on x.label = :label and x.lane = a.lane and x.state = s.value::bigint
+where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
+  and (cast(:queues as text) is null or a.queue in (select json_array_elements_text(cast(:queues as json))::bigint));

@@ -13,7 +13,7 @@ from msgspec import UNSET, Raw
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core import states
+from tessera.core import label_text, states
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.models import NULL
@@ -22,7 +22,7 @@ from tessera.core.states import ENDED, INPUT, LEASED, NEW, READY, WAITING
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.limits import reservations, task_groups
 from tessera.lineage import lineages
-from tessera.queue import briefs, event_log, removed_tasks
+from tessera.queue import briefs, event_log, label_index, removed_tasks
 from tessera.queue.models import TaskView
 from tessera.queue.rows import JobRow, ListedTask, NamedTask, QueueRow, TaskRow
 from tessera.queue.transitions import NewTask
@@ -182,6 +182,7 @@ def move_all(
     assert event in states.TASK[old_state, new_state], event
     begins, ends = new_state == LEASED, old_state == LEASED
     tx.save_all("save_task", after)
+    label_index.save(tx, after)
     if begins:
         tx.save_all("insert_lease", after)
     elif ends:
@@ -235,6 +236,7 @@ def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
     if before.state == READY:
         reservations.withdraw(tx, [before])
     if after.queue != before.queue:
+        label_index.save(tx, [after])
         tx.count(before.queue, None, before.state, -1)
         tx.count(after.queue, None, after.state)
     if after.state == READY and after.due is None:
@@ -287,6 +289,7 @@ def add_all(
         return
     tx.save_all("insert_task", new)
     tx.save_all("insert_brief", new)
+    label_index.save(tx, new)
     unique: list[NewTask] = []
     using: list[NewTask] = []
     counted: dict[tuple[int, int], int] = {}
@@ -362,6 +365,7 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
         cancel_reason=task.cancel_reason,
         requeued_from=id_of(tx, task.requeued_from),
         cancel_at=UNSET if task.cancel_at is None else rfc3339(task.cancel_at),
+        labels=label_text.decode(task.labels) if task.labels else UNSET,
     )
 
 

@@ -43,6 +43,7 @@ class NewTask(Struct, frozen=True):
     budget: str | None = None  # the id of the budget that the task counts against
     budget_usd: float | None = None  # this amount and the next are set if that budget is new
     budget_tokens: int | None = None
+    labels: str | None = None  # in the format of `core/label_text.py`
 
     @property
     def created_at(self) -> int:

@@ -101,6 +101,7 @@ class TaskRowCounts(Row, frozen=True):
     task_waits: int
     group_members: int
     task_messages: int
+    task_labels: int
     budgets: int
     dependents: int
     dependencies: int
@@ -138,6 +139,7 @@ class CostRow(Row, frozen=True):
     jobs: int
     unpriced: int
     cost_usd: float
+    labels: str
 
 
 class ReceiptLog(Row, frozen=True):

@@ -121,6 +121,8 @@ select (select count(*) from json_each(:serials) j cross join briefs b on b.seri
   (select count(*) from group_members b where b.serial in (select value from json_each(:serials))
    or b.child in (select value from json_each(:serials))) as group_members,
   (select count(*) from json_each(:serials) j cross join task_messages b on b.serial = j.value) as task_messages,
+  (select count(*) from task_labels b
+   where b.serial in (select value from json_each(:serials))) as task_labels,
   (select count(*) from json_each(:serials) j cross join tasks b on b.serial = j.value
    where b.budget is not null or exists (select 1 from budgets n where n.name = b.task_id)) as budgets,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependency = j.value) as dependents,
@@ -170,6 +172,10 @@ delete from unique_keys where serial in (select value from json_each(:serials));
 -- name: remove_task_edits
 -- Delete the edits of the given tasks (a JSON array of serials).
 delete from task_edits where serial in (select value from json_each(:serials));
+
+-- name: remove_task_labels
+-- Delete the given tasks (a JSON array of serials) from the index of labels.
+delete from task_labels where serial in (select value from json_each(:serials));
 
 -- name: remove_task_keys
 -- Delete the unique keys that the given tasks (a JSON array of serials) were enqueued with.
@@ -260,20 +266,20 @@ update removed_tasks set removed_on = :day where task = unhex(:task);
 
 -- name: costs_to_keep
 -- row: CostRow
--- The cost of the given tasks' model jobs (a JSON array of serials), by day, queue, worker and model.
+-- The cost of the given tasks' model jobs (a JSON array of serials), by day, queue, worker, model and labels.
 select j.created_at / 86400000000 as day, t.queue, coalesce(j.worker,
     (select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1), '')
       as worker,
   j.model, count(*) as jobs, sum(case when j.cost_usd is null then 1 else 0 end) as unpriced,
-  coalesce(sum(j.cost_usd), 0.0) as cost_usd
+  coalesce(sum(j.cost_usd), 0.0) as cost_usd, coalesce(t.labels, '') as labels
 from json_each(:serials) s cross join jobs j on j.serial = s.value cross join tasks t on t.serial = j.serial
-group by 1, 2, 3, 4 order by 1, 2, 3, 4;
+group by 1, 2, 3, 4, 8 order by 1, 2, 3, 4, 8;
 
 -- name: keep_removed_cost
 -- Add the cost of removed model jobs to the daily totals.
-insert into removed_costs (day, queue, worker, model, jobs, unpriced, cost_usd)
-values (:day, :queue, :worker, :model, :jobs, :unpriced, :cost_usd)
-on conflict (day, queue, worker, model) do update set jobs = removed_costs.jobs + excluded.jobs,
+insert into removed_costs (day, queue, worker, model, jobs, unpriced, cost_usd, labels)
+values (:day, :queue, :worker, :model, :jobs, :unpriced, :cost_usd, :labels)
+on conflict (day, queue, worker, model, labels) do update set jobs = removed_costs.jobs + excluded.jobs,
   unpriced = removed_costs.unpriced + excluded.unpriced, cost_usd = removed_costs.cost_usd + excluded.cost_usd;
 
 -- name: empty_results

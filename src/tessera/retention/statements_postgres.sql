@@ -106,6 +106,8 @@ select (select count(*) from json_array_elements_text(cast(:serials as json)) j 
    or b.child = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as group_members,
   (select count(*) from task_messages b
    where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as task_messages,
+  (select count(*) from task_labels b
+   where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as task_labels,
   (select count(coalesce(b.budget, (select n.budget from budgets n where n.name = b.task_id limit 1))) from tasks b
    where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as budgets,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b
@@ -158,6 +160,10 @@ delete from unique_keys where serial = any (array(select json_array_elements_tex
 -- name: remove_task_edits
 -- Delete the edits of the given tasks (a JSON array of serials).
 delete from task_edits where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
+
+-- name: remove_task_labels
+-- Delete the given tasks (a JSON array of serials) from the index of labels.
+delete from task_labels where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_task_keys
 -- Delete the unique keys that the given tasks (a JSON array of serials) were enqueued with.
@@ -259,15 +265,15 @@ update removed_tasks set removed_on = :day where task = decode(:task, 'hex');
 
 -- name: costs_to_keep
 -- row: CostRow
--- The cost of the given tasks' model jobs (a JSON array of serials), by day, queue, worker and model.
+-- The cost of the given tasks' model jobs (a JSON array of serials), by day, queue, worker, model and labels.
 select j.created_at / 86400000000 as day, t.queue, coalesce(j.worker,
     (select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1), '')
       as worker,
   j.model, count(*) as jobs, sum(case when j.cost_usd is null then 1 else 0 end) as unpriced,
-  coalesce(sum(j.cost_usd), 0.0) as cost_usd
+  coalesce(sum(j.cost_usd), 0.0) as cost_usd, coalesce(t.labels, '') as labels
 from json_array_elements_text(cast(:serials as json)) s (value) join jobs j on j.serial = s.value::bigint
   join tasks t on t.serial = j.serial
-group by 1, 2, 3, 4 order by 1, 2, 3, 4;
+group by 1, 2, 3, 4, 8 order by 1, 2, 3, 4, 8;
 
 -- name: empty_results
 -- Clear the outputs and errors of the given results (a JSON array of numbers). A real output is never empty.

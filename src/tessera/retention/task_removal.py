@@ -32,7 +32,7 @@ _TASK_TABLES: Final = {
     "missing_inputs": "remove_missing_inputs", "transcripts": "remove_transcripts",
     "steps": "remove_steps", "step_blobs": "remove_step_blobs",
     "task_waits": "remove_task_waits", "group_members": "remove_group_members",
-    "task_messages": "remove_task_messages",
+    "task_messages": "remove_task_messages", "task_labels": "remove_task_labels",
     "results": "remove_results", "dependents": "remove_dependents", "dependencies": "remove_dependencies",
 }  # fmt: skip
 

@@ -19,6 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.access.grants import OWNER, Caller
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import MISSED_SLOTS_MAX, OVERDUE_BATCH_MAX
@@ -101,6 +102,7 @@ def validated_spec(task: str) -> TaskSpec:
     """Build a task spec from a schedule's task template, and validate it as `enqueue` would."""
     spec = spec_of(task)
     briefs.accepted(spec.brief, "task.brief")
+    label_text.encode(spec.labels)
     unique_tasks.validate_uniqueness(spec)
     return spec
 

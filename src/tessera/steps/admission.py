@@ -34,8 +34,7 @@ def start_step(tx: Transaction, runtime: Runtime, caller: Caller, request: Start
 
     if gets_budget:
         budgets.create(tx, task, runtime.new_id("b_"), request.budget_usd, request.budget_tokens)
-    if shortage.is_spent:
-        shortage.ask(tx, runtime.new_id("q_"))
+    shortage.write(tx, runtime)
     if permits is not None:
         permits.write(tx, tx.now + round(queue.heartbeat_seconds * SECOND_US) if request.hold else None)
     runtime.reach("start_step.written")

@@ -115,7 +115,8 @@ class Charges:
         """Save the costs as model jobs, charge the budgets, and pass the permits on."""
         if self._jobs:
             tx.save_all("insert_job", self._jobs)
-        for task, jobs in sorted(self._budgeted, key=lambda pair: pair[0].budget or ""):  # avoids deadlocks
+        self._budgeted.sort(key=lambda pair: (pair[0].labels or "", pair[0].budget or ""))  # avoids deadlocks
+        for task, jobs in self._budgeted:
             usd, tokens = sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(job.usage) for job in jobs)
             budgets.charge(tx, task, usd, tokens)
         if self._permits:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import IdempotencyConflict, InvalidState, NotFound
 from tessera.core.names import EFFECT_CLASSES
@@ -89,6 +90,7 @@ def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
         alone=resources.named(task.uses, resources.ALONE),
         budget_usd=budget.usd if budget else None,
         budget_tokens=budget.tokens if budget else None,
+        labels=label_text.decode(task.labels),
     )
 
 

@@ -1,4 +1,4 @@
-"""Add up the costs of model jobs (LLM calls) by queue, worker, model and day."""
+"""Add up the costs of model jobs (LLM calls) by queue, worker, model, day and label."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ import msgspec
 
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.core import label_text
+from tessera.core.canonical_json import json_text
 from tessera.core.limits import INTEGER_MAX, JOBS_SCANNED_MAX
 from tessera.core.runtime import Runtime
 from tessera.limits import budgets
@@ -33,8 +35,10 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
     since = parse_time(request.since, "since") or 0
     until = INTEGER_MAX if request.until is None else parse_time(request.until, "until") or 0
     queues = tasks.covered(tx, caller, request.queue)
+    labels, key = label_text.of_filter(request.labels), request.by_label
     rows: list[JobCost] = tx.all(
-        "latest_job_costs",
+        "labelled_job_costs" if labels else "latest_job_costs",
+        labels=json_text(labels),
         before=INTEGER_MAX,
         since=since,
         until=until,
@@ -46,7 +50,11 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
         removed: list[DailyCost] = tx.all(
             "costs_of_removed", since=since // removed_tasks.DAY_US, queues=queues
         )
-        jobs += [row for row in removed if row.day * removed_tasks.DAY_US < until]
+        jobs += [
+            row
+            for row in removed
+            if row.day * removed_tasks.DAY_US < until and label_text.has_all(row.labels, labels)
+        ]
     days = _by(jobs, lambda job: removed_tasks.day_text(job.day))
     return Costs(
         total_usd=sum(job.cost_usd for job in jobs),
@@ -57,6 +65,7 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
         looked=sum(job.jobs for job in jobs),
         whole=whole,
         tokens=sum(tokens_in(row.usage) for row in rows[:JOBS_SCANNED_MAX]),
+        labels=_by(jobs, lambda job: label_text.decode(job.labels).get(key, "")) if key else msgspec.UNSET,
     )
 
 
@@ -78,7 +87,7 @@ def workflow_cost(tx: Transaction, runtime: Runtime, caller: Caller, request: Wo
 def _spent(job: JobCost) -> DailyCost:
     """Wrap a single LLM call's cost in a `DailyCost`, so that it can be summed with daily totals."""
     day, unpriced = job.created_at // removed_tasks.DAY_US, int(job.cost_usd is None)
-    return DailyCost(day, job.queue, job.worker or "", job.model, 1, unpriced, job.cost_usd or 0)
+    return DailyCost(day, job.queue, job.worker or "", job.model, 1, unpriced, job.cost_usd or 0, job.labels)
 
 
 def _by(jobs: Sequence[DailyCost], name: Callable[[DailyCost], str]) -> list[Cost]:

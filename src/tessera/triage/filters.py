@@ -1,7 +1,7 @@
 """Match tasks against a `TaskFilter`.
 
-The conditions on queue, kind, state, effect class and id prefix use database indexes. The other conditions
-are checked by scanning a limited number of tasks.
+The conditions on queue, kind, state, effect class, labels and id prefix use database indexes. The other
+conditions are checked by scanning a limited number of tasks.
 """
 
 from __future__ import annotations
@@ -9,14 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tessera.access.grants import Caller
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, TEXT_SCANNED_BYTES_MAX, VERIFY_BYTES_PAGE
-from tessera.core.names import EFFECT_RANK
-from tessera.core.states import DEAD, STATE_NUMBER, STATES
+from tessera.core.names import CLEANUP_PREFIX, EFFECT_RANK
+from tessera.core.states import DEAD, FAILED, STATE_NUMBER, STATES
 from tessera.core.timestamps import instant_us
-from tessera.lineage.lineages import successors
-from tessera.queue import tasks
+from tessera.lineage.lineages import Lineages, successors
+from tessera.queue import label_index, tasks
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of
@@ -53,6 +54,7 @@ class TaskScan:
         self._since, self._until = parse_time(request.since, "since"), parse_time(request.until, "until")
         self._error = None if request.error is None else request.error.casefold()
         self._words = [] if request.text is None else request.text.casefold().split()
+        self._labels = label_text.of_filter(request.labels)
         # A workspace's API keys may read a brief only under a lease.
         self._reads_briefs = caller.workspace_id is None
         self._bytes = 0
@@ -76,7 +78,8 @@ class TaskScan:
         )
         return (
             not self._words
-            and not self._request.unresolved
+            and not (request.unresolved or request.runs)
+            and len(self._labels) <= 1
             and all(condition is None for condition in conditions)
         )
 
@@ -86,6 +89,8 @@ class TaskScan:
         The count is correct only if `self.by_index` is true. Conditions that need a scan, such as text
         search, are ignored.
         """
+        if self._labels:
+            return int(self._tx.one("count_labelled", label=self._labels[0], **self._lanes()).value)
         return int(self._tx.one("count_tasks_of", **self._lanes()).value)
 
     def after(self, last: int | None) -> Iterator[TaskRow]:
@@ -119,6 +124,10 @@ class TaskScan:
         if self._request.id_prefix is not None:
             prefix = self._request.id_prefix
             return self._tx.all("tasks_with_prefix", prefix=prefix, after=last or 0, limit=size, **lanes)
+        if self._labels:
+            return label_index.candidates(
+                self._tx, self._labels, lanes, last, size, oldest_first=self._oldest_first
+            )
         if self._oldest_first:
             return self._tx.all("earliest_tasks_of", after=last or 0, limit=size, **lanes)
         before = INTEGER_MAX if last is None else last
@@ -135,7 +144,9 @@ class TaskScan:
 
         The cheapest conditions are checked first.
         """
-        remaining = [row for row in rows if self._fits(row)]
+        remaining = [row for row in rows if self._fits(row) and label_text.has_all(row.labels, self._labels)]
+        if self._request.runs:
+            remaining = _runs(self._tx, [row for row in remaining if row.parent is None])
         if remaining and self._request.cause is not None:
             remaining = self._with_cause(remaining, self._request.cause)
         if remaining and self._request.unresolved:
@@ -208,6 +219,13 @@ def workers(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, str]:
     last = tx.all("last_workers", serials=json_text(serials)) if serials else []
     held = {row.serial: row.worker for row in rows if row.worker is not None}
     return {**{entry.serial: entry.worker for entry in last}, **held}
+
+
+def _runs(tx: Transaction, rows: Sequence[TaskRow]) -> list[TaskRow]:
+    """Return the tasks that no requeue has replaced, and that do not clean up after another."""
+    lineages = Lineages(tx, (row.serial for row in rows if row.state in FAILED or row.requeued_from))
+    current = (row for row in rows if lineages.current(row.serial) == row.serial)
+    return [row for row in current if not lineages.original_id(row).startswith(CLEANUP_PREFIX)]
 
 
 def _dismissed(row: TaskRow) -> bool:

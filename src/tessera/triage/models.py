@@ -16,6 +16,7 @@ from tessera.core.models import (
     EffectClass,
     Expiry,
     KnownId,
+    Labels,
     Limit,
     Model,
     Name,
@@ -33,17 +34,18 @@ Sort = Literal["newest", "oldest", "changed", "priority"]
 TaskIds = Annotated[list[KnownId], Meta(min_length=1, max_length=limits.TASKS_PER_CHANGE_MAX)]
 
 
-class _IdFilter(Model, frozen=True, kw_only=True):
-    """A base class that adds the `id_prefix` field.
-
-    The field is keyword-only, so it does not shift the positional fields of subclasses.
-    """
+class _LaterFilters(Model, frozen=True, kw_only=True):
+    """Filters that are keyword-only, so that they do not shift the positional fields of subclasses."""
 
     id_prefix: KnownId | None = None
     """Only tasks whose id starts with this text. They are listed in id order."""
+    labels: Labels | None = None
+    """Only tasks with all these labels. In a URL, write `tenant=acme,user=7` or a JSON object."""
+    runs: bool = False
+    """List each workflow once: omit children, clean-up tasks, and tasks that a requeue has replaced."""
 
 
-class TaskFilter(_IdFilter, frozen=True):
+class TaskFilter(_LaterFilters, frozen=True):
     """Conditions that select tasks. An omitted field matches every task."""
 
     queue: Name | None = None
@@ -116,6 +118,10 @@ class FoundTask(Answer, frozen=True):
     fraction: float | None = None
     output_json: str | UnsetType = UNSET
     """With `outputs`: a done task's output as JSON text. It is empty if retention has removed the output."""
+    labels: dict[str, str] | UnsetType = UNSET
+    """The task's labels, if it has any."""
+    original_id: str | UnsetType = UNSET
+    """If a requeue created the task, the id that its work was first enqueued with."""
 
 
 class FoundTasks(Answer, frozen=True):
@@ -411,6 +417,10 @@ class AskCosts(Model, frozen=True):
     queue: Name | None = None
     since: Instant | None = None
     until: Instant | None = None  # exclusive
+    labels: Labels | None = None
+    """Only tasks with all these labels. In a URL, write `tenant=acme,user=7` or a JSON object."""
+    by_label: Name | None = None
+    """A label's key, such as `tenant`, by whose values to group the costs."""
 
 
 class Cost(Answer, frozen=True):
@@ -447,6 +457,8 @@ class Costs(Answer, frozen=True):
     whole: bool
     tokens: int = 0
     """The number of model input and output tokens."""
+    labels: list[Cost] | UnsetType = UNSET
+    """With `by_label`: the costs by that label's value. The name is empty for tasks without the label."""
 
     @property
     def unpriced(self) -> int:

@@ -92,6 +92,7 @@ class JobCost(Row, frozen=True):
     created_at: int
     queue: str
     worker: str | None
+    labels: str | None
 
 
 class DailyCost(Row, frozen=True):
@@ -108,6 +109,7 @@ class DailyCost(Row, frozen=True):
     jobs: int
     unpriced: int
     cost_usd: float
+    labels: str | None
 
 
 class QueueMark(Row, frozen=True):

@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.access.grants import Caller
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import FAILURES_SCANNED_MAX, INTEGER_MAX
 from tessera.core.names import EFFECT_CLASSES
@@ -204,6 +205,7 @@ def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list
     overview = overview_rows(tx, [row for row in rows if row.serial in held])
     current = {serial: entry for serial, entry in overview.items() if entry.fencing_token == held[serial]}
     reasons = wait_reasons(tx, rows)
+    lineages = Lineages(tx, (row.serial for row in rows if row.requeued_from))
     return [
         FoundTask(
             task_id=row.task_id,
@@ -225,6 +227,8 @@ def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list
             requeued_as=successor_of.get(row.serial),
             progress=current[row.serial].line if row.serial in current else None,
             fraction=current[row.serial].fraction if row.serial in current else None,
+            labels=label_text.decode(row.labels) if row.labels else msgspec.UNSET,
+            original_id=lineages.original_id(row) if row.requeued_from else msgspec.UNSET,
         )
         for row in rows
     ]

@@ -141,7 +141,8 @@ update questions set queue = :queue where serial = :serial;
 -- row: JobCost
 -- The newest model jobs in a period, with their costs and workers. Null `queues` matches all.
 select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(j.worker, h.worker, (
-    select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker
+    select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker,
+  t.labels
 from jobs j cross join tasks t on t.serial = j.serial cross join queues q on q.queue = t.queue
   left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token
 where j.job < :before and j.created_at >= :since and j.created_at < :until
@@ -151,7 +152,7 @@ order by j.job desc limit :limit;
 -- name: costs_of_removed
 -- row: DailyCost
 -- The daily job costs of removed tasks, starting at day `since`. Null `queues` matches all.
-select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd
+select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd, c.labels
 from removed_costs c cross join queues q on q.queue = c.queue
 where c.day >= :since and (:queues is null or c.queue in (select value from json_each(:queues)))
 order by c.day desc, c.queue, c.worker, c.model;
@@ -265,3 +266,18 @@ select j.model, t.queue, coalesce(sum(j.cost_usd), 0) as cost_usd,
   json_group_array(json(j.usage)) as usages, count(*) - count(j.cost_usd) as unpriced
 from found f cross join jobs j on j.serial = f.serial cross join tasks t on t.serial = f.serial
 group by j.model, t.queue order by j.model;
+
+-- name: labelled_job_costs
+-- row: JobCost
+-- The rows of `latest_job_costs` for the tasks that have all labels in the JSON array `labels`.
+select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(j.worker, h.worker, (
+    select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker,
+  t.labels
+from (
+  select x.serial from json_each(:labels) w cross join task_labels x on x.label = w.value
+  group by x.serial having count(*) = json_array_length(:labels)) m
+  cross join jobs j on j.serial = m.serial cross join tasks t on t.serial = m.serial cross join queues q on q.queue = t.queue
+  left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token
+where j.created_at >= :since and j.created_at < :until
+  and (:queues is null or t.queue in (select value from json_each(:queues)))
+order by j.job desc limit :limit;

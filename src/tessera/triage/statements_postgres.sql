@@ -103,8 +103,9 @@ from json_array_elements_text(cast(:serials as json)) j (value)
 -- row: JobCost
 -- The newest model jobs in a period, with their costs and workers. Null `queues` matches all.
 select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(j.worker, h.worker, (
-    select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker
-from jobs j join lateral (select queue from tasks where serial = j.serial limit 1) t on true
+    select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker,
+  t.labels
+from jobs j join lateral (select queue, labels from tasks where serial = j.serial limit 1) t on true
   join queues q on q.queue = t.queue
   left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token
 where j.job < :before and j.created_at >= :since and j.created_at < :until
@@ -152,7 +153,7 @@ where t.cancel_reason is not null or t.requeued_from is not null
 -- name: costs_of_removed
 -- row: DailyCost
 -- The daily job costs of removed tasks, starting at day `since`. Null `queues` matches all.
-select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd
+select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd, c.labels
 from removed_costs c join queues q on q.queue = c.queue
 where c.day >= :since and (cast(:queues as text) is null
   or c.queue = any (array(select json_array_elements_text(cast(:queues as json))::bigint)))
@@ -198,3 +199,18 @@ select j.model, t.queue, coalesce(sum(j.cost_usd), 0) as cost_usd,
 from found f join lateral (select * from jobs where serial = f.serial offset 0) j on true
   join lateral (select queue from tasks where serial = f.serial offset 0) t on true
 group by j.model, t.queue order by j.model;
+
+-- name: labelled_job_costs
+-- row: JobCost
+-- The rows of `latest_job_costs` for the tasks that have all labels in the JSON array `labels`.
+select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(j.worker, h.worker, (
+    select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker,
+  t.labels
+from (
+  select x.serial from json_array_elements_text(cast(:labels as json)) w (value) join task_labels x on x.label = w.value
+  group by x.serial having count(*) = json_array_length(cast(:labels as json))) m
+  join jobs j on j.serial = m.serial join tasks t on t.serial = m.serial join queues q on q.queue = t.queue
+  left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token
+where j.created_at >= :since and j.created_at < :until
+  and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+order by j.job desc limit :limit;

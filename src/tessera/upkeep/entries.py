@@ -25,8 +25,10 @@ from tessera.core.models import (
     IdempotencyKey,
     Key,
     KnownId,
+    Labels,
     Model,
     Name,
+    Prefix,
     Priority,
     Resource,
     Resources,
@@ -38,7 +40,7 @@ from tessera.core.models import (
 from tessera.core.names import SHA256_PATTERN
 from tessera.core.purposes import Subject
 from tessera.files.models import MediaType
-from tessera.limits.models import BudgetScope
+from tessera.limits.models import BudgetScope, DefineBudget
 from tessera.schedules.models import Cron, Every, Missed, Overlap, Zone
 from tessera.steps.models import (
     Amount,
@@ -53,7 +55,7 @@ from tessera.steps.models import (
 from tessera.transcripts.models import EntryText, ExitCode, Label, StoredKind
 
 FORMAT: Final = 6
-MEANINGS_FORMAT: Final = 6  # added the purposes of questions and the kinds of notes
+MEANINGS_FORMAT: Final = 6  # added labels, the purposes of questions and the kinds of notes
 # An export has the lowest format that holds its data, so that earlier releases can read it if possible.
 FORMAT_MIN: Final = 2
 # The later parts are listed with the format that added each.
@@ -66,6 +68,7 @@ LATER_PARTS: Final = {
     "budgets": 5,
     "step_inputs": 5,
     "named_budgets": 6,
+    "budget_rules": 6,
 }
 # Every store starts with these buckets. An export includes them only if their description was changed.
 BUILT_IN_BUCKETS: Final = {
@@ -147,6 +150,7 @@ class TaskEntry(Model, frozen=True, tag="task"):
     missing_inputs: bool | UnsetType = UNSET  # retention removed a child or a dependency
     progress: TaskProgress | UnsetType = UNSET
     waits: TaskWaits | UnsetType = UNSET
+    labels: Labels | UnsetType = UNSET
 
 
 class ResultEntry(Model, frozen=True, tag="result"):
@@ -329,17 +333,22 @@ class BudgetEntry(Model, frozen=True, tag="budget"):
 
 
 class NamedBudgetEntry(Model, frozen=True, tag="named_budget"):
-    """What a queue, task or family has spent in `period`, and what was granted beyond its settings."""
+    """What a queue, task, family or label has spent in `period`, and what was granted beyond its settings."""
 
-    budget: Key
-    scope: BudgetScope
-    name: KnownId
-    queue: Name
-    period: Annotated[str, Meta(max_length=10)]  # a date, or empty for all time
+    budget: Prefix
+    scope: BudgetScope | Literal["label"]
+    name: Prefix
+    queue: Name | None  # None for a label
+    period: Annotated[str, Meta(max_length=10)]  # a date, a month, or empty for all time
     allowed_usd: Amount
     allowed_tokens: Count
     spent_usd: float
     spent_tokens: Count
+    question_id: KnownId | None = None
+
+
+class BudgetRuleEntry(DefineBudget, frozen=True, tag="budget_rule"):
+    """The amounts that are declared for a label."""
 
 
 class StepInputEntry(Model, frozen=True, tag="step_input"):
@@ -428,6 +437,7 @@ class CostEntry(Model, frozen=True, tag="cost"):
     jobs: Count
     unpriced: Count
     cost_usd: float
+    labels: Labels | UnsetType = UNSET
 
 
 class InstructionsEntry(Model, frozen=True, tag="instructions"):
@@ -524,7 +534,7 @@ class ObjectEntry(Model, frozen=True, tag="object"):
 Extra = MessageEntry | BudgetEntry | StepInputEntry
 Recorded = TranscriptLine | StepEntry | StepChunkEntry | GroupsEntry | Extra
 TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry | Recorded
-Setting = NamedBudgetEntry | CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
+Setting = BudgetRuleEntry | NamedBudgetEntry | CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
 Sequenced = ItemEntry | FeedHeadEntry | ObjectEntry
 Entry = TaskEntry | TaskPart | RemovedEntry | RecordEntry | Setting | BucketEntry | Sequenced
 

@@ -12,6 +12,7 @@ from msgspec.structs import asdict
 
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX, TASKS_PER_EXPORT_READ
@@ -20,6 +21,7 @@ from tessera.core.names import TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.limits import label_budgets
 from tessera.limits.shared_limits import matching_limits
 from tessera.queue import define_queue, removed_tasks, tasks
 from tessera.queue.rows import QueueRow
@@ -29,6 +31,7 @@ from tessera.upkeep import export_files, export_steps, export_tasks, task_extras
 from tessera.upkeep.entries import (
     LATER_PARTS,
     MEANINGS_FORMAT,
+    BudgetRuleEntry,
     CostEntry,
     GroupMember,
     GroupsEntry,
@@ -95,6 +98,7 @@ class _Reader:
         )
         self._names = {queue.queue: queue.name for queue in self._selected if queue.workspace_id is None}
         self._numbers = json_text(list(self._names))
+        self._is_whole = request.queues is None and caller.queues is None
         self.left_out: dict[str, str] = {}
         self.not_exported: dict[str, int] = {}
         has_meanings = request.what == "notes" and tx.one("has_declared_meanings", queues=self._numbers)
@@ -200,6 +204,9 @@ class _Reader:
         first = cursor_number(self._request.after)
         while (last := self._tx.one("next_cost_day", first=first, limit=PAGE_MAX).value) is not None:
             rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
+            if self._request.format < MEANINGS_FORMAT and any(row.labels for row in rows):
+                self.left_out["costs"] = export_tasks.LABELS_NEED_FORMAT
+                rows = [row for row in rows if not row.labels]
             for day, group in groupby(rows, lambda row: row.day):
                 date = removed_tasks.day_text(day)
                 yield (
@@ -213,6 +220,7 @@ class _Reader:
                             row.jobs,
                             row.unpriced,
                             row.cost_usd,
+                            label_text.decode(row.labels) or UNSET,
                         )
                         for row in group
                     ],
@@ -265,13 +273,21 @@ class _Reader:
         return task_extras.exported(self._tx, "exported_budgets", self._numbers, self._request.after or "")
 
     def named_budgets(self) -> Pages:
-        """Yield the budgets of queues and of agents' tasks."""
+        """Yield the budgets of queues and of agents' tasks and, with all queues, those of labels."""
         after = self._request.after or ""
         while rows := self._tx.all("named_budgets_page", after=after, limit=PAGE_MAX):
-            for row in (each for each in rows if each.queue in self._names):
+            for row in (
+                each for each in rows if each.queue in self._names or (self._is_whole and each.queue is None)
+            ):
                 fields = {name: getattr(row, name) for name in NamedBudgetEntry.__struct_fields__}
-                yield row.budget, [NamedBudgetEntry(**fields | {"queue": self._names[row.queue]})]
+                yield row.budget, [NamedBudgetEntry(**fields | {"queue": self._names.get(row.queue)})]
             after = rows[-1].budget
+
+    def budget_rules(self) -> Pages:
+        """Yield the amounts that are declared for labels, if all queues are exported."""
+        after = self._request.after or ""
+        for row in self._tx.all("budget_rules_page", after=after, limit=PAGE_MAX) if self._is_whole else ():
+            yield row.name, [BudgetRuleEntry(**asdict(label_budgets.shown(row)))]
 
     def step_inputs(self) -> Pages:
         """Yield the recorded inputs of durable steps."""
@@ -322,7 +338,7 @@ class _Reader:
 
         If only some queues are exported, yield only the limits that apply to those queues.
         """
-        if self._request.queues is None and self._caller.queues is None:
+        if self._is_whole:
             rows = set(self._tx.all("shared_limits_page"))
         else:
             rows = {row for queue in self._names for row in matching_limits(self._tx, queue)}

@@ -10,6 +10,7 @@ import msgspec
 from msgspec import UNSET, Raw
 from msgspec.structs import replace
 
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL, raw
@@ -41,6 +42,7 @@ from tessera.upkeep.rows import ExportedLeaf, ExportedLink, ExportedNote, Export
 from tessera.waits import suspensions
 
 _DEPENDENCY, _INHERITED, _OUTSIDE = range(3)  # the roles of an ExportedLink
+LABELS_NEED_FORMAT: Final = "labels need export format 6: upgrade the client, or export again"
 _DAMAGED: Final = "is damaged in the exported store: run `tessera verify` there"
 
 
@@ -82,6 +84,9 @@ class TaskPage:
     def entries(self, row: TaskRow) -> list[Entry]:
         """Return a task's entry, followed by the entries for its related data."""
         task = self._task(row)
+        if row.labels and self._format < MEANINGS_FORMAT:
+            self._left_out[row.task_id] = LABELS_NEED_FORMAT
+            return []
         if (waits := self._waits.get(row.serial)) is not None:
             if self._format < LATER_PARTS["groups"]:
                 self._left_out[row.task_id] = (
@@ -136,6 +141,7 @@ class TaskPage:
             checkpoint=raw(details.checkpoint),
             uses=resources.named(row.uses, resources.TOGETHER),
             alone=resources.named(row.uses, resources.ALONE),
+            labels=label_text.decode(row.labels) or UNSET,
             unique_key=details.unique_key if has_key else None,
             unique_seconds=details.after_end / SECOND_US
             if has_key and details.after_end is not None

@@ -27,6 +27,7 @@ from tessera.storage.port import Overdue, Transaction
 from tessera.upkeep.entries import (
     BucketEntry,
     BudgetEntry,
+    BudgetRuleEntry,
     CostEntry,
     EditEntry,
     Entry,
@@ -186,6 +187,8 @@ def _name(entry: Entry) -> str:
             return f"{entry.task_id} groups"
         case MessageEntry() | BudgetEntry() | StepInputEntry():
             return f"{entry.task_id} {entry.__struct_config__.tag}"
+        case BudgetRuleEntry():
+            return f"budget {entry.label} {entry.value or ''}".rstrip()
         case ScheduleEntry():
             return f"schedule {entry.name}"
         case CostEntry() | InstructionsEntry() | PauseEntry():

@@ -17,7 +17,7 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.errors import NotFound
 from tessera.core.timestamps import instant_us
-from tessera.queue import removed_tasks, tasks
+from tessera.queue import label_index, removed_tasks, tasks
 from tessera.queue.rows import QueueRow
 from tessera.retention.sweeps import START
 from tessera.statistics.rows import UncountedChange
@@ -34,6 +34,7 @@ _STATEMENTS: Final = (
     "insert_instructions", "save_schedule", "import_feed", "add_feed_item", "set_meta", "add_bucket",
     "describe_bucket", "import_object", "import_object_head", "import_bucket_totals",
     "import_transcript_entry", "import_step", "import_waits", "add_statistics_change", "insert_named_budget",
+    "save_budget_rule",
 )  # fmt: skip
 
 
@@ -191,6 +192,7 @@ class Plan:
         for statement, rows in self._rows.items():
             if rows:
                 self.tx.save_all(statement, rows)
+        label_index.save(self.tx, self._rows["import_task"])
         if self._incomplete:
             rows = [
                 SimpleNamespace(task_id=task_id, queue=queue) for task_id, queue in self._incomplete.items()

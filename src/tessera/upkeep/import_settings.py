@@ -8,14 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from tessera.core import text_sizes
+from tessera.core import label_text, text_sizes
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.limits import BRIEF_BYTES_MAX, INSTRUCTIONS_BYTES_MAX
 from tessera.limits import queue_limits
+from tessera.limits.label_budgets import rule_row
 from tessera.limits.queue_limits import Pause
+from tessera.limits.shared_limits import require_admin_of_all_queues
 from tessera.queue.enqueue import queue_for
 from tessera.queue.removed_tasks import DAY_US
 from tessera.retention.rows import CostRow
@@ -23,6 +26,7 @@ from tessera.schedules import due_slots, slots
 from tessera.schedules.rows import ScheduleRow
 from tessera.statistics.rows import UncountedChange
 from tessera.upkeep.entries import (
+    BudgetRuleEntry,
     CostEntry,
     Entry,
     InstructionsEntry,
@@ -55,17 +59,21 @@ class Settings:
         if numbers := queues(PauseEntry):
             rows = tx.all("exported_pauses", queues=json_text(numbers), now=0)
             self._paused = {(row.queue, row.resource, row.kind): row.paused_until for row in rows}
-        self._costs: dict[tuple[int, int, str, str], CostRow] = {}
+        self._costs: dict[tuple[int, int, str, str, str], CostRow] = {}
         if numbers := queues(CostEntry):
             days = [_day_or_zero(entry.day) for entry in entries if isinstance(entry, CostEntry)]
             rows = tx.all("exported_costs", first=min(days), last=max(days), queues=json_text(numbers))
-            self._costs = {(row.day, row.queue, row.worker, row.model): row for row in rows}
+            self._costs = {(row.day, row.queue, row.worker, row.model, row.labels): row for row in rows}
         self._schedules: dict[str, ScheduleRow] = {}
         if names := [entry.name for entry in entries if isinstance(entry, ScheduleEntry)]:
             self._schedules = {row.name: row for row in tx.all("stored_schedules", names=json_text(names))}
         ids = [entry.budget for entry in entries if isinstance(entry, NamedBudgetEntry)]
         self._budgets = (
             {row.budget: row for row in tx.all("budgets_among", ids=json_text(ids))} if ids else {}
+        )
+        names = [rule_row(entry, 0).name for entry in entries if isinstance(entry, BudgetRuleEntry)]
+        self._rules = (
+            {row.name: row for row in tx.all("budget_rules", names=json_text(names))} if names else {}
         )
         self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
 
@@ -82,6 +90,8 @@ class Settings:
                 return self._take_cost(entry)
             case NamedBudgetEntry():
                 return self._take_budget(entry)
+            case BudgetRuleEntry():
+                return self._take_rule(entry)
 
     def close(self) -> None:
         """Add the imported pauses to the import plan. Call this after the last `take()`."""
@@ -158,15 +168,26 @@ class Settings:
         plan.record("schedule_defined", row.queue, schedule=row.name)
         return True
 
+    def _take_rule(self, entry: BudgetRuleEntry) -> bool:
+        require_admin_of_all_queues(self._plan.caller, "a label's budget")
+        row = rule_row(entry, self._plan.tx.now)
+        if (stored := self._rules.setdefault(row.name, row)) is row:
+            self._plan.add("save_budget_rule", row)
+        elif stored != rule_row(entry, stored.defined_at):
+            raise LeftOut("the store already has other amounts for this label; the existing ones were kept")
+        return stored is row
+
     def _take_budget(self, entry: NamedBudgetEntry) -> bool:
-        queue = self._plan.queue(entry.queue).queue
+        queue = None if entry.scope == "label" else self._plan.queue(entry.queue or "").queue
+        if queue is None:
+            require_admin_of_all_queues(self._plan.caller, "a label's budget")
         if not entry.budget.startswith(
             f"{entry.scope}:{entry.queue if entry.scope == 'queue' else entry.name}:"
         ):
             raise LeftOut("budget: the id does not match the entry's scope and name; export the queue again")
         if (stored := self._budgets.setdefault(entry.budget, entry)) is entry:
             self._plan.add("insert_named_budget", entry, queue=queue)
-            self._plan.then(partial(self._plan.tx.save_any, "flag_budgets", [self._plan.queue(entry.queue)]))
+            self._plan.then(partial(self._plan.tx.save_any, "flag_budgets", [SimpleNamespace(queue=queue)]))
         elif (stored.spent_usd, stored.spent_tokens) != (entry.spent_usd, entry.spent_tokens):
             raise LeftOut(
                 "the store already has this budget with different totals; the existing one was kept"
@@ -174,8 +195,9 @@ class Settings:
         return stored is entry
 
     def _take_cost(self, entry: CostEntry) -> bool:
-        key = day(entry.day, "day"), self._plan.queue(entry.queue).queue, entry.worker, entry.model
-        row = CostRow(*key, entry.jobs, entry.unpriced, entry.cost_usd)
+        place = day(entry.day, "day"), self._plan.queue(entry.queue).queue, entry.worker, entry.model
+        labels = label_text.encode(entry.labels or {}) or ""
+        key, row = (*place, labels), CostRow(*place, entry.jobs, entry.unpriced, entry.cost_usd, labels)
         if (stored := self._costs.get(key)) is not None:
             if stored != row:
                 raise LeftOut(

@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from tessera.access import grants
+from tessera.core import label_text
 from tessera.core.limits import CHECKPOINT_BYTES_MAX, SECOND_US, TRIGGER_CHARS_MAX
 from tessera.core.models import NULL, optional_document
 from tessera.core.names import EFFECT_RANK
@@ -73,6 +74,7 @@ class ImportedTask(Struct, frozen=True):
     last_error: str | None
     cancel_reason: str | None
     uses: str | None
+    labels: str | None
 
 
 class Tasks:
@@ -245,6 +247,7 @@ class Tasks:
             last_error=entry.last_error,
             cancel_reason=entry.cancel_reason,
             uses=resources.encode(entry.uses, entry.alone),
+            labels=label_text.encode(entry.labels or {}),
         )
 
     def _state(self, entry: TaskEntry) -> tuple[int, int | None]:

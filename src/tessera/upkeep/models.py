@@ -162,7 +162,7 @@ class ExportEntries(Model, frozen=True):
     - 3: `transcripts`.
     - 4: `steps` and `shared_limits`.
     - 5: `groups`, `messages`, `budgets` and `step_inputs`.
-    - 6: `named_budgets`. Questions get their purpose, and notes their kind.
+    - 6: `named_budgets` and `budget_rules`. Tasks get labels, questions their purpose, and notes their kind.
 
     Notes on a task come with `tasks`, so `notes` covers only notes on queues. `removed` and `costs` describe
     deleted tasks. `blobs` returns only hashes; use `get_blob` for the content.
@@ -189,6 +189,7 @@ class ExportEntries(Model, frozen=True):
         "budgets",
         "step_inputs",
         "named_budgets",
+        "budget_rules",
     ] = "tasks"
     queues: Annotated[str, Meta(max_length=6_500)] | None = None
     """Comma-separated queue names. Default: all queues."""
@@ -212,7 +213,7 @@ class Exported(Answer, frozen=True):
     left_out: dict[str, str] = {}
     not_exported: dict[str, int] = {}
     format_needed: int | UnsetType = UNSET
-    """With `notes`: the format that the queues' questions and notes need, if it is 6 or higher."""
+    """With `notes`: the format that the queues' labels, questions and notes need, if it is 6 or higher."""
 
 
 class ImportEntries(Model, frozen=True):

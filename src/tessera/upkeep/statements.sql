@@ -105,6 +105,13 @@ select r.result, r.serial, t.task_id, r.fencing_token, r.ok, cast(r.output as bl
 from results r left join tasks t on t.serial = r.serial
 where r.result > :after order by r.result limit :limit;
 
+-- name: labels_wrong
+-- row: ProblemRow
+-- Tasks that are not indexed once for each label, with their lane and state.
+select 'task ' || t.task_id as thing, 'does not match the index of labels' as says from tasks t
+where t.labels is not null and length(t.labels) - length(replace(t.labels, ',', '')) + 1
+  <> (select count(*) from task_labels x where x.serial = t.serial and x.lane = t.lane and x.state = t.state);
+
 -- name: results_twice
 -- row: ProblemRow
 -- Leases with more than one result.
@@ -442,11 +449,15 @@ from json_each(:serials) j cross join questions q on q.serial = j.value order by
 
 -- name: has_declared_meanings
 -- row: Scalar
--- A row if a question or note in the given queues (a JSON array of numbers) has a declared meaning.
+-- A row if the given queues (a JSON array of numbers) have labels, or a question or note with a declared meaning.
 select 1 as value from questions
 where coalesce(subject, closed_as) is not null and queue in (select value from json_each(:queues))
 union all
 select 1 from notes where kind is not null and queue in (select value from json_each(:queues))
+union all
+select 1 from task_labels where serial > 0 and lane in (select lane from lanes where queue in (select value from json_each(:queues)))
+union all
+select 1 from removed_costs where day >= 0 and labels <> '' and queue in (select value from json_each(:queues))
 limit 1;
 
 -- name: exported_notes
@@ -490,9 +501,11 @@ update queues set paused = paused - 2 where queue = :queue and paused >= 2;
 -- Insert a task without its relatives. Its next fencing token exceeds that of every lease it had in either
 -- store.
 insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
-                   failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses)
+                   failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses,
+                   labels)
 values (:task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
-        :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses);
+        :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses,
+        :labels);
 
 -- name: import_park_schema
 -- Insert the schema for a parked task's input.
@@ -592,9 +605,9 @@ from json_each(:task_ids) j cross join records r on r.store = :tombstones and r.
 -- name: exported_costs
 -- row: CostRow
 -- The costs of removed tasks in a range of days, for the given queues (a JSON array of numbers).
-select day, queue, worker, model, jobs, unpriced, cost_usd from removed_costs
+select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_costs
 where day >= :first and day <= :last and queue in (select value from json_each(:queues))
-order by day, queue, worker, model;
+order by day, queue, worker, model, labels;
 
 -- name: next_cost_day
 -- row: Scalar

@@ -8,9 +8,11 @@ pragma quick_check;
 -- rows: as arrays
 -- Insert tasks, numbered in the order given.
 insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
-                   failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses)
+                   failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses,
+                   labels)
 select :task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
-  :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses
+  :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses,
+  :labels
 from given_rows j order by j.key;
 
 -- name: import_relatives

@@ -101,6 +101,9 @@ from (
   select 'group_members row ' || m.serial || ' ' || m.origin, 'tasks' from group_members m
   where not exists (select 1 from tasks t where t.serial = m.serial)
   union all
+  select 'task_labels row ' || x.serial || ' ' || x.label, 'tasks' from task_labels x
+  where not exists (select 1 from tasks t where t.serial = x.serial)
+  union all
   select 'task_keys row ' || k.serial, 'tasks' from task_keys k
   where not exists (select 1 from tasks t where t.serial = k.serial)
   union all
@@ -273,11 +276,15 @@ from json_array_elements_text(cast(:serials as json)) j (value) join questions q
 
 -- name: has_declared_meanings
 -- row: Scalar
--- A row if a question or note in the given queues (a JSON array of numbers) has a declared meaning.
+-- A row if the given queues (a JSON array of numbers) have labels, or a question or note with a declared meaning.
 select 1 as value from questions
 where coalesce(subject, closed_as) is not null and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 union all
 select 1 from notes where kind is not null and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
+union all
+select 1 from task_labels where serial > 0 and lane in (select lane from lanes where queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+union all
+select 1 from removed_costs where day >= 0 and labels <> '' and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 limit 1;
 
 -- name: exported_notes
@@ -376,9 +383,9 @@ from json_array_elements_text(cast(:task_ids as json)) j (value)
 -- name: exported_costs
 -- row: CostRow
 -- The costs of removed tasks in a range of days, for the given queues (a JSON array of numbers).
-select day, queue, worker, model, jobs, unpriced, cost_usd from removed_costs
+select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_costs
 where day >= :first and day <= :last and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
-order by day, queue, worker, model;
+order by day, queue, worker, model, labels;
 
 -- name: exported_pauses
 -- row: ExportedPause

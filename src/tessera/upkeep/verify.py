@@ -77,7 +77,7 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
     restores: list[RestoredAt] = tx.all("restores", restored=EVENT_NUMBER["store_restored"])
     moved = {row.value for row in tx.all("moved_tasks")}
     audit = Audit(sizes.events_removed, {restore.seq: restore.last_seq for restore in restores}, moved)
-    report.query("references", sizes.tasks, "references_wrong")
+    report.query("references", sizes.tasks, "references_wrong", "labels_wrong")
     report.check("briefs", sizes.tasks, _check_briefs(tx, report))
     report.check("receipts", sizes.results, _check_receipts(tx, report, audit))
     report.query("receipts", sizes.results, "results_twice")

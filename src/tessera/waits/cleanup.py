@@ -76,6 +76,7 @@ def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, 
         not_before=stopped_at if row.state == LEASED else None,
         requirement=row.requirement,
         uses=row.uses,
+        labels=row.labels,
         traceparent=brief.traceparent,
     )
 

@@ -77,7 +77,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
         if shortage is None:
             _suspend(tx, caller.key_id, after, request, waits, question)
         else:
-            shortage.ask(tx, runtime.new_id("q_"))
+            shortage.write(tx, runtime)
             _delay(tx, caller.key_id, after, shortage.wait_seconds)
         cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     elif after != task:

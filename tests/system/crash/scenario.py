@@ -101,6 +101,7 @@ class Scenario(DataSteps):
         self.step("send", lambda: store.send_message("m", "hello", key="once"))
         self.step("spend", lambda: store.record_steps("m", token, [{"key": "a", "name": "a", "cost_usd": 1}]))
         self.step("record costs", lambda: store.record_costs("m", token, [{"key": "late", "cost_usd": 0}]))
+        self.step("define a budget", lambda: store.budgets().rules or store.define_budget("tenant", usd=1))
         self.step("check a budget", lambda: store.check_budget("task", "m", usd=1))
         self.step("start a step", lambda: store.start_step("m", token))
         self.step("allow", lambda: store.answer(store.questions("m").questions[0].question_id, "allow"))

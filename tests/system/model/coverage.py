@@ -24,6 +24,7 @@ EXEMPT = {
     "announce_worker": "it changes no task, and tests/queue/test_crashes.py checks its effect on claims",
     "record_costs": "it changes no task, and charges as record_steps does",
     "check_budget": "it changes no task, and tests/waits/test_budgets.py checks it on each engine",
+    "define_budget": "tests/waits/test_labels.py checks it, and the tasks that it wakes, on each engine",
     "rerun": "it enqueues an independent task, and conformance/test_t34_applications.py checks the copy",
     "append_transcript": "a transcript changes no task, and no other operation reads it",
     "update_statistics": "it changes no task, and tests/statistics compares its totals with a recount",

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
-from tessera.core import key_files
+from tessera.core import key_files, label_text
 from tessera.core.errors import NotFound
 from tessera.core.limits import (
     DOCUMENT_FILE_BYTES_MAX,
@@ -467,12 +467,26 @@ task = click.argument("task_id", metavar="TASK", type=TASK_ID)
 queue_filter = click.option(
     "--queue", metavar="QUEUE", shell_complete=complete_queues, help="Only this queue."
 )
+
+
+def _labels(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> dict[str, str] | None:
+    if not all("=" in each for each in given):
+        raise click.BadParameter("expected KEY=VALUE, such as tenant=acme")
+    return label_text.decode(",".join(given)) or None
+
+
+_label = functools.partial(
+    click.option, "--label", "labels", multiple=True, metavar="KEY=VALUE", callback=_labels
+)
+new_labels = _label(help="A label, which children and retries inherit. Repeatable.")
+label_filter = _label(help="Only tasks with this label. Repeat it to require several.")
 task_filters = combined(
     queue_filter,
     click.option(
         "--state", type=STATE, help="Only this state. `failed` means dead and `running` means leased."
     ),
     click.option("--kind", help="Only this kind of task."),
+    label_filter,
 )
 
 

@@ -148,10 +148,18 @@ def workers(store: Tessera, emit: Any) -> None:
 @click.option("--day", type=options.TIMESTAMP, help="Only this day: today, yesterday, 2026-12-01.")
 @click.option("--since", type=options.TIMESTAMP, help="Only from this time on: 7d, yesterday, 2026-12-01.")
 @click.option("--until", type=options.TIMESTAMP, help="Only before this time, or before this date begins.")
+@options.label_filter
+@click.option("--by-label", metavar="KEY", help="Also show the cost for each value of this label.")
 @options.prints
 @options.takes_store
 def costs(
-    store: Tessera, emit: Any, queue: str | None, day: str | None, since: str | None, until: str | None
+    store: Tessera,
+    emit: Any,
+    queue: str | None,
+    day: str | None,
+    since: str | None,
+    until: str | None,
+    **labels: Any,
 ) -> None:
     """Show the cost of LLM calls by queue, worker, model and day.
 
@@ -167,7 +175,7 @@ def costs(
         raise click.UsageError("--day cannot be combined with --since or --until")
     if day := day or (since if since == until else None):
         since, until = _local_day(day)
-    emit(store.costs(queue, since, until))
+    emit(store.costs(queue, since, until, **labels))
     if since or until:
         start, end = _local_time(since, "the beginning"), _local_time(until, "now")
         options.hint(f"Period: {start} to {end}")

@@ -1,4 +1,4 @@
-"""Terminal output for concurrency limits, rate limits and pauses."""
+"""Terminal output for concurrency limits, rate limits, budgets and pauses."""
 
 from __future__ import annotations
 
@@ -117,3 +117,40 @@ def _paused(answer: models.PausedStarts) -> Renderable:
         return Text(visible(f"{scope}: {_subject(answer)} is not paused."))
     until = text_layout.moment(answer.paused_until)
     return Text(visible(f"{scope}: {_subject(answer)} is paused until {until}."))
+
+
+@view
+def _budget_rule(answer: models.BudgetRule) -> Renderable:
+    return _rules([answer] if answer.usd or answer.tokens else [], "The amounts were removed.")
+
+
+def _rules(rules: list[models.BudgetRule], none: str) -> Renderable:
+    rows = ((rule.label, rule.value or "(each)", _usd(rule.usd), rule.tokens, rule.per) for rule in rules)
+    return text_layout.table("label, value, USD?, tokens?, per", rows, none)
+
+
+def _usd(amount: float | None) -> str | None:
+    return None if amount is None else f"{amount:,.2f}"
+
+
+@view
+def _budgets(answer: models.Budgets) -> Renderable:
+    rules = _rules(answer.rules, "No budgets. Declare one: tessera limits budget tenant --usd 50")
+    rows = [
+        (
+            f"{each.label}={each.value}",
+            each.period or "total",
+            _usd(each.spent_usd),
+            _usd(each.usd),
+            each.spent_tokens,
+            each.tokens,
+            each.question_id,
+        )
+        for each in answer.used
+    ]
+    used = text_layout.table(
+        "label, period, USD spent, USD allowed?, tokens, tokens allowed?, question?", rows, ""
+    )
+    if rows and answer.rules:
+        return Group(rules, Text(), used)
+    return used if rows else rules

@@ -1,4 +1,4 @@
-"""`tessera limits`: concurrency limits, rate limits and temporary pauses."""
+"""`tessera limits`: concurrency limits, rate limits, budgets and temporary pauses."""
 
 from __future__ import annotations
 
@@ -146,3 +146,53 @@ def pause(store: Tessera, emit: Any, queue: str, seconds: float, **fields: Any) 
       tessera limits pause builds 0 --resource account:acme
     """
     emit(store.pause_starts(queue, seconds, **fields))
+
+
+@limits.command()
+@click.argument("label", metavar="KEY[=VALUE]")
+@click.option(
+    "--usd",
+    type=options.Dollars(min=0, min_open=True),
+    metavar="USD",
+    help="The dollars that need no approval.",
+)
+@click.option("--tokens", type=int, metavar="N", help="The tokens that need no approval.")
+@click.option(
+    "--per",
+    type=click.Choice(["month", "day", "total"]),
+    default="month",
+    help="The calendar period, in UTC.",
+)
+@click.option("--remove", is_flag=True, help="Remove the amounts.")
+@options.prints
+@options.takes_store
+def budget(store: Tessera, emit: Any, label: str, remove: bool, **rule: Any) -> None:
+    """Give each value of a label a budget, across all queues.
+
+    With KEY=VALUE, the amounts replace those of KEY for this value. Once a budget is spent, its Python tasks
+    start no more steps, and one question asks for more.
+
+    \b
+    Example:
+      tessera limits budget tenant --usd 50 --per month
+      tessera limits budget tenant=acme --usd 500
+    """
+    if remove != (rule["usd"] is rule["tokens"] is None):
+        raise click.UsageError("Specify either an amount (--usd, --tokens) or --remove.")
+    emit(store.define_budget(*label.split("=", 1), **rule))
+
+
+@limits.command()
+@click.argument("label", metavar="[KEY=VALUE]", required=False)
+@options.paged("label", "KEY=VALUE")
+@options.prints
+@options.takes_store
+def budgets(store: Tessera, emit: Any, label: str | None, **page: Any) -> None:
+    """Show the budgets of labels, and what each value has spent.
+
+    \b
+    Example:
+      tessera limits budgets
+      tessera limits budgets tenant=acme
+    """
+    emit(store.budgets(*label.split("=", 1) if label else (), **page))

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 TASK_FIELDS: Final = (
     "queue", "kind", "brief", "effect_class", "priority", "title", "uses", "alone", "cancel_after_seconds",
+    "labels",
 )  # fmt: skip
 
 
@@ -73,6 +74,7 @@ def schedules() -> None:
     metavar="SECONDS",
     help="Cancel a task that has not finished after this long.",
 )
+@options.new_labels
 @click.option(
     "--missed",
     type=click.Choice(["none", "last", "all"]),

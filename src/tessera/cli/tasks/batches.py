@@ -98,7 +98,7 @@ def enqueue_batch(
       optional   effect_class (allowed side effects), priority, task_id,
                  depends_on, delay_seconds, traceparent
       JSON only  title, unique_key, uses (a list of resources),
-                 alone (a list of locks), cancel_after_seconds
+                 alone (a list of locks), cancel_after_seconds, labels
 
     In CSV, all other columns become the brief. To depend on an earlier task in the file, put its task_id in
     depends_on.

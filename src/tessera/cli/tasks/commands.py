@@ -97,6 +97,7 @@ _follow = click.option("--follow", is_flag=True, help="If the task was requeued,
     metavar="SECONDS",
     help="Keep the unique key for this long after success.",
 )
+@options.new_labels
 @click.option(
     "--budget-usd",
     type=options.Dollars(min=0, min_open=True),
@@ -111,7 +112,7 @@ _follow = click.option("--follow", is_flag=True, help="If the task was requeued,
 def enqueue(store: Tessera, emit: Any, **spec: Any) -> None:
     """Add a task to a queue and print its id.
 
-    KIND is a label of your choice that workers can filter by. BRIEF is the task's input: a JSON object,
+    KIND is a name of your choice that workers can filter by. BRIEF is the task's input: a JSON object,
     @FILE, or - for standard input. Create the queue first with `tessera queues define`.
 
     \b

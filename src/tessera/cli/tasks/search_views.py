@@ -146,13 +146,17 @@ def costs(answer: models.Costs) -> Renderable:
     if not answer.whole:
         parts.append(Text("Older calls are not included. Select a shorter period or one queue."))
     for name, entries in (
+        ("label", answer.labels or []),
         ("queue", answer.queues),
         ("worker", answer.workers),
         ("model", answer.models),
         ("day (UTC)", answer.days),
     ):
         if entries:
-            rows = ((cost.name, f"{cost.cost_usd:.2f}", cost.jobs, cost.unpriced or None) for cost in entries)
+            rows = (
+                (cost.name or "(none)", f"{cost.cost_usd:.2f}", cost.jobs, cost.unpriced or None)
+                for cost in entries
+            )
             parts += (Text(), text_layout.table(f"{name}, USD, calls, without a price?", rows, none=""))
     return Group(*parts)
 

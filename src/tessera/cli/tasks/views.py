@@ -8,6 +8,7 @@ from typing import Final
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core import label_text
 from tessera.core.names import LITE
 from tessera.core.safe_text import shortened, visible
 
@@ -93,6 +94,7 @@ def _task(answer: models.TaskView) -> Renderable:
         "queue": _queue_summary(answer),
         "tried": text_layout.counted(attempt=answer.attempts, failure=answer.failures, park=answer.parks),
         **_state_details(answer),
+        "labels": label_text.encode(answer.labels or {}),
         "parent": answer.parent_id,
         "children": _first_lines(answer.children, IDS_SHOWN),
         "depends on": _first_lines(answer.depends_on, IDS_SHOWN),

@@ -92,6 +92,8 @@ class Operations:
             "required": required,
             "schema": schema,
         }
+        if schema.get("type") == "object":  # labels, which a URL has as text
+            parameter["schema"] = {"type": "string", "examples": ["tenant=acme"]}
         return {**parameter, "example": example} if required else parameter
 
     def _body(self, row: Row) -> dict[str, Any]:

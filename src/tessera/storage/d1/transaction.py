@@ -14,7 +14,7 @@ from tessera.storage.read_only import ReadOnly
 # Statements that operations run once per task. A sequence of statements from one group is merged into one
 # multi-row write for each, because their order does not matter.
 _DEPENDENCIES: Final = frozenset({"mark_dependencies", "insert_dependencies"})
-_MERGED: Final = (_DEPENDENCIES, frozenset({"save_task", "open_groups"}))
+_MERGED: Final = (_DEPENDENCIES, frozenset({"save_task", "open_groups", "index_label"}))
 # Reads of overdue work. If one returns fewer rows than requested, the next transaction handles the rest.
 _OVERDUE: Final = frozenset({"expired_in_queue", "lapsed_in_queue", "due_in_queue", "schedules_due"})
 

@@ -1,0 +1,25 @@
+-- A task's labels, in the format of core/label_text.py.
+alter table tasks add column labels text collate "C";
+
+-- One row for each label of a task, as KEY=VALUE, with a copy of the task's lane and state (see queue/label_index.py).
+create table task_labels (
+  serial bigint not null,
+  label text collate "C" not null,
+  lane bigint not null,
+  state bigint not null,
+  primary key (serial, label)
+);
+create index tasks_by_label on task_labels (label, lane, state, serial);
+
+-- The amounts of the budgets of labels. `name` is KEY=VALUE, or KEY for each value that has no rule of its own.
+create table budget_rules (
+  name text collate "C" not null primary key,
+  usd double precision,
+  tokens bigint,
+  per text collate "C" not null,
+  defined_at bigint not null
+);
+
+-- The costs of removed tasks keep their labels.
+alter table removed_costs add column labels text collate "C" not null default '';
+alter table removed_costs drop constraint removed_costs_pkey, add primary key (day, queue, worker, model, labels);

@@ -1,0 +1,75 @@
+"""An application serves several tenants with labels."""
+
+import pytest
+
+from tessera.errors import IdempotencyConflict
+from tests.durable.test_budgets import payer
+
+ACME, ZETA = {"tenant": "acme"}, {"tenant": "zeta"}
+
+
+def read_labels(context, number: int):
+    return context.labels
+
+
+def test_all_tasks_that_a_task_starts_get_its_labels(pipeline):
+    def flow(context):
+        started = context.enqueue(leaf.options(labels={"user": "ada"}), 1).task_id
+        return [started, context.call(leaf.options(labels={"part": "2"}), 2), *context.map(leaf, [3])]
+
+    leaf = pipeline.child(read_labels)
+    pipeline.handle = pipeline.deploy(flow).options(labels=ACME).enqueue()
+    pipeline.run()
+    started, *children = pipeline.result
+    assert children == [ACME | {"part": "2"}, ACME]
+    assert leaf.handle(started).labels() == ACME | {"user": "ada"}
+    assert [run.task_id for run in leaf.runs(ACME).tasks] == [started]
+
+
+@pytest.mark.parametrize("method", ["call", "enqueue"])
+def test_a_task_cannot_start_one_for_another_tenant(pipeline, method):
+    def flow(context):
+        getattr(context, method)(leaf.options(labels=ZETA), 1)
+
+    leaf = pipeline.child(read_labels)
+    pipeline.handle = pipeline.deploy(flow).options(labels=ACME).enqueue()
+    assert "tenant is inherited" in pipeline.finish().last_error
+
+
+def test_runs_are_paged_and_keep_their_id_after_a_requeue(pipeline):
+    task = pipeline.deploy(read_labels)
+    first, second = task.options(labels=ACME).enqueue_many([1, 2])
+    task.options(labels=ZETA).enqueue(3)
+    second.cancel()
+    pipeline.store.requeue_tasks([second.task_id])
+    page = task.runs(ACME, limit=1)
+    rest = task.runs(ACME, limit=1, after=page.next)
+    assert [(run.task_id, run.title, run.state) for run in page.tasks + rest.tasks] == [
+        (second.task_id, "flow (number: 2)", "ready"),
+        (first.task_id, "flow (number: 1)", "ready"),
+    ]
+    assert rest.next is None
+
+
+def test_a_tenant_does_not_get_the_duplicate_of_another(pipeline):
+    task = pipeline.deploy(read_labels, unique=True)
+    first, same, other = (task.options(labels=each).enqueue(1).task_id for each in (ACME, ACME, ZETA))
+    assert first == same != other
+    with pytest.raises(IdempotencyConflict, match="other labels"):
+        task.options(labels=ZETA, task_id=first).enqueue(1)
+
+
+def test_a_budget_applies_to_each_tenant_while_it_is_declared(pipeline):
+    def flow(context):
+        return [context.step("pay", payer(pipeline), name) for name in "abc"]
+
+    task = pipeline.deploy(flow)
+    pipeline.app.budget("tenant", usd=2)
+    pipeline.app.budget("tenant", "zeta", usd=9)
+    pipeline.handle, other = (task.options(labels=each).enqueue() for each in (ACME, ZETA))
+    assert (pipeline.run().wait_reason, other.state(), pipeline.handle.questions()) == ("budget", "done", [])
+    used = pipeline.store.budgets().used
+    assert [(each.value, each.spent_usd, each.usd) for each in used] == [("acme", 2, 2), ("zeta", 3, 9)]
+
+    pipeline.deploy(flow)
+    assert (pipeline.run().state, pipeline.store.budgets().rules) == ("done", [])
