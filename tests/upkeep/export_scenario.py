@@ -138,7 +138,7 @@ class Scenario:
     def _retention(self) -> None:
         store = self.store
         store.define_queue("removed", max_attempts=2)
-        lease = self.lease("gone", "removed")
+        lease = self.lease("gone", "removed", labels={"tenant": "a"})
         for number, cost in enumerate((0.25, None)):
             store.register_job(lease.task_id, lease.fencing_token, f"gone-{number}", "model")
             store.update_job(f"gone-{number}", "completed", cost_usd=cost)
@@ -175,7 +175,9 @@ class Scenario:
     def _tasks(self) -> None:
         store = self.store
         spec = dict(title="A title", traceparent=TRACE, priority=5, uses=["api"], alone=["path:src/a"])
-        lease = self.lease("rich", "work", **spec, unique_key="once", unique_seconds=0.000_249)
+        lease = self.lease(
+            "rich", "work", **spec, unique_key="once", unique_seconds=0.000_249, labels={"a": "b"}
+        )
         store.heartbeat("rich", lease.fencing_token, progress="half", fraction=0.5, checkpoint={"page": 3})
         store.register_job("rich", lease.fencing_token, "job", "model")
         store.update_job("job", "completed", {"tokens": 7}, 0.1)
@@ -258,7 +260,7 @@ class Scenario:
 
     def _chat(self) -> None:
         store = self.store
-        store.define_budget("tenant", usd=5)
+        store.define_budget("tenant", usd=5, tokens=90)
         lease = self.lease("chat", "work", budget_usd=0.5, budget_tokens=9, labels={"tenant": "ü"})
         held = "chat", lease.fencing_token
         parts = [{"step": "s", "name": "say", "chunks": chunks} for chunks in ('["a"]', None, '["ü", 1.0]')]

@@ -37,7 +37,7 @@ def define_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: De
     steps, and one question asks for more. Tasks that are waiting check the new amounts immediately.
     """
     require_admin_of_all_queues(caller, "a label's budget")
-    rule = rule_row(request, tx.now)
+    rule = rule_row(request)
     tx.all("label_budgets_to_change", names="[]")  # no task starts to wait under the old rule
     waiting = waiting_tasks(tx, rule.name)
     runtime.reach("define_budget.read")
@@ -89,7 +89,7 @@ class LabelBudgets:
 
     def current(self, label: str) -> BudgetRow:
         """Return a label's budget with its rule's amounts. If it is not stored, add up the recorded costs."""
-        rule = self.rule(label) or BudgetRuleRow(label, None, None, "month", 0)
+        rule = self.rule(label) or BudgetRuleRow(label, None, None, "month")
         new = named_budgets.empty(self._tx, "label", label, rule.per)
         budget = self.stored.get(new.budget) or named_budgets.with_recorded_costs(self._tx, new)
         return budget.resized(rule.usd, rule.tokens)
@@ -102,9 +102,9 @@ def waiting_tasks(tx: Transaction, name: str) -> list[TaskRow]:
     return list(tasks.numbered(tx, (row.value for row in found)).values())
 
 
-def rule_row(rule: DefineBudget, now: int) -> BudgetRuleRow:
+def rule_row(rule: DefineBudget) -> BudgetRuleRow:
     """Convert a rule to its row."""
-    return BudgetRuleRow(_name(rule.label, rule.value), rule.usd, rule.tokens, rule.per, now)
+    return BudgetRuleRow(_name(rule.label, rule.value), rule.usd, rule.tokens, rule.per)
 
 
 def shown(rule: BudgetRuleRow) -> BudgetRule:

@@ -190,7 +190,7 @@ class BudgetRuleRow(Row, frozen=True):
     usd: float | None
     tokens: int | None
     per: str
-    defined_at: int
+    usd_text: str | None = None  # lets D1, which compares no floats, detect a concurrent change
 
 
 class RecordedSpending(Row, frozen=True):

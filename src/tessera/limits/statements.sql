@@ -748,26 +748,25 @@ select * from budgets where name in (select value from json_each(:names)) and sc
 -- name: budget_rules
 -- row: BudgetRuleRow
 -- Get the rules in the JSON array `names`.
-select * from budget_rules where name in (select value from json_each(:names));
+select *, cast(usd as text) as usd_text from budget_rules where name in (select value from json_each(:names));
 
 -- name: budget_rules_page
 -- row: BudgetRuleRow
 -- List the rules for the budgets of labels.
-select * from budget_rules where name > :after order by name limit :limit;
+select *, cast(usd as text) as usd_text from budget_rules where name > :after order by name limit :limit;
 
 -- name: label_budget_names
 -- row: Text
 -- List the names of rules, and the labels that have a stored budget.
-select name as value from (select name from budget_rules where name > :after order by name limit :limit) r
+select name as value from (select name from budget_rules where name > :after order by name limit :limit) ruled
 union
-select name from (select distinct name from budgets where name > :after and scope = 'label' order by name limit :limit) b
+select name from (select distinct name from budgets where name > :after and scope = 'label' order by name limit :limit) used
 order by 1 limit :limit;
 
 -- name: save_budget_rule
 -- Create or replace a rule.
-insert into budget_rules (name, usd, tokens, per, defined_at) values (:name, :usd, :tokens, :per, :defined_at)
-on conflict (name) do update set usd = excluded.usd, tokens = excluded.tokens, per = excluded.per,
-  defined_at = excluded.defined_at;
+insert into budget_rules (name, usd, tokens, per) values (:name, :usd, :tokens, :per)
+on conflict (name) do update set usd = excluded.usd, tokens = excluded.tokens, per = excluded.per;
 
 -- name: remove_budget_rule
 -- Delete a rule. Its budgets are still charged, so they are correct if it is declared again.

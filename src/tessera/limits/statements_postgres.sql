@@ -480,4 +480,4 @@ select * from budgets where name = any (array(select json_array_elements_text(ca
 -- name: budget_rules
 -- row: BudgetRuleRow
 -- Get the rules in the JSON array `names`.
-select * from budget_rules where name = any (array(select json_array_elements_text(cast(:names as json))));
+select *, cast(usd as text) as usd_text from budget_rules where name = any (array(select json_array_elements_text(cast(:names as json))));

@@ -630,11 +630,14 @@ order by w.heir, w.serial;
 -- name: index_label
 -- rows: as arrays
 -- Record the lane and state of a task under one of its labels.
-insert into task_labels (serial, label, lane, state)
-select t.serial, v.label, t.lane, v.state
-from unnest(:label::text[], :state::bigint[], :task_id::text[]) v (label, state, task_id)
-  join tasks t on t.task_id = v.task_id collate "C"
-on conflict (serial, label) do update set lane = excluded.lane, state = excluded.state;
+with changed as (
+  insert into task_labels (serial, label, lane, state)
+  select t.serial, v.label, t.lane, v.state
+  from unnest(:label::text[], :state::bigint[], :task_id::text[]) v (label, state, task_id)
+    join tasks t on t.task_id = v.task_id collate "C"
+  on conflict (serial, label) do update set lane = excluded.lane, state = excluded.state
+  returning 1)
+select 1 / (count(*) = cardinality(:task_id::text[]))::int as all_of_them from changed;
 
 -- name: latest_labelled
 -- row: Scalar

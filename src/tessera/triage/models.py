@@ -34,7 +34,7 @@ Sort = Literal["newest", "oldest", "changed", "priority"]
 TaskIds = Annotated[list[KnownId], Meta(min_length=1, max_length=limits.TASKS_PER_CHANGE_MAX)]
 
 
-class _LaterFilters(Model, frozen=True, kw_only=True):
+class _IdFilter(Model, frozen=True, kw_only=True):
     """Filters that are keyword-only, so that they do not shift the positional fields of subclasses."""
 
     id_prefix: KnownId | None = None
@@ -45,7 +45,7 @@ class _LaterFilters(Model, frozen=True, kw_only=True):
     """List each workflow once: omit children, clean-up tasks, and tasks that a requeue has replaced."""
 
 
-class TaskFilter(_LaterFilters, frozen=True):
+class TaskFilter(_IdFilter, frozen=True):
     """Conditions that select tasks. An omitted field matches every task."""
 
     queue: Name | None = None

@@ -71,7 +71,7 @@ class Settings:
         self._budgets = (
             {row.budget: row for row in tx.all("budgets_among", ids=json_text(ids))} if ids else {}
         )
-        names = [rule_row(entry, 0).name for entry in entries if isinstance(entry, BudgetRuleEntry)]
+        names = [rule_row(entry).name for entry in entries if isinstance(entry, BudgetRuleEntry)]
         self._rules = (
             {row.name: row for row in tx.all("budget_rules", names=json_text(names))} if names else {}
         )
@@ -170,10 +170,10 @@ class Settings:
 
     def _take_rule(self, entry: BudgetRuleEntry) -> bool:
         require_admin_of_all_queues(self._plan.caller, "a label's budget")
-        row = rule_row(entry, self._plan.tx.now)
+        row = rule_row(entry)
         if (stored := self._rules.setdefault(row.name, row)) is row:
             self._plan.add("save_budget_rule", row)
-        elif stored != rule_row(entry, stored.defined_at):
+        elif replace(stored, usd_text=None) != row:
             raise LeftOut("the store already has other amounts for this label; the existing ones were kept")
         return stored is row
 

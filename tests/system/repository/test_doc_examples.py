@@ -47,6 +47,7 @@ BACKUP = 'tessera queues define review; for f in *-*.db; do [ ! -e "$f" ] || mv 
 PASTED = [
     ("README.md", AGENT, ["Explain in README.md how to"], ["Explain in README.md how to"]),
     ("docs/guides/durable.md", "", ["Works well' refund=False", "Reply to: Fast delivery"], []),
+    ("docs/guides/tenants.md", "", ["research (tides) done", "$0.25 of $50"], []),
     ("docs/guides/applications.md", "", ["You said: hello", "$0.00140", "paid 500", "In French"], []),
     ("docs/guides/deploying.md", "", ["`messages` differs", '"You said: Reply briefly'], None),
     (

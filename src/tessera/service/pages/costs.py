@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tessera import models
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.service.pages.chart_data import Link, Split, buckets, chart
@@ -28,8 +29,8 @@ class CostsPage(Handlers):
     """The handler for the costs page."""
 
     async def show(self, request: PageRequest) -> Response:
-        """Show LLM costs for a time range or one UTC day: over time, and by queue, model and worker."""
-        check_query(request.fields, "within", "day")
+        """Show LLM costs for a time range or one UTC day: over time and by queue, model, worker and label."""
+        check_query(request.fields, "within", "day", "by_label", "labels", "after")
         period = self._period(request)
         groups = {
             by: await read_counters(
@@ -46,6 +47,15 @@ class CostsPage(Handlers):
         def open_model(name: str) -> str:
             return path_of("admin", "charts", model=name, **period.fields)
 
+        by_label = budgets = None
+        if chosen := {name: value for name in ("by_label", "labels") if (value := request.fields.get(name))}:
+            times = {"since": stamp(period.since), "until": stamp(period.until)}
+            by_label = await self._actions.read(
+                request, "costs", models.convert(chosen | times, models.AskCosts)
+            )
+        if request.caller.admin and request.caller.queues is None:
+            page = models.convert({"after": request.fields.get("after", "")}, models.AskBudgets)
+            budgets = await self._actions.read(request, "budgets", page)
         colours = self._palette.colours("model", [series.name for series in found.series])
         return await self._attention.page(
             request,
@@ -53,6 +63,9 @@ class CostsPage(Handlers):
             chart=chart("cost", found, buckets(found, period, open_day), Split(colours, open_model)),
             found=found,
             groups=groups,
+            chosen=chosen,
+            by_label=by_label,
+            budgets=budgets,
             period=period,
             day="" if period.within else stamp(period.since)[:10],
             is_daily=period.bucket == DAY,

@@ -38,7 +38,7 @@ _DETAILS = Guarded(list_details, None)
 _TOP_LEVEL = Guarded(find_top_level, None)
 _FILTERS: Final = (
     "queue", "state", "kind", "effect_class", "worker", "error", "text", "cause", "unresolved",
-    "min_priority", "max_priority",
+    "min_priority", "max_priority", "labels",
 )  # fmt: skip
 SORTS: Final = {
     "newest": "newest first",

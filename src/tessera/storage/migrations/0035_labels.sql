@@ -16,8 +16,7 @@ create table budget_rules (
   name text not null primary key,
   usd real,
   tokens integer,
-  per text not null,
-  defined_at integer not null
+  per text not null
 ) strict, without rowid;
 
 -- The costs of removed tasks keep their labels.

@@ -16,8 +16,7 @@ create table budget_rules (
   name text collate "C" not null primary key,
   usd double precision,
   tokens bigint,
-  per text collate "C" not null,
-  defined_at bigint not null
+  per text collate "C" not null
 );
 
 -- The costs of removed tasks keep their labels.

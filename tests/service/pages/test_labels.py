@@ -1,0 +1,23 @@
+"""Labels and their budgets in the web UI."""
+
+import tessera
+from tests.service.pages.test_workflow import links
+
+
+def test_a_label_links_to_its_tasks_and_has_costs_and_a_budget(service, queue, ui_client):
+    with tessera.open(str(service.store)) as store:
+        store.define_budget(queue, usd=1)
+        own, other = (
+            store.enqueue(queue=queue, kind="k", brief={}, labels={queue: name}) for name in ("<a&b>", "z")
+        )
+        lease = own, store.claim(queue, "w").fencing_token
+        store.record_steps(*lease, [{"key": "a", "name": "ask", "model": "large", "cost_usd": 1.5}])
+        store.update_waits(*lease, suspend=True, await_budget=True)
+        question = f"/work/questions/{store.budget(queue, '<a&b>').question_id}"
+    ui = ui_client(service.admin)
+
+    (path,) = (link for link in links(ui.get(f"/admin/tasks/{own}")) if "labels=" in link)
+    assert [f"/admin/tasks/{each}" in links(ui.get(path)) for each in (own, other)] == [True, False]
+    costs = ui.get(f"/admin/costs?by_label={queue}")
+    assert (costs.text.count(f"{queue}=<a&b>"), question in links(costs)) == (2, True)
+    assert "$1.50 of $1.00" in costs.text
