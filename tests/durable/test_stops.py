@@ -5,6 +5,7 @@ import threading
 
 import pytest
 
+from tessera.cli.tasks import step_views
 from tessera.durable import emit, record_cost
 from tessera.errors import InvalidRequest, NotFound, StepStopped
 
@@ -73,6 +74,8 @@ def test_a_stop_ends_one_reply_and_keeps_its_text(chat):
 
     assert chat.result == ["a.", "long", "queued.", "b."]
     assert (shown(chat.handle), chat.handle.cost().usd) == ("a.longqueued.b.", 4)
+    steps = chat.store.steps(chat.handle.task_id).steps
+    assert sum("stopped" in step_views.summary(step) for step in steps) == 1
 
     chat.handle = chat.handle.rerun()
     chat.finish()

@@ -286,7 +286,7 @@ def _check_stalled(
         queue = queues.get(row.name)
         if queue is None or (idle_since := stalled.idle_since(tx, queue, row)) is None:
             if alert is not None:
-                reason = "no task can be claimed now" if row.ready else "no tasks are ready"
+                reason = "no task can be claimed now" if row.queued else "no tasks are ready"
                 closed[alert.alert_id] = "paused" if queue is not None and queue.paused else reason
             continue
         if alert is not None:
@@ -297,5 +297,5 @@ def _check_stalled(
             continue
         last = tx.one("alert_last_opened", subject=stalled_subject(row.name)).value
         if last is None or last < stalled_since:  # otherwise this stall's alert was already dismissed
-            details = Stalled(row.name, row.ready, row.leased, stalled_since)
+            details = Stalled(row.name, row.queued, row.leased, stalled_since)
             changes.append(AlertChange(None, stalled_subject(row.name), STALLED, details))

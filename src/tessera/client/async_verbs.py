@@ -3219,6 +3219,7 @@ class AsyncVerbs:
                 id_prefix: Only tasks whose id starts with this text. They are listed by id, not by age.
                 labels: Only tasks with all these labels, such as `{"tenant": "acme"}`.
                 runs: Omit children, clean-up tasks, and tasks that a requeue has replaced.
+                as_shown: Let `state` treat a "ready" task that has a `wait_reason` as "waiting".
 
         Returns:
             The `tasks` and the `next` cursor, which is None on the last page.

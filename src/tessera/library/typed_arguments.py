@@ -111,3 +111,4 @@ class TaskFilterFields(TypedDict, total=False):
     id_prefix: str | None
     labels: Mapping[str, str] | None
     runs: bool
+    as_shown: bool

@@ -260,8 +260,7 @@ class Selection:
             self._briefs |= briefs.each_intact(self._tx, sources)
             self._titles |= handover.titles_of(self._tx, [row.serial for row in sources])
             delayed = (row.serial for row in sources if row.state == CANCELLED and row.not_before)
-            waits = suspensions.of_tasks(self._tx, delayed).values()
-            self._awaiting |= {row.serial for row in waits if suspensions.mailboxes_of(row)}
+            self._awaiting |= suspensions.suspended(self._tx, delayed)
             lineages = self.links.lineages
             self._keys.load({serial: row.queue for row in sources for serial in lineages.serials(row.serial)})
 

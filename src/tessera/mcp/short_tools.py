@@ -316,7 +316,7 @@ def _line(task: models.TaskLine) -> str:
     """Format a task as one line: id, state, worker, title, progress, question, note and error."""
     parts = [
         task.task_id,
-        f"{task.state} ({task.wait_reason})" if task.wait_reason else task.state,
+        f"waiting ({task.wait_reason})" if task.wait_reason else task.state,
         f"{task.worker}, since {task.since[:16]}Z" if task.worker else f"since {task.since[:16]}Z",
         task.title,
         _format_progress(task.progress),

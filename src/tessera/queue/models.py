@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
+from msgspec.structs import replace
 
 from tessera.core import limits, names
 from tessera.core.models import (
@@ -142,6 +143,8 @@ class Backlog(Answer, frozen=True):
     """The number of tasks that are parked, wait for a parked task in any queue, or are in a paused queue."""
     upcoming: dict[str, int] | UnsetType = UNSET
     """Counts by kind of the other ready or waiting tasks that the caller may claim, exact up to 1,000."""
+    suspended: int = 0
+    """How many of the `ready` tasks sleep, or wait for a message, their budget or a step's limit."""
 
 
 class DefineLimit(Model, frozen=True):
@@ -1155,6 +1158,13 @@ class QueueHealth(Answer, frozen=True):
     expired_leases: int
     stalled: bool = False
     """True if a task is claimable but no worker has been active for five minutes."""
+    suspended: int = 0
+    """How many of the `ready` tasks sleep, or wait for a message, their budget or a step's limit."""
+
+    def as_shown(self) -> QueueHealth:
+        """Return the counts as Tessera shows them to people, with suspended tasks under `waiting`."""
+        moved = self.suspended
+        return replace(self, ready=self.ready - moved, waiting=self.waiting + moved, suspended=0)
 
 
 class Health(Answer, frozen=True):

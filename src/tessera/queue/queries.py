@@ -142,13 +142,20 @@ def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts
 
 
 def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBacklog) -> Backlog:
-    """Count a queue's unfinished tasks. Without `outlook`, the cost does not depend on their number."""
+    """Count a queue's unfinished tasks. Without `outlook`, only suspended tasks add to the cost."""
     queue = task_rows.accessible_queue(tx, caller, request.name)
-    row: BacklogRow = tx.one("backlog", queue=queue.queue, parked_max=PARKED_COUNTED_MAX)
+    row: BacklogRow = tx.one("backlog", queue=queue.queue, now=tx.now, parked_max=PARKED_COUNTED_MAX)
     held_back = waiting.held_back(tx, queue)
     needs = waiting.needing_effects(tx, caller, queue) if row.ready else {}
     counts = Backlog(
-        queue.name, row.ready, row.leased, row.waiting - row.parked, row.parked, held_back, needs or UNSET
+        queue.name,
+        row.ready,
+        row.leased,
+        row.waiting - row.parked,
+        row.parked,
+        held_back,
+        needs or UNSET,
+        suspended=row.suspended,
     )
     if not request.outlook:
         return counts
@@ -208,6 +215,7 @@ def _health(tx: Transaction, queue: QueueRow, row: HealthRow, is_stalled: bool) 
         oldest_ready_age_seconds=None if oldest is None else (tx.now - oldest) / SECOND_US,
         expired_leases=row.expired_leases,
         stalled=is_stalled,
+        suspended=row.suspended,
     )
 
 

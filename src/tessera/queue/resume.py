@@ -13,7 +13,7 @@ from tessera.queue import input_schema, stored_questions, tasks
 from tessera.queue.models import Resume, TaskView
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
-from tessera.waits import questions, suspensions
+from tessera.waits import questions, reasons, suspensions
 from tessera.waits.rows import KeyedQuestion
 
 
@@ -80,6 +80,12 @@ def require_parked(tx: Transaction, task: TaskRow) -> None:
     """
     if task.state == WAITING and task.wait_reason == INPUT and not suspensions.suspended(tx, [task.serial]):
         return
+    reason = reasons.wait_reasons(tx, [task]).get(task.serial)
+    if reason == "budget":
+        raise InvalidState(
+            "the task waits for its budget, which `resume` cannot raise: find the budget's question with "
+            "`tessera questions list --open`, and run `tessera questions answer QUESTION allow`"
+        )
     if task.parks and any(row.park == task.parks for row in tx.all("inputs_of", serial=task.serial)):
         raise InvalidState("the task is not waiting for an answer: it was already resumed")
     if task.state in ENDED:
@@ -89,6 +95,8 @@ def require_parked(tx: Transaction, task: TaskRow) -> None:
             "the task is not waiting for this answer: it was already resumed, or the question is not open: "
             "see `tessera questions list --open`"
         )
+    if reason == "messages":
+        raise InvalidState("the task waits for a message, not for an answer: use `tessera tasks send`")
     raise InvalidState(
         "the task is not waiting for an answer yet: try again when its question appears in "
         "`tessera questions list --open`"

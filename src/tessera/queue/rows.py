@@ -56,6 +56,7 @@ class BacklogRow(Row, frozen=True):
     leased: int
     waiting: int
     parked: int
+    suspended: int
 
 
 class HealthRow(CountsRow, frozen=True):
@@ -66,6 +67,12 @@ class HealthRow(CountsRow, frozen=True):
 
     oldest_ready_at: int | None
     expired_leases: int
+    suspended: int
+
+    @property
+    def queued(self) -> int:
+        """The number of ready tasks that are not suspended."""
+        return self.ready - self.suspended
 
 
 class TaskRow(Row, frozen=True):

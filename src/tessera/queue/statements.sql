@@ -243,7 +243,8 @@ from counts c join queues q on q.queue = c.queue order by q.name;
 -- Count a queue's unfinished tasks. Parked tasks are counted from their index, up to `parked_max`.
 select c.ready, c.leased, c.waiting,
   (select count(*) from (select 1 from tasks where queue = :queue and state = 2 and wait_reason = 2 limit :parked_max) p)
-    as parked
+    as parked,
+  (select count(*) from suspended_tasks z where z.queue = :queue and z.due > :now) as suspended
 from counts c where c.queue = :queue;
 
 -- name: outlook
@@ -280,7 +281,7 @@ group by s.queue having count(*) > count(s.state) order by name;
 -- Get each queue's counts, its number of unprocessed expired leases, and the time its oldest claimable task became
 -- claimable. That is the task's last change, or the end of its delay or backoff. No task is claimable before it is
 -- created, so for each priority it is enough to check the first task and up to 1,000 tasks created before that one
--- became claimable. The cost therefore does not grow with the queue. For tasks that use resources, see
+-- became claimable. The cost therefore grows only with the suspended tasks. For tasks that use resources, see
 -- limits/waiting.py.
 with recursive level (queue, priority) as (
   select queue, (select max(priority) from tasks t
@@ -310,7 +311,8 @@ with recursive level (queue, priority) as (
 )
 select q.name, c.ready, c.leased, c.waiting, c.done, c.dead, c.cancelled,
   (select min(since) from claimable o where o.queue = q.queue) as oldest_ready_at,
-  (select count(*) from leases l where l.queue = q.queue and l.expires_at <= :now) as expired_leases
+  (select count(*) from leases l where l.queue = q.queue and l.expires_at <= :now) as expired_leases,
+  (select count(*) from suspended_tasks z where z.queue = q.queue and z.due > :now) as suspended
 from queues q join counts c on c.queue = q.queue order by q.name;
 
 -- name: lane_of

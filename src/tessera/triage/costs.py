@@ -1,4 +1,4 @@
-"""Add up the costs of model jobs (LLM calls) by queue, worker, model, day and label."""
+"""Add up the costs of model jobs (LLM calls) by queue, worker, model, day, label and run."""
 
 from __future__ import annotations
 
@@ -15,12 +15,15 @@ from tessera.core.runtime import Runtime
 from tessera.limits import budgets
 from tessera.lineage.lineages import Lineages
 from tessera.queue import removed_tasks, tasks
+from tessera.queue.rows import TaskRow
 from tessera.queue.token_counts import tokens_in
 from tessera.storage.port import Transaction
 from tessera.triage.filters import parse_time
 from tessera.triage.models import AskCosts, Cost, Costs, WorkflowCost, WorkflowRef
-from tessera.triage.rows import DailyCost, JobCost, ModelUsage
+from tessera.triage.rows import DailyCost, JobCost, ModelUsage, RunCost
+from tessera.triage.search import titles
 
+RUNS_MAX = 10
 UNKNOWN = "unknown"  # the worker of a job whose lease ended without a result
 
 
@@ -82,6 +85,24 @@ def workflow_cost(tx: Transaction, runtime: Runtime, caller: Caller, request: Wo
         unpriced_models=sorted({row.model for row in rows if row.unpriced}),
         budget=budget.to_model() if budget else None,
     )
+
+
+def costliest_runs(
+    tx: Transaction, runtime: Runtime, caller: Caller, period: tuple[int, int]
+) -> list[tuple[TaskRow, str, RunCost]]:
+    """List the runs that spent most between two times in microseconds, each with its first task and title."""
+    queues = tasks.covered(tx, caller, None)
+    runs: list[RunCost] = tx.all(
+        "costliest_runs",
+        since=period[0],
+        until=period[1],
+        queues=queues,
+        jobs=JOBS_SCANNED_MAX,
+        limit=RUNS_MAX,
+    )
+    rows = tasks.numbered(tx, {run.origin for run in runs})
+    title_of = titles(tx, caller, list(rows.values()))
+    return [(rows[run.origin], title_of.get(run.origin, ""), run) for run in runs]
 
 
 def _spent(job: JobCost) -> DailyCost:

@@ -14,7 +14,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, TEXT_SCANNED_BYTES_MAX, VERIFY_BYTES_PAGE
 from tessera.core.names import CLEANUP_PREFIX, EFFECT_RANK
-from tessera.core.states import DEAD, FAILED, STATE_NUMBER, STATES
+from tessera.core.states import DEAD, FAILED, READY, STATE_NUMBER, STATES, WAITING
 from tessera.core.timestamps import instant_us
 from tessera.lineage.lineages import Lineages, successors
 from tessera.queue import label_index, tasks
@@ -22,6 +22,7 @@ from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of
 from tessera.triage.models import TaskFilter
+from tessera.waits.reasons import wait_reasons
 
 _FIRST_CHUNK, _CHUNK = 200, 2_000  # rows per read; the first is small because it often fills the page
 _ID_PART = 8  # the shortest search word that is matched against task ids
@@ -50,6 +51,9 @@ class TaskScan:
         self._oldest_first = oldest_first
         self._queues = tasks.covered(tx, caller, request.queue)
         self._states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
+        # Whether suspended tasks, which are stored as ready, are added to the stored state or taken from it.
+        self._adds_suspended = request.as_shown and request.state == "waiting"
+        self._omits_suspended = request.as_shown and request.state == "ready"
         self._effect = None if request.effect_class is None else EFFECT_RANK[request.effect_class]
         self._since, self._until = parse_time(request.since, "since"), parse_time(request.until, "until")
         self._error = None if request.error is None else request.error.casefold()
@@ -89,9 +93,13 @@ class TaskScan:
         The count is correct only if `self.by_index` is true. Conditions that need a scan, such as text
         search, are ignored.
         """
-        if self._labels:
-            return int(self._tx.one("count_labelled", label=self._labels[0], **self._lanes()).value)
-        return int(self._tx.one("count_tasks_of", **self._lanes()).value)
+        lanes = self._lanes() | {"label": next(iter(self._labels), None)}
+        count: int = self._tx.one("count_labelled" if self._labels else "count_tasks_of", **lanes).value
+        if self._adds_suspended:
+            count += self._tx.one("count_suspended", **lanes).value
+        elif self._omits_suspended:
+            count -= self._tx.one("count_suspended", **lanes).value
+        return count
 
     def after(self, last: int | None) -> Iterator[TaskRow]:
         """Yield the matching tasks that come after the row id `last`.
@@ -121,9 +129,21 @@ class TaskScan:
 
     def _rows(self, last: int | None, size: int) -> list[TaskRow]:
         lanes = self._lanes()
-        if self._request.id_prefix is not None:
-            prefix = self._request.id_prefix
+        if (prefix := self._request.id_prefix) is not None:
+            lanes |= {"states": json_text([READY, WAITING])} if self._adds_suspended else {}
             return self._tx.all("tasks_with_prefix", prefix=prefix, after=last or 0, limit=size, **lanes)
+        rows = self._in_stored_states(last, size)
+        if not self._adds_suspended:
+            return rows
+        lanes["label"] = next(iter(self._labels), None)
+        direction = 1 if self._oldest_first else -1
+        after = -INTEGER_MAX if last is None else last * direction
+        found = self._tx.all("suspended_page", direction=direction, after=after, limit=size, **lanes)
+        suspended = tasks.numbered(self._tx, {row.value for row in found}).values()
+        return sorted([*rows, *suspended], key=lambda row: row.serial * direction)[:size]
+
+    def _in_stored_states(self, last: int | None, size: int) -> list[TaskRow]:
+        lanes = self._lanes()
         if self._labels:
             return label_index.candidates(
                 self._tx, self._labels, lanes, last, size, oldest_first=self._oldest_first
@@ -136,8 +156,14 @@ class TaskScan:
         return self._tx.all("latest_tasks_of", before=before, limit=size, **lanes)
 
     def _lanes(self) -> dict[str, object]:
-        states = json_text([*self._states])
-        return dict(queues=self._queues, states=states, kind=self._request.kind, effect=self._effect)
+        return dict(
+            queues=self._queues,
+            states=json_text([*self._states]),
+            kind=self._request.kind,
+            effect=self._effect,
+            now=self._tx.now,
+            awake_at=self._tx.now if self._omits_suspended else None,
+        )
 
     def _matching(self, rows: Sequence[TaskRow]) -> set[int]:
         """Return the serials (row ids) of the tasks that match the filter.
@@ -145,6 +171,9 @@ class TaskScan:
         The cheapest conditions are checked first.
         """
         remaining = [row for row in rows if self._fits(row) and label_text.has_all(row.labels, self._labels)]
+        if self._adds_suspended or self._omits_suspended:
+            waiting = wait_reasons(self._tx, remaining)
+            remaining = [row for row in remaining if (row.serial in waiting) == self._adds_suspended]
         if self._request.runs:
             remaining = _runs(self._tx, [row for row in remaining if row.parent is None])
         if remaining and self._request.cause is not None:

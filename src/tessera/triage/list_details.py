@@ -11,8 +11,10 @@ from msgspec import Struct
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
+from tessera.lineage.lineages import Lineages
+from tessera.queue import tasks
 from tessera.storage.port import Transaction
-from tessera.triage.rows import TaskExtras
+from tessera.triage.rows import RunCost, TaskExtras
 
 _CHARS_BEFORE, _CHARS_AFTER = 40, 90
 _WHITESPACE: Final = re.compile(r"(?:\s|\\n)+")  # documents are searched as JSON text
@@ -31,13 +33,12 @@ class AskDetails(Struct, frozen=True):
 
 
 class Details(Struct, frozen=True):
-    """Extra details for one task in a list: its own cost, and an excerpt that matches the search.
+    """Extra details for one task in a list: its total cost, and an excerpt that matches the search.
 
     `source` names where the excerpt comes from, such as `output` or `note`.
     """
 
-    cost_usd: float | None = None
-    unpriced: int = 0
+    cost: RunCost | None = None
     in_workflow: bool = False
     children: int = 0
     source: str = ""
@@ -50,10 +51,13 @@ def list_details(
     """Return the details of each task, keyed by its id."""
     rows: list[TaskExtras] = tx.all("extras_of_tasks", task_ids=json_text(list(request.words_by_task)))
     texts = _texts(tx, caller, [row for row in rows if request.words_by_task[row.task_id]])
+    lineages = Lineages(tx, (row.serial for row in rows))
+    origins = json_text([lineages.origin(row.serial) for row in rows])
+    found = tx.all("run_costs", serials=origins, queues=tasks.covered(tx, caller, None))
+    costs = {cost.origin: cost for cost in found}
     return {
         row.task_id: Details(
-            row.cost_usd,
-            row.unpriced,
+            costs.get(lineages.origin(row.serial)),
             row.parent_id is not None or row.children > 0,
             row.children,
             *_excerpt(texts.get(row.serial, []), request.words_by_task[row.task_id]),

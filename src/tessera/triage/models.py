@@ -43,6 +43,8 @@ class _IdFilter(Model, frozen=True, kw_only=True):
     """Only tasks with all these labels. In a URL, write `tenant=acme,user=7` or a JSON object."""
     runs: bool = False
     """List each workflow once: omit children, clean-up tasks, and tasks that a requeue has replaced."""
+    as_shown: bool = False
+    """Let `state` match as in the web UI, where a `ready` task with a `wait_reason` is `waiting`."""
 
 
 class TaskFilter(_IdFilter, frozen=True):

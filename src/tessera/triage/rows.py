@@ -120,7 +120,7 @@ class QueueMark(Row, frozen=True):
 
 
 class TaskExtras(Row, frozen=True):
-    """Extra columns for a task list in the web UI, such as the task's cost and number of children."""
+    """Extra columns for a task list in the web UI, such as the task's number of children."""
 
     serial: int
     task_id: str
@@ -129,7 +129,13 @@ class TaskExtras(Row, frozen=True):
     last_error: str | None
     park_reason: str | None
     cancel_reason: str | None
-    cost_usd: float | None
+
+
+class RunCost(Row, frozen=True):
+    """The cost of the task `origin` with its retries and children, and its number of unpriced calls."""
+
+    origin: int
+    cost_usd: float
     unpriced: int
 
 

@@ -9,12 +9,15 @@ where t.serial < :before order by t.serial desc limit :limit;
 -- row: TaskRow
 -- The newest tasks before a serial, filtered by states, kind, effect class and queues (null matches all).
 -- Each lane contributes at most `limit` rows. `states` and `queues` are JSON arrays of numbers.
+-- Tasks that are suspended at the time `awake_at` are omitted, unless it is null.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from tasks t cross join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
 where t.serial in (
   select i.value from lanes a cross join json_each(:states) s cross join json_each((
     select json_group_array(y.serial) from (
       select serial from tasks where lane = a.lane and state = s.value and serial < :before
+        and (:awake_at is null
+          or coalesce((select z.due from suspended_tasks z where z.serial = tasks.serial), 0) <= :awake_at)
       order by serial desc limit :limit) y)) i
   where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
     and (:queues is null or a.queue in (select value from json_each(:queues))))
@@ -30,6 +33,8 @@ where t.serial in (
   select i.value from lanes a cross join json_each(:states) s cross join json_each((
     select json_group_array(y.serial) from (
       select serial from tasks where lane = a.lane and state = s.value and serial > :after
+        and (:awake_at is null
+          or coalesce((select z.due from suspended_tasks z where z.serial = tasks.serial), 0) <= :awake_at)
       order by serial limit :limit) y)) i
   where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
     and (:queues is null or a.queue in (select value from json_each(:queues))))
@@ -218,10 +223,8 @@ group by q.name;
 
 -- name: extras_of_tasks
 -- row: TaskExtras
--- The own cost and the parent of each task whose id is in the JSON array `task_ids`.
-select t.serial, t.task_id, t.children, p.task_id as parent_id, t.last_error, t.park_reason, t.cancel_reason,
-  (select sum(cost_usd) from jobs where serial = t.serial) as cost_usd,
-  (select count(*) - count(cost_usd) from jobs where serial = t.serial) as unpriced
+-- The parent and the reasons of each task whose id is in the JSON array `task_ids`.
+select t.serial, t.task_id, t.children, p.task_id as parent_id, t.last_error, t.park_reason, t.cancel_reason
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value left join tasks p on p.serial = t.parent;
 
 -- name: failed_inputs
@@ -281,3 +284,58 @@ from (
 where j.created_at >= :since and j.created_at < :until
   and (:queues is null or t.queue in (select value from json_each(:queues)))
 order by j.job desc limit :limit;
+
+-- name: count_suspended
+-- row: Scalar
+-- Count the ready tasks that are shown as waiting, by kind, effect class, queues and label (null matches all).
+select count(*) as value
+from queues q cross join suspended_tasks z on z.queue = q.queue and z.due > :now cross join lanes a on a.lane = z.lane
+where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
+  and (:queues is null or q.queue in (select value from json_each(:queues)))
+  and (:label is null or exists (select 1 from task_labels x where x.serial = z.serial and x.label = :label));
+
+-- name: suspended_page
+-- row: Scalar
+-- A page of the tasks of `count_suspended`, in the order of their serials multiplied by `direction` (1 or -1).
+select z.serial as value
+from queues q cross join suspended_tasks z on z.queue = q.queue and z.due > :now cross join lanes a on a.lane = z.lane
+where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
+  and (:queues is null or q.queue in (select value from json_each(:queues)))
+  and (:label is null or exists (select 1 from task_labels x where x.serial = z.serial and x.label = :label))
+  and z.serial * :direction > :after
+order by z.serial * :direction limit :limit;
+
+-- name: run_costs
+-- row: RunCost
+-- For each task in the JSON array `serials`, add up the model jobs of the task, its requeues and their descendants.
+with recursive found (origin, serial) as (
+  select value, value from json_each(:serials)
+  union select f.origin, t.serial from found f cross join tasks t on t.parent = f.serial or t.requeued_from = f.serial
+)
+select f.origin, coalesce(sum(j.cost_usd), 0) as cost_usd, count(*) - count(j.cost_usd) as unpriced
+from found f cross join jobs j on j.serial = f.serial
+  cross join tasks t on t.serial = f.serial
+where (:queues is null or t.queue in (select value from json_each(:queues)))
+group by f.origin;
+
+-- name: costliest_runs
+-- row: RunCost
+-- Add up the newest `jobs` model jobs of a period by run. A run is named by the oldest task in `queues` among the
+-- ancestors and predecessors of a job's task.
+with recursive spent (serial, cost_usd, unpriced) as (
+  select serial, sum(cost_usd), count(*) - count(cost_usd) from (
+    select j.serial, j.cost_usd from jobs j cross join tasks t on t.serial = j.serial
+    where j.created_at >= :since and j.created_at < :until
+      and (:queues is null or t.queue in (select value from json_each(:queues)))
+    order by j.job desc limit :jobs) newest
+  group by serial
+), line (spender, serial, cost_usd, unpriced) as (
+  select serial, serial, cost_usd, unpriced from spent
+  union all select l.spender, u.serial, l.cost_usd, l.unpriced
+  from line l cross join tasks t on t.serial = l.serial
+    cross join tasks u on u.serial = coalesce(t.requeued_from, t.parent)
+  where (:queues is null or u.queue in (select value from json_each(:queues)))
+)
+select origin, coalesce(sum(cost_usd), 0) as cost_usd, cast(sum(unpriced) as bigint) as unpriced
+from (select min(serial) as origin, cost_usd, unpriced from line group by spender, cost_usd, unpriced) runs
+group by origin order by 2 desc, 3 desc, 1 limit :limit;

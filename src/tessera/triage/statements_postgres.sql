@@ -2,11 +2,14 @@
 -- row: TaskRow
 -- The newest tasks before a serial, filtered by states, kind, effect class and queues (null matches all).
 -- Each lane contributes at most `limit` rows. `states` and `queues` are JSON arrays of numbers.
+-- Tasks that are suspended at the time `awake_at` are omitted, unless it is null.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from (
   select i.serial from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
     join lateral (
       select serial from tasks where lane = a.lane and state = s.value::bigint and serial < :before
+        and (cast(:awake_at as bigint) is null
+          or coalesce((select z.due from suspended_tasks z where z.serial = tasks.serial), 0) <= :awake_at)
       order by serial desc limit :limit) i on true
   where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
     and (cast(:queues as text) is null
@@ -24,6 +27,8 @@ from (
   select i.serial from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
     join lateral (
       select serial from tasks where lane = a.lane and state = s.value::bigint and serial > :after
+        and (cast(:awake_at as bigint) is null
+          or coalesce((select z.due from suspended_tasks z where z.serial = tasks.serial), 0) <= :awake_at)
       order by serial limit :limit) i on true
   where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
     and (cast(:queues as text) is null
@@ -161,10 +166,8 @@ order by c.day desc, c.queue, c.worker, c.model;
 
 -- name: extras_of_tasks
 -- row: TaskExtras
--- The own cost and the parent of each task whose id is in the JSON array `task_ids`.
-select t.serial, t.task_id, t.children, p.task_id as parent_id, t.last_error, t.park_reason, t.cancel_reason,
-  (select sum(cost_usd) from jobs where serial = t.serial) as cost_usd,
-  (select count(*) - count(cost_usd) from jobs where serial = t.serial) as unpriced
+-- The parent and the reasons of each task whose id is in the JSON array `task_ids`.
+select t.serial, t.task_id, t.children, p.task_id as parent_id, t.last_error, t.park_reason, t.cancel_reason
 from json_array_elements_text(cast(:task_ids as json)) j (value)
   join tasks t on t.task_id = j.value left join tasks p on p.serial = t.parent;
 
@@ -214,3 +217,60 @@ from (
 where j.created_at >= :since and j.created_at < :until
   and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
 order by j.job desc limit :limit;
+
+-- name: count_suspended
+-- row: Scalar
+-- Count the ready tasks that are shown as waiting, by kind, effect class, queues and label (null matches all).
+select count(*) as value
+from queues q join suspended_tasks z on z.queue = q.queue and z.due > :now join lanes a on a.lane = z.lane
+where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
+  and (cast(:queues as text) is null or q.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+  and (cast(:label as text) is null or exists (select 1 from task_labels x where x.serial = z.serial and x.label = :label));
+
+-- name: suspended_page
+-- row: Scalar
+-- A page of the tasks of `count_suspended`, in the order of their serials multiplied by `direction` (1 or -1).
+select z.serial as value
+from queues q join suspended_tasks z on z.queue = q.queue and z.due > :now join lanes a on a.lane = z.lane
+where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
+  and (cast(:queues as text) is null or q.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+  and (cast(:label as text) is null or exists (select 1 from task_labels x where x.serial = z.serial and x.label = :label))
+  and z.serial * :direction > :after
+order by z.serial * :direction limit :limit;
+
+-- name: run_costs
+-- row: RunCost
+-- For each task in the JSON array `serials`, add up the model jobs of the task, its requeues and their descendants.
+with recursive found (origin, serial) as (
+  select j.value::bigint, j.value::bigint from json_array_elements_text(cast(:serials as json)) j (value)
+  union select f.origin, n.serial from found f join lateral (
+    select serial from tasks where parent = f.serial union all select serial from tasks where requeued_from = f.serial
+  ) n on true
+)
+select f.origin, coalesce(sum(j.cost_usd), 0) as cost_usd, count(*) - count(j.cost_usd) as unpriced
+from found f join lateral (select cost_usd from jobs where serial = f.serial offset 0) j on true
+  join lateral (select * from tasks where serial = f.serial offset 0) t on true
+where (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+group by f.origin;
+
+-- name: costliest_runs
+-- row: RunCost
+-- Add up the newest `jobs` model jobs of a period by run. A run is named by the oldest task in `queues` among the
+-- ancestors and predecessors of a job's task.
+with recursive spent (serial, cost_usd, unpriced) as (
+  select serial, sum(cost_usd), count(*) - count(cost_usd) from (
+    select j.serial, j.cost_usd from jobs j join lateral (select * from tasks where serial = j.serial offset 0) t on true
+    where j.created_at >= :since and j.created_at < :until
+      and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+    order by j.job desc limit :jobs) newest
+  group by serial
+), line (spender, serial, cost_usd, unpriced) as (
+  select serial, serial, cost_usd, unpriced from spent
+  union all select l.spender, u.serial, l.cost_usd, l.unpriced
+  from line l join lateral (select * from tasks where serial = l.serial offset 0) t on true
+    join lateral (select * from tasks where serial = coalesce(t.requeued_from, t.parent) offset 0) u on true
+  where (cast(:queues as text) is null or u.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+)
+select origin, coalesce(sum(cost_usd), 0) as cost_usd, cast(sum(unpriced) as bigint) as unpriced
+from (select min(serial) as origin, cost_usd, unpriced from line group by spender, cost_usd, unpriced) runs
+group by origin order by 2 desc, 3 desc, 1 limit :limit;

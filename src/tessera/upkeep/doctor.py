@@ -282,7 +282,7 @@ def _check_queues(tx: Transaction) -> Iterator[Advice]:
     stalled_names = stalled.stalled_queues(tx, queues, health)
     for queue in queues:
         name = queue.name
-        if not (ready := health[name].ready):
+        if not (ready := health[name].queued):
             continue
         tasks = f"{ready} ready {'task' if ready == 1 else 'tasks'}"
         if queue.paused:

@@ -944,9 +944,15 @@ select s.number as value from tasks t cross join steps s on s.serial = t.serial 
 where t.task_id = :task_id and s.input is not null;
 
 -- name: import_message
--- Insert a message, unless the task has one with its number or key.
+-- Insert a message, unless the task has one with its number or key. In the exports of earlier versions, only the
+-- history shows that a task received its last message.
 insert into task_messages (serial, number, mailbox, key, sent_at, is_received, value)
-values ((select serial from tasks where task_id = :task_id), :number, :mailbox, :key, :sent_at, :is_received, :value)
+values ((select serial from tasks where task_id = :task_id), :number, :mailbox, :key, :sent_at,
+  case when :is_received = 1 or exists (
+    select 1 from steps s where s.serial = (select serial from tasks where task_id = :task_id) and s.name = 'receive'
+      and (s.detail like '{"type":"received",%' or s.detail like '{"type":"refused",%')
+      and s.detail like '%"number":' || cast(:number as bigint) || '}') then 1 else 0 end,
+  :value)
 on conflict do nothing;
 
 -- name: import_budget

@@ -100,7 +100,9 @@ class Loader:
         rows: list[TaskRow] = []
         is_complete = True
         for numbers, states in (*wanted, (landings, [LEASED, READY, WAITING]), (landings, [DEAD])):
-            params = {"queues": json_text(numbers), "states": json_text(states), "kind": None, "effect": None}
+            params = dict(
+                queues=json_text(numbers), states=json_text(states), kind=None, effect=None, awake_at=None
+            )
             if states[0] in (DONE, *FAILED):
                 found = self.tx.all("latest_tasks_of", before=_NO_SERIAL, limit=TASKS_MAX + 1, **params)
             else:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from tessera.core.errors import InvalidState
+from tessera.core.states import ENDED_STATES
 from tessera.queue.models import TaskView
 from tessera.user_tasks.calls import CALL_KIND
 from tessera.user_tasks.names import LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, Cause, derived_id
@@ -52,9 +53,15 @@ class Round:
         if not {"worktree", "program"} <= found.checkpoint(task).keys() and not any(
             found.returned or queue.name == task.queue + LANDING_QUEUE_SUFFIX for queue in store.queues()
         ):
-            raise InvalidState(
-                f"{task_id} is not a coding agent's task. Use `tessera notes add` or `tessera retry` instead"
-            )
+            advice = "Use `tessera notes add` or `tessera retry` instead"
+            if task.state not in ENDED_STATES:
+                lead = (
+                    "It waits for a message:"
+                    if task.wait_reason == "messages"
+                    else ("Leave a note with `tessera notes add`. If it calls `context.receive`,")
+                )
+                advice = f"{lead} use `tessera tasks send {task_id} VALUE`"
+            raise InvalidState(f"{task_id} is not a coding agent's task. {advice}")
         return found
 
     @property

@@ -173,3 +173,10 @@ values (:serial, :number, :mailbox, :key, :sent_at, 0, :value);
 -- Mark the messages of a mailbox as received, up to a number.
 update task_messages set is_received = 1
 where serial = :serial and mailbox = :mailbox and number <= :after and is_received = 0;
+
+-- name: suspended_among
+-- row: WaitsRow
+-- List the ready tasks in `serials` (a JSON array) that are shown as waiting.
+select w.serial, 1 as is_suspended, w.needs_cleanup, w.awaited
+from json_each(:serials) j cross join task_waits w on w.serial = j.value
+where (select z.due from suspended_tasks z where z.serial = w.serial) > :now;

@@ -106,3 +106,10 @@ insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key
 select t.serial, 1 + (select max(number) from steps where serial = t.serial), :size, :attempt, 1, t.created_at,
   'cancelled', 'cancelled', 'internal', :sha256, '[]', :detail, :output
 from tasks t where t.task_id = :task_id;
+
+-- name: suspended_among
+-- row: WaitsRow
+-- List the ready tasks in `serials` (a JSON array) that are shown as waiting.
+select w.serial, 1 as is_suspended, w.needs_cleanup, w.awaited
+from task_waits w where w.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
+  and (select z.due from suspended_tasks z where z.serial = w.serial) > :now;

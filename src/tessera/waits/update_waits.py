@@ -18,7 +18,7 @@ from tessera.limits import budgets, lines
 from tessera.queue import cancelled_jobs, event_log, leases, tasks, transitions
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
-from tessera.waits import suspensions
+from tessera.waits import reasons, suspensions
 from tessera.waits.groups import GroupChanges
 from tessera.waits.mailboxes import Mailboxes
 from tessera.waits.models import UpdateWaits, WaitAnswer, Waits
@@ -51,6 +51,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
     ]
     mailboxes = Mailboxes(tx, task, request.mailboxes)
     shortage = budgets.Shortage(tx, task) if request.await_budget and request.suspend else None
+    awaited = suspensions.FOR_BUDGET if shortage else suspensions.awaited(mailboxes.schemas, limit)
     waits = Waits(rfc3339(tx.now), children.groups, answers, mailboxes.messages)
     resets = request.reset_failures and task.failures > 0
     after = transitions.recounted(
@@ -70,15 +71,14 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
         event_log.note(tx, "failures_reset", task, caller.key_id)
     if request.suspend or request.children or questions.new:
         attempt = task.attempts if request.suspend else None
-        awaited = suspensions.FOR_BUDGET if shortage else suspensions.awaited(mailboxes.schemas, limit)
         cleanup = int(request.needs_cleanup)
         tx.write("save_waits", serial=task.serial, attempt=attempt, needs_cleanup=cleanup, awaited=awaited)
     if request.suspend:
         if shortage is None:
-            _suspend(tx, caller.key_id, after, request, waits, question)
+            _suspend(tx, caller.key_id, after, request, waits, question, awaited)
         else:
             shortage.write(tx, runtime)
-            _delay(tx, caller.key_id, after, shortage.wait_seconds)
+            _delay(tx, caller.key_id, after, shortage.wait_seconds, awaited)
         cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     elif after != task:
         tasks.save(tx, transitions.revised(after))
@@ -109,8 +109,9 @@ def _is_over(request: UpdateWaits, waits: Waits) -> bool:
     )
 
 
-def _delay(tx: Transaction, key_id: str | None, task: TaskRow, seconds: float) -> None:
-    tasks.move(tx, task, transitions.released(task, tx.now, seconds), "released", key_id)
+def _delay(tx: Transaction, key_id: str | None, task: TaskRow, seconds: float, awaited: str | None) -> None:
+    data = {"waits_for": reasons.reason_for(awaited).partition(":")[0]} if seconds else {}
+    tasks.move(tx, task, transitions.released(task, tx.now, seconds), "released", key_id, **data)
 
 
 def _suspend(
@@ -120,6 +121,7 @@ def _suspend(
     request: UpdateWaits,
     waits: Waits,
     question: KeyedQuestion | None,
+    awaited: str | None,
 ) -> None:
     """End the lease. `question` is the oldest open question, if the task has to wait for one."""
     is_over = _is_over(request, waits)
@@ -129,14 +131,15 @@ def _suspend(
             key_id,
             task,
             0 if is_over else request.wake_in or (DELAY_SECONDS_MAX if request.mailboxes else 0),
+            awaited,
         )
         return
     if task.children:
         shared = "" if request.wake_on_all else None
         names = json_text([group.group for group in waits.groups])
-        awaited = SimpleNamespace(serial=task.serial, names=names, wake_set=shared)
-        tx.save_any("ignore_other_groups", [awaited])
-        tx.save_any("await_groups", [awaited])
+        members = SimpleNamespace(serial=task.serial, names=names, wake_set=shared)
+        tx.save_any("ignore_other_groups", [members])
+        tx.save_any("await_groups", [members])
     if question is None:
         after = transitions.suspended(task, tx.now, request.wake_in)
         tasks.move(tx, task, after, "split", key_id, children=task.pending_children)

@@ -115,6 +115,7 @@ def _phases(tx: Transaction, members: Sequence[Member]) -> dict[int, list[Phase]
         until=first_event_at(tx, max(member.updated_at for member in members) + 1, last),
         searched=EVENTS_SEARCHED_MAX,
         heartbeat=EVENT_TYPES.index("heartbeat"),
+        released=EVENT_TYPES.index("released"),
         task_ids=json_text([member.task_id for member in members]),
         limit=TRANSITIONS_MAX,
     )

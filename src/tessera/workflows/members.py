@@ -22,8 +22,7 @@ from tessera.queue import tasks
 from tessera.queue.models import TaskRef
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
-from tessera.waits import suspensions
-from tessera.waits.reasons import wait_reasons
+from tessera.waits.reasons import of_suspended
 from tessera.workflows.rows import MemberRow
 
 MEMBERS_MAX: Final = 12_000
@@ -54,6 +53,7 @@ class Member(Struct, eq=False):
     parent: Member | None = None
     children: list[Member] = []
     dependencies: list[Member] = []
+    waits_for: str = ""  # why a task that is stored as ready is shown as waiting
 
     @property
     def ancestors(self) -> list[Member]:
@@ -146,8 +146,7 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
 
     A requeued task and its replacements share one `Member`, which has their combined cost.
     """
-    suspended = suspensions.suspended(tx, (row.serial for row in rows if row.state == READY))
-    waiting = wait_reasons(tx, list(tasks.numbered(tx, suspended).values())) if suspended else {}
+    waiting = of_suspended(tx, (row.serial for row in rows if row.state == READY))
     by_serial = {
         row.serial: Member(
             row.serial,
@@ -160,6 +159,7 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
             row.cost_usd or 0.0,
             row.unpriced,
             row.question_id,
+            waits_for=waiting.get(row.serial, "").partition(":")[0],
         )
         for row in rows
     }

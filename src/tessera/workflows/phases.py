@@ -14,16 +14,16 @@ from tessera.workflows.rows import TransitionRow
 # The phase that each event begins. An empty name ends the task.
 _BEGINS: Final = {
     "enqueued": "queued", "requeued": "queued", "claimed": "attempt", "retry_scheduled": "backoff",
-    "released": "sleep", "parked": "input", "split": "children", "parent_ready": "queued",
+    "released": "delay", "parked": "input", "split": "children", "parent_ready": "queued",
     "dependencies_met": "queued", "resumed": "queued", "park_expired": "queued", "submitted": "",
     "dead_lettered": "", "cancelled": "",
 }  # fmt: skip
 # The phases that a task can be in for each state. A finished task is in none.
 _EXPECTED: Final = {
-    "ready": ("queued", "backoff", "sleep"),
+    "ready": ("queued", "backoff", "delay", "timer", "messages", "budget", "limit"),
     "leased": ("attempt",),
     "parked": ("input",),
-    "waiting": ("children", "queued", "sleep"),
+    "waiting": ("children", "queued", "delay", "timer", "messages", "budget", "limit"),
 }
 _ENDS_WAIT: Final = {"dependencies_met": "dependencies", "parent_ready": "children"}
 
@@ -62,10 +62,14 @@ def phases(task: Member, events: Sequence[TransitionRow], now: int) -> list[Phas
             elif found and found[-1].ended_by == "submitted":  # the result was a failure
                 found[-1].ended_by = name
             kind, tokens = _BEGINS[name], [event.fencing_token or 0] if name == "claimed" else []
-            current = Phase(kind, event.at, now, "", event.worker, tokens) if kind else None
+            current = (
+                Phase(event.waits_for or kind, event.at, now, "", event.worker, tokens) if kind else None
+            )
     if current is not None:
         if current.kind not in _EXPECTED.get("leased" if task.question_id else task.state, ()):
             current.kind = "unknown"
+        elif task.waits_for:  # the events of earlier versions lack it
+            current.kind = task.waits_for
         elif task.state == "waiting" and current.kind == "queued":
             current.kind = "dependencies"
         if task.state in FINISHED:

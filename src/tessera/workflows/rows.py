@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tessera.core import step_endings
 from tessera.core.rows import Row
 
 
@@ -39,6 +40,7 @@ class TransitionRow(Row, frozen=True):
     type: int
     worker: str | None
     fencing_token: int | None
+    waits_for: str | None
 
 
 class LeaseCostRow(Row, frozen=True):
@@ -61,3 +63,11 @@ class StepOutline(Row, frozen=True):
     cost_usd: float | None
     unpriced: int
     error: str | None
+    detail_start: str
+
+    @property
+    def state(self) -> str:
+        """`done`, `dead`, or `cancelled` if the step was ended on purpose."""
+        if step_endings.interruption(self.detail_start):
+            return "cancelled"
+        return "done" if self.error is None else "dead"

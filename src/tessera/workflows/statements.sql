@@ -37,8 +37,9 @@ from json_each(:serials) j cross join tasks t on t.serial = j.value;
 -- name: transitions_of
 -- row: TransitionRow
 -- List the events of the tasks in `task_ids` (a JSON array) except heartbeats, among `searched` events in a range.
-select task_id, at, type, worker, fencing_token
-from (select seq, task_id, at, type, worker, fencing_token from events where seq >= :first and seq < :until
+select task_id, at, type, worker, fencing_token,
+  case when type = :released then data ->> 'waits_for' end as waits_for
+from (select seq, task_id, at, type, worker, fencing_token, data from events where seq >= :first and seq < :until
       order by seq limit :searched) scanned
 where type <> :heartbeat and task_id in (select value from json_each(:task_ids)) order by seq limit :limit;
 
@@ -53,5 +54,5 @@ from jobs where serial = :serial group by fencing_token;
 -- List up to `limit` steps of a task after a number, without outputs and internal steps.
 select number, name, kind, is_inherited, recorded_at, duration_seconds, cost_usd,
   case when cost_usd is null and coalesce(input_tokens, output_tokens) is not null then 1 else 0 end as unpriced,
-  substr(error, 1, 300) as error
+  substr(error, 1, 300) as error, substr(detail, 1, 30) as detail_start
 from steps where serial = :serial and number > :after and kind <> 'internal' order by number limit :limit;

@@ -39,8 +39,9 @@ from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on 
 -- name: transitions_of
 -- row: TransitionRow
 -- List the events of the tasks in `task_ids` (a JSON array) except heartbeats, among `searched` events in a range.
-select task_id, at, type, worker, fencing_token
-from (select seq, task_id, at, type, worker, fencing_token from events where seq >= :first and seq < :until
+select task_id, at, type, worker, fencing_token,
+  case when type = :released then cast(data as json) ->> 'waits_for' end as waits_for
+from (select seq, task_id, at, type, worker, fencing_token, data from events where seq >= :first and seq < :until
       order by seq limit :searched) scanned
 where type <> :heartbeat and task_id = any (array(select json_array_elements_text(cast(:task_ids as json))))
 order by seq limit :limit;

@@ -69,3 +69,58 @@ def test_tokens_per_minute(service, queue, ui_client):
     assert "share it with all queues" in ui.send(path, path, 400, **limit).text
     ui.send(path, path, all_queues="on", **limit)
     assert "90,000" in ui.get(path).text
+
+
+def test_an_idle_conversation_is_waiting_in_every_view(service, queue, ui_client):
+    with tessera.open(str(service.store)) as store:
+        chat, fresh = (store.enqueue(queue=queue, kind=kind, brief={}) for kind in ("chat", "fresh"))
+        for number in range(21):
+            store.send_message(chat, f"<i>text {number}</i>", mailbox="other")
+        lease = chat, store.claim(queue, "w", kinds=["chat"]).fencing_token
+        detail = {"type": "abandoned", "call": {}}
+        store.record_steps(
+            *lease, [{"key": "a", "name": "reply", "error": "CancelledError", "detail": detail}]
+        )
+        store.update_waits(*lease, suspend=True, mailboxes=[{"name": "inbox"}])
+        ui, path, tab = ui_client(service.admin), f"/admin/tasks/{chat}", f"/admin/tasks?queue={queue}&state="
+
+        for state in ("", "ready", "waiting"):
+            page = ui.get(tab + state)
+            assert "Queued1Working0Waiting1" in "".join(page.text.split())
+            assert (path in links(page)) == (state != "ready")
+        ui.send(tab + "ready", "/admin/changes", act="cancel-all", reason="too late")
+        assert (store.task(chat).state, store.task(fresh).state) == ("ready", "cancelled")
+        store.cancel(chat, "over")
+
+    text = ui.get(path).text
+    assert "21 unread messages" in text
+    assert "Waiting for a message" in text
+    assert "<i>text 20</i>" in text
+    assert "<i>text 0</i>" in ui.get(f"{path}?messages=1").text
+    assert "CancelledError" not in text + ui.get(f"{path}/steps/1").text
+
+
+def test_a_run_costs_what_its_visible_children_and_retries_spent(service, queue, ui_client):
+    def spend(queue, usd):
+        lease = store.claim(queue, "w")
+        held = lease.task_id, lease.fencing_token
+        store.record_steps(
+            *held, [{"key": lease.task_id, "name": "ask", "model": "m", "input_tokens": 1, "cost_usd": usd}]
+        )
+        return held
+
+    other = service.queue(f"{queue}-other")
+    with tessera.open(str(service.store)) as store:
+        first = store.enqueue(queue=queue, kind="k", brief={}, title="Study")
+        store.submit(*spend(queue, 1), None, first, ok=False, retry=False)
+        store.requeue(first)
+        store.split(
+            *spend(queue, 2), [{"brief": {}, "kind": "part", "queue": name} for name in (queue, other, other)]
+        )
+        for name, usd in ((queue, 4), (other, 8), (other, None)):
+            spend(name, usd)
+
+    for queues, total in (([queue], "$7.00"), ([queue, other], "$15.00+")):
+        ui = ui_client(service.key(queues=queues))
+        assert total in "".join(ui.get(f"/admin/tasks?queue={queue}").text.split())
+        assert f"Study{total}" in "".join(ui.get("/admin/costs").text.split())

@@ -25,7 +25,7 @@ POLL_SECONDS: Final = 0.2  # between polls of `events --follow`
 @options.prints
 @options.takes_store
 def counts(store: Tessera, emit: Any, recount: bool) -> None:
-    """Count each queue's tasks by state.
+    """Count each queue's tasks by stored state.
 
     This is a lower-level form of `tessera status`, which also shows what needs attention.
 
@@ -42,13 +42,12 @@ def counts(store: Tessera, emit: Any, recount: bool) -> None:
 
 
 def _mention_delayed(store: Tessera) -> None:
-    """Print a hint for each queue that has ready tasks, none of which can be claimed yet.
-
-    The counts alone would be misleading, because `ready` includes tasks that are waiting for a retry, a delay
-    or a limit.
-    """
+    """Point out the tasks that are counted as `ready`, but cannot be claimed yet."""
     for name, queue in store.health().queues.items():
-        if queue.ready and queue.oldest_ready_age_seconds is None:
+        if queue.suspended:
+            why = "waiting for a timer, a message, a budget or a step's limit"
+            click.echo(f"{name}: ready includes {queue.suspended:,} {why}", err=True)
+        elif queue.ready and queue.oldest_ready_age_seconds is None:
             why = "each waits for a retry, a delay or a limit"
             click.echo(f"{name}: no ready task can be claimed yet, {why}", err=True)
 

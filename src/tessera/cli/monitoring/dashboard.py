@@ -82,6 +82,7 @@ class Status(Struct, frozen=True):
     queues: dict[str, models.QueueCounts]
     cost_usd_24h: float
     unpriced_calls_24h: int
+    suspended: dict[str, int]  # by queue, the `ready` tasks that the text shows as waiting
 
 
 class Row(Struct, frozen=True):
@@ -159,10 +160,13 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
     ]
     blocked_count = len(blocked) + sum(len(each.task_ids) for each in blockages)
     failures, workers = store.failures(), store.workers()
-    stalled = {name: health for name, health in store.health().queues.items() if health.stalled}
+    health = store.health().queues
     paused = frozenset(queue.name for queue in queues if queue.paused)
     unresolved = sum((Counter(group.queues) for group in failures), Counter[str]())
-    totals = {name: structs.replace(each, dead=unresolved[name]) for name, each in counts.queues.items()}
+    stored = {name: structs.replace(each, dead=unresolved[name]) for name, each in counts.queues.items()}
+    totals = {name: structs.replace(each.as_shown(), dead=unresolved[name]) for name, each in health.items()}
+    stalled = {name: each for name, each in totals.items() if each.stalled}
+    suspended = {name: each.suspended for name, each in health.items() if each.suspended}
     swarms = {name: reported.of_queue(store, name) for name in with_landings(totals)}
     tasks = [task for own in swarms.values() for task in own]
     busy = {worker.worker for worker in workers if worker.tasks}
@@ -214,7 +218,7 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
             ),
         ),
         paused=paused,
-        status=Status(counts.as_of, attention, workers, totals, costs.total_usd, costs.unpriced),
+        status=Status(counts.as_of, attention, workers, stored, costs.total_usd, costs.unpriced, suspended),
     )
 
 
@@ -343,7 +347,7 @@ def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
         yield Row(f"stalled {name}", ("stalled", text, age, "", name), name, problem=problem)
 
 
-def _timed_pauses(store: Tessera, totals: dict[str, models.QueueCounts]) -> Iterator[Problem]:
+def _timed_pauses(store: Tessera, totals: dict[str, models.QueueHealth]) -> Iterator[Problem]:
     """Yield the queues that are idle because of `tessera limits pause`. Each check costs a request."""
     idle = (name for name, counts in totals.items() if counts.ready and not counts.leased)
     for name in islice(idle, STATUS_ROWS_MAX):
@@ -425,9 +429,9 @@ def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> It
 
 
 def _figures(
-    totals: dict[str, models.QueueCounts], swarms: Collection[str], tasks: Sequence[UserTask]
+    totals: dict[str, models.QueueHealth], swarms: Collection[str], tasks: Sequence[UserTask]
 ) -> str:
-    """Count running, ready and failed tasks. In `swarms`, only the user's `tasks` count."""
+    """Count running, ready, waiting and failed tasks. In `swarms`, only the user's `tasks` count."""
     plain = [totals[name] for name in totals.keys() - {*swarms, *helper_queues(swarms)}]
     running = sum(each.leased for each in plain) + sum(task.last.state == "leased" for task in tasks)
     ready = sum(each.ready for each in plain) + sum(
@@ -437,11 +441,12 @@ def _figures(
     failed = sum(each.dead for each in plain) + sum(
         task.status is task_status.Status.FAILED for task in tasks
     )
-    return f"{running} running, {ready} ready, {failed} failed"
+    waiting = f"{count} waiting, " if (count := sum(each.waiting for each in plain)) else ""
+    return f"{running} running, {ready} ready, {waiting}{failed} failed"
 
 
 def _queues(
-    totals: dict[str, models.QueueCounts],
+    totals: dict[str, models.QueueHealth],
     costs: models.Costs,
     paused: frozenset[str],
     stalled: Container[str],

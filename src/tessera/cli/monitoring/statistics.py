@@ -155,7 +155,7 @@ def _by_time(answer: models.Statistics) -> Renderable:
         or total.wait_p50[index] is not None
         or total.backlog[index] != total.backlog[max(0, index - 1)]
     ]
-    columns = "from, done, failed, dead, backlog, run median, run p95, wait median, cost"
+    columns = "from, done, failed, dead, unfinished, run median, run p95, wait median, cost"
     return text_layout.table(columns, rows, none="No activity in this period.")
 
 

@@ -36,6 +36,7 @@ def _counts(answer: models.Counts) -> Renderable:
 
 @view
 def _health(answer: models.Health) -> Renderable:
+    queues = {name: queue.as_shown() for name, queue in answer.queues.items()}
     rows = (
         (
             name,
@@ -48,7 +49,7 @@ def _health(answer: models.Health) -> Renderable:
             None if (age := queue.oldest_ready_age_seconds) is None else text_layout.duration(age),
             queue.expired_leases,
         )
-        for name, queue in sorted(answer.queues.items())
+        for name, queue in sorted(queues.items())
     )
     verdict = _verdict(answer.db_ok, "The store is healthy.", "The database is NOT healthy.")
     reaped = text_layout.moment(answer.reaper_last_run) if answer.reaper_last_run else "never"

@@ -14,7 +14,8 @@ def _queue(answer: models.QueueConfig) -> Renderable:
 
 @view
 def _backlog(answer: models.Backlog) -> Renderable:
-    row = (answer.queue, answer.ready, answer.leased, answer.waiting, answer.parked, answer.held_back)
+    ready, waiting = answer.ready - answer.suspended, answer.waiting + answer.suspended
+    row = (answer.queue, ready, answer.leased, waiting, answer.parked, answer.held_back)
     return text_layout.table("queue, ready, leased, waiting, parked, held back", [row], none="")
 
 

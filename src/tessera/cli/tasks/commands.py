@@ -168,6 +168,12 @@ def list_(store: Tessera, emit: Any, **filters: Any) -> None:
 
     titles = {task.task_id: task.title for task in store.overview(**filters).tasks}
     emit(TitledTasks(page.tasks, page.next, titles))
+    if filters["state"] == "waiting" and any(
+        queue.suspended for name, queue in store.health().queues.items() if filters["queue"] in (None, name)
+    ):
+        options.hint(
+            "Some waiting tasks are stored as ready. See all: tessera tasks find --state waiting --as-shown"
+        )
 
 
 @tasks.command()
@@ -205,7 +211,7 @@ def handover(store: Tessera, emit: Any, task_id: str) -> None:
 @options.prints
 @options.takes_store
 def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
-    """Show a task's state, lease and input.
+    """Show a task's state, lease, input and newest messages.
 
     The output also suggests commands to run next.
 
@@ -213,8 +219,11 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     Example:
       tessera tasks show t_0198c2
     """
+    from tessera.cli.tasks.message_views import show_messages
+
     task = store.task(task_id, follow=follow)
     emit(task)
+    show_messages(store, emit, task.task_id)
     _mention_successor(store, task)
 
 

@@ -36,6 +36,12 @@ filter_options = options.combined(
 @click.command()
 @click.argument("words", metavar="[WORD]...", nargs=-1)
 @filter_options
+@click.option(
+    "--as-shown",
+    default=None,
+    is_flag=True,
+    help="Let --state treat tasks that sleep or await a message, budget or limit as waiting.",
+)
 @click.option("--unresolved", is_flag=True, help="Exclude dead tasks that were requeued or dismissed.")
 @click.option(
     "--sort",

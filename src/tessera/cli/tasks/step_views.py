@@ -15,6 +15,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.money import total_text
 from tessera.core.safe_text import shortened, visible
+from tessera.core.step_endings import interruption
 from tessera.core.terminal_text import reveal_controls
 from tessera.steps.models import Step, Steps
 from tessera.triage.models import WorkflowCost
@@ -90,8 +91,10 @@ def summary(step: Step) -> str:
     """Describe a step in one line, such as `extract (1.2 s, a-model, 1,500 tokens, 0.0040 USD)`."""
     tokens = None if step.input_tokens is None and step.output_tokens is None else f"{_tokens(step):,} tokens"
     cost = None if step.cost_usd is None else f"{_usd(step.cost_usd)} USD"
-    facts = ", ".join(filter(None, (_duration(step.duration_seconds), step.model, tokens, cost)))
-    return step.name + (f" ({facts})" if facts else "") + (f": {_error(step)}" if step.error else "")
+    facts = ", ".join(
+        filter(None, (_duration(step.duration_seconds), step.model, tokens, cost, _interruption(step)))
+    )
+    return step.name + (f" ({facts})" if facts else "") + (f": {_error(step)}" if _error(step) else "")
 
 
 @view
@@ -112,8 +115,12 @@ def _step(step: Step) -> Renderable:
     with suppress(msgspec.DecodeError):  # an input may be any text
         given = msgspec.json.format(given)
     output = _output(step) if step.error or step.blobs else text_layout.pretty(step.output)
-    facts = {"key": step.key, "input": given, "output": output, "error": step.error}
-    return text_layout.Facts(visible(summary(step)), facts, "dead" if step.error else "done")
+    facts = {"key": step.key, "input": given, "output": output, "error": _error(step) and step.error}
+    return text_layout.Facts(
+        visible(summary(step)),
+        facts,
+        "cancelled" if _interruption(step) else "dead" if step.error else "done",
+    )
 
 
 def _output(step: Step) -> str:
@@ -153,11 +160,12 @@ def _steps(answer: Steps) -> Renderable:
             None if step.input_tokens is None else f"{step.input_tokens:,}",
             None if step.output_tokens is None else f"{step.output_tokens:,}",
             None if step.cost_usd is None else _usd(step.cost_usd),
-            _error(step) if step.error else None,
+            _interruption(step) or None,
+            _error(step) or None,
         )
         for step in steps
     )
-    columns = "step, attempt, duration?, model?, tokens in?, tokens out?, USD?, error?"
+    columns = "step, attempt, duration?, model?, tokens in?, tokens out?, USD?, ended?, error?"
     totals = [text_layout.counted(step=len(steps))]
     if tokens := sum(map(_tokens, steps)):
         totals.append(f"{tokens:,} tokens")
@@ -186,12 +194,18 @@ def _duration(seconds: float | None) -> str | None:
     return f"{seconds:.1f} s" if seconds < 60 else text_layout.duration(seconds)
 
 
+def _interruption(step: Step) -> str:
+    return interruption(msgspec.json.encode(step.detail).decode())
+
+
 def _error(step: Step) -> str:
-    """Summarize a step's error in one line.
+    """Summarize a step's error in one line. A cancellation is not an error.
 
     Use the last line of a Python traceback, and the first line of any other error.
     """
-    lines = (step.error or "").strip().split("\n")
+    if not step.error or _interruption(step):
+        return ""
+    lines = step.error.strip().split("\n")
     return shortened(lines[-1 if lines[0].startswith("Traceback") else 0], text_layout.LONG_TEXT)
 
 

@@ -64,7 +64,7 @@ def _tasks(answer: models.Tasks) -> Renderable:
             shortened(titles.get(task.task_id, ""), TITLE_CHARS),
             task.queue,
             task.kind,
-            task.state,
+            "waiting" if task.wait_reason else task.state,
             task.wait_reason,
             task.priority,
             task.attempts,
@@ -107,7 +107,9 @@ def _task(answer: models.TaskView) -> Renderable:
         "next": "\n".join(_next_steps(answer)),
     }
     return text_layout.Facts(
-        f"{answer.task_id}: {shown_state(answer.state, answer.wait_reason)}", facts, answer.state
+        f"{answer.task_id}: {shown_state(answer.state, answer.wait_reason)}",
+        facts,
+        "waiting" if answer.wait_reason else answer.state,
     )
 
 
@@ -156,7 +158,7 @@ def _next_steps(task: models.TaskView) -> list[str]:
         "done": [f"tessera tasks results {name}"],
         "dead": [f"tessera logs {name}", f"tessera retry {name}"],
     }
-    return steps.get(task.state, [])
+    return steps.get("waiting" if task.wait_reason else task.state, [])
 
 
 @view

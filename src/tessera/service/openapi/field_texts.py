@@ -44,6 +44,7 @@ FIELDS: Final[dict[str, FieldDoc]] = {
     "approval": FieldDoc(
         None, "An approval from `tessera key-approvals issue`. Required for the `public` effect class."
     ),
+    "as_shown": FieldDoc(False),
     "as_of": FieldDoc(_AT, "When this data was read."),
     "asked_at": FieldDoc(_AT),
     "asked_by": FieldDoc("reviewer-1"),
@@ -280,7 +281,7 @@ FIELDS: Final[dict[str, FieldDoc]] = {
     "wait": FieldDoc(0, "The maximum number of seconds to wait (long polling)."),
     "wait_reason": FieldDoc(
         None,
-        "What a `waiting` task waits for, or `messages`, `budget` or `limit:RESOURCE` for a delayed task.",
+        "What the task waits for. A `ready` one may have `timer`, `messages`, `budget` or `limit:RESOURCE`.",
     ),
     "wait_seconds": FieldDoc(20),
     "weight": FieldDoc(1, "The queue's relative share when a claim names several queues."),

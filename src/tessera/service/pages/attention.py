@@ -164,7 +164,7 @@ class AttentionCache:
         settled: dict[str, int] = await self._actions.read(request, SETTLED_DEAD, None)
         covered = {
             name: queue
-            for name, queue in without_resolved_dead(health.queues, settled).items()
+            for name, queue in shown_counts(health.queues, settled).items()
             if grants.sees_queue(request.caller, name)
         }
         stalled_queues = [
@@ -192,15 +192,16 @@ class AttentionCache:
         )
 
 
-def without_resolved_dead(
+def shown_counts(
     queues: dict[str, models.QueueHealth], settled: dict[str, int]
 ) -> dict[str, models.QueueHealth]:
-    """Return each queue's health, without counting dead tasks that were requeued or dismissed.
+    """Return each queue's health, with suspended tasks as waiting and only the dead ones that need attention.
 
-    `settled` holds the number of such tasks, keyed by queue name.
+    `settled` holds the number of dead tasks that were requeued or dismissed, keyed by queue name.
     """
     return {
-        name: replace(queue, dead=max(0, queue.dead - settled.get(name, 0))) for name, queue in queues.items()
+        name: replace(queue.as_shown(), dead=max(0, queue.dead - settled.get(name, 0)))
+        for name, queue in queues.items()
     }
 
 

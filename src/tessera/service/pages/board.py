@@ -15,7 +15,7 @@ from tessera.core.models import Nothing
 from tessera.core.timestamps import rfc3339
 from tessera.service.key_cache import ANONYMOUS
 from tessera.service.pages.activity import Activity
-from tessera.service.pages.attention import QUEUES, SETTLED_DEAD, totals_by_state, without_resolved_dead
+from tessera.service.pages.attention import QUEUES, SETTLED_DEAD, shown_counts, totals_by_state
 from tessera.service.pages.charts import CHART_HEIGHT, CHART_WIDTH, bars
 from tessera.service.pages.page_request import (
     POLICY_LIVE,
@@ -74,7 +74,7 @@ class Board:
 
     async def _context(self) -> dict[str, Any]:
         health: models.Health = await self._actions.engine.read(self._health, ANONYMOUS, Nothing())
-        queue_health = without_resolved_dead(
+        queue_health = shown_counts(
             health.queues, await self._actions.engine.read(SETTLED_DEAD, ANONYMOUS, None)
         )
         await self.sample()

@@ -114,9 +114,9 @@ METRICS: Final = {
         (("Failed attempts", "dead", "failed"), ("Tasks that failed for good", "", "dead")),
     ),
     "backlog": Metric(
-        "Backlog",
-        "unfinished tasks",
-        "No backlog was recorded",
+        "Unfinished tasks",
+        "queued, working or waiting",
+        "No unfinished tasks were recorded",
         "backlog",
         False,
         (("Unfinished tasks", "ready", "backlog"),),

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from tessera import models
+from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import SECOND_US
+from tessera.core.limits import JOBS_SCANNED_MAX, SECOND_US
 from tessera.service.pages.chart_data import Link, Split, buckets, chart
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
@@ -21,7 +22,9 @@ from tessera.service.pages.periods import (
 )
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
+from tessera.triage.costs import costliest_runs
 
+_RUNS: Final = Guarded(costliest_runs, None)
 _GROUPS_MAX: Final = 30
 
 
@@ -63,6 +66,10 @@ class CostsPage(Handlers):
             chart=chart("cost", found, buckets(found, period, open_day), Split(colours, open_model)),
             found=found,
             groups=groups,
+            runs=await self._actions.read(
+                request, _RUNS, (period.since * SECOND_US, period.until * SECOND_US)
+            ),
+            jobs_max=JOBS_SCANNED_MAX,
             chosen=chosen,
             by_label=by_label,
             budgets=budgets,

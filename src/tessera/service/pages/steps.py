@@ -9,6 +9,7 @@ import msgspec
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.errors import NotFound
+from tessera.core.step_endings import interruption
 from tessera.service.pages import timeline
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, query_number
@@ -54,7 +55,12 @@ class StepPages(Handlers):
             raise NotFound("this step does not exist")
         step = found.steps[0]
         return await self._attention.page(
-            request, "step.html", task_id=task_id, step=step, inputs=_named_inputs(step.input)
+            request,
+            "step.html",
+            task_id=task_id,
+            step=step,
+            inputs=_named_inputs(step.input),
+            interruption=interruption(bytes(step.detail).decode()),
         )
 
 

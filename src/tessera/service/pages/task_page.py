@@ -1,4 +1,4 @@
-"""A task's page: its outcome, input, timeline, related tasks, transcript and notes."""
+"""A task's page: its outcome, input, timeline, related tasks, messages, transcript and notes."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from msgspec.json import decode
 
 from tessera import models
 from tessera.access.guard import Guarded
-from tessera.core.limits import NOTES_SHOWN_MAX
-from tessera.core.names import LITE
+from tessera.core.errors import Forbidden, NotFound
+from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
+from tessera.core.names import DEFAULT_MAILBOX, LITE, STOP_MAILBOX
 from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
 from tessera.service.pages import reviews, timeline
@@ -37,7 +38,7 @@ class TaskPage(Handlers):
 
     async def show(self, request: PageRequest) -> Response:
         """Show a task, beginning with its outcome."""
-        check_query(request.fields, "since", "did", "change")
+        check_query(request.fields, "since", "did", "change", "messages")
         read, ref = self._actions.read, TaskRef(task_id=request.task_id())
         params = dashboard_queries.TaskPageRequest(ref.task_id, query_number(request.fields, "since"))
         story: dashboard_queries.TaskPage = await read(request, _STORY, params)
@@ -78,8 +79,26 @@ class TaskPage(Handlers):
             did=request.fields.get("did"),
             bulk_change=self._changes.find(request, request.fields.get("change")),
             this=path_of("admin", "tasks", task.task_id),
+            **await self._messages(request),
             **await self._relatives(request, ref),
         )
+
+    async def _messages(self, request: PageRequest) -> dict[str, Any]:
+        """Return the template variables for a page of the task's messages, by default the newest."""
+        read, task_id = self._actions.read, request.task_id()
+        try:
+            mail = await read(request, "task_messages", models.ListTaskMessages(task_id, limit=0))
+        except (Forbidden, NotFound):  # they moved to a successor in a queue that this key cannot read
+            return {"mail": None}
+        last = min(query_number(request.fields, "messages") or mail.last, mail.last)
+        earlier = max(0, last - MESSAGES_PER_PAGE_MAX)
+        page = models.ListTaskMessages(task_id, earlier, last - earlier)
+        return {
+            "mail": await read(request, "task_messages", page) if last else None,
+            "earlier_messages": earlier,
+            "default_mailbox": DEFAULT_MAILBOX,
+            "stop_mailbox": STOP_MAILBOX,
+        }
 
     async def _relatives(self, request: PageRequest, ref: TaskRef) -> dict[str, Any]:
         """Return the template variables for the task's workflow, dependencies, subtasks and dependents."""

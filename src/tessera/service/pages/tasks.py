@@ -84,7 +84,7 @@ class Tasks(Handlers):
             if not scans:
                 found, scans = await self._find(request, params, scans_max)
             stopped = is_short(found, params.limit)
-            if filters.keys() <= {"queue", "state"}:
+            if filters.keys() <= {"queue", "state", "as_shown"}:
                 counts = await self._counts(request, filters.get("queue"))
                 count = counts[params.state] if params.state else sum(counts.values())
                 total = models.TaskCount(count=count, looked=count, next=None)
@@ -95,7 +95,8 @@ class Tasks(Handlers):
                 # All matches fit on this page, so they need no separate count.
                 total = models.TaskCount(count=len(found.tasks), looked=found.looked, next=None)
                 if params.state is None:
-                    counts = {name: sum(task.state == name for task in found.tasks) for name in STATES}
+                    shown = ["waiting" if task.wait_reason else task.state for task in found.tasks]
+                    counts = {name: shown.count(name) for name in STATES}
             else:
                 total = await self._count(request, filters, scans)
             changeable = await self._changeable(request, filters, total, scans_max if goes_further else scans)
@@ -166,7 +167,7 @@ class Tasks(Handlers):
         health: models.Health = await self._actions.read(request, "health", Nothing())
         return totals_by_state(
             {
-                name: counts
+                name: counts.as_shown()
                 for name, counts in health.queues.items()
                 if queue in (None, name) and grants.sees_queue(request.caller, name)
             }
@@ -246,6 +247,8 @@ class Tasks(Handlers):
     def _filters(self, given: dict[str, str]) -> dict[str, str]:
         """Convert the page's query parameters to the fields of a task filter."""
         filters: dict[str, str] = {name: given[name] for name in _FILTERS if name in given}
+        if "state" in given:
+            filters["as_shown"] = "true"
         begins = [since(given.get("within"), self._actions.runtime.now_us()), given.get("since")]
         if any(begins):
             filters["since"] = max(filter(None, begins), key=_instant)

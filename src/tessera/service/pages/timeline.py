@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from tessera.core.limits import SECOND_US
+from tessera.core.step_endings import interruption
 from tessera.service.pages.templates_rendering import path_of, plural
 from tessera.service.pages.time_axis import TimeAxis, span
 from tessera.triage.causes import error_summary
@@ -29,7 +30,11 @@ _NUMBER: Final = re.compile(r"\d+")
 _WAITS: Final = {
     "queued": ("Queued", "ready"),
     "backoff": ("Backoff", "ready"),
-    "sleep": ("Sleeping", "waiting"),
+    "delay": ("Waiting", "waiting"),
+    "timer": ("Sleeping", "waiting"),
+    "messages": ("Waiting for a message", "waiting"),
+    "budget": ("Waiting for budget", "waiting"),
+    "limit": ("Waiting for a limit", "waiting"),
     "input": ("Needs you", "parked"),
     "children": ("Waiting for subtasks", "waiting"),
     "dependencies": ("Waiting for dependencies", "waiting"),
@@ -53,7 +58,7 @@ _LEGEND: Final = {
     ("leased", False): "Working",
     ("done", False): "Succeeded",
     ("dead", False): "Failed",
-    ("cancelled", False): "Cancelled or inherited",
+    ("cancelled", False): "Stopped, cancelled or inherited",
     ("ready", True): "Queued",
     ("waiting", True): "Waiting",
     ("parked", True): "Needs you",
@@ -214,10 +219,10 @@ def step_row(task_id: str, step: StepOutline, depth: int = 0) -> Row:
         [_step_bar(step)],
         step.duration_seconds or 0,
         *_cost([step]),
-        note="inherited" if step.is_inherited else "",
-        error=step.error or "",
+        note="inherited" if step.is_inherited else interruption(step.detail_start),
+        error=(step.error or "") if step.state == "dead" else "",
         href=path_of("admin", "tasks", task_id, "steps", str(step.number)),
-        state="done" if step.error is None else "dead",
+        state=step.state,
         depth=depth,
     )
 
@@ -257,7 +262,7 @@ def _phase_row(phases: Sequence[Phase], history: History, attempt_label: str) ->
         [history.costs[token] for phase in phases for token in phase.tokens if token in history.costs]
     )
     label = _WAITS[first.kind][0] if is_wait else attempt_label
-    if first.kind == "sleep" and not any(step.kind == "sleep" for step in history.steps):
+    if first.kind == "delay" and not history.steps:
         label = "Delayed"
     note = "" if is_wait else f"{_ENDS.get(first.ended_by, _ENDS[''])[0]} · {first.worker}"
     note = plural(len(phases), "time") if phases[1:] else note
@@ -271,7 +276,7 @@ def _cost(parts: Sequence[Member | StepOutline | LeaseCostRow]) -> tuple[float, 
 
 def _step_bar(step: StepOutline) -> Bar:
     start = step.recorded_at - round((step.duration_seconds or 0) * SECOND_US)
-    state = "dead" if step.error is not None else "cancelled" if step.is_inherited else "done"
+    state = "cancelled" if step.is_inherited and step.state == "done" else step.state
     return Bar(start, step.recorded_at, state)
 
 
@@ -293,7 +298,7 @@ def _step_rows(task_id: str, steps: Sequence[StepOutline]) -> list[Row]:
         if len(alike) == 1:
             rows.append(step_row(task_id, alike[0], 1))
             continue
-        failed = [step for step in alike if step.error is not None]
+        failed = [step for step in alike if step.state == "dead"]
         seconds = sum(step.duration_seconds or 0 for step in alike)
         notes = [plural(len(alike), "step"), f"{span(seconds / len(alike))} on average"]
         notes += [f"{len(failed):,} failed"] * bool(failed) + ["inherited"] * alike[0].is_inherited

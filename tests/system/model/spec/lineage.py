@@ -168,7 +168,7 @@ def _successor(model: Model, source: Task, task_id: str) -> Task:
     task.messages, source.messages = source.messages, []
     task.suspended_in = None if source.suspended_in is None else -1
     if source.state == "cancelled":
-        task.not_before = None if source.awaited else source.not_before
+        task.not_before = None if source.suspended_in == source.attempts else source.not_before
         task.cancel_at = source.cancel_at if source.cancel_at and source.cancel_at > model.now else None
     if source.unique:
         model.reach(

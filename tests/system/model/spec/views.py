@@ -46,6 +46,8 @@ def task_view(task: Task, now: int) -> Fields:
         delayed = task.not_before and task.not_before > now
         if delayed and task.awaited:
             view["wait_reason"] = "budget" if BUDGET in task.awaited else "messages"
+        elif delayed and task.suspended_in == task.attempts:
+            view["wait_reason"] = "timer"
         view.update(
             pending_children=task.pending_children,
             pending_deps=task.pending_deps,
