@@ -84,7 +84,7 @@ def test_both_engines_have_the_same_versions_and_columns(dsn: str) -> None:
     theirs = {
         name: [row[1] for row in file.execute(f"pragma table_info({name})")]
         for _, name, kind, *_ in list(file.execute("pragma table_list"))
-        if kind == "table" and not name.startswith("sqlite_")
+        if kind in ("table", "view") and not name.startswith("sqlite_")
     }
 
     assert short == [("count_slots", "slot"), ("tasks", "priority")]

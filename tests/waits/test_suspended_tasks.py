@@ -1,8 +1,12 @@
 """Counts, filters and rows agree on which ready tasks are shown as waiting."""
 
+from contextlib import closing
+
 import pytest
 
 from tessera.errors import InvalidState
+from tessera.storage.sqlite import migrate
+from tests.support.raw_sql import open_sqlite
 
 FOR_MESSAGE = {"mailboxes": [{"name": "inbox"}]}
 
@@ -71,3 +75,27 @@ def test_a_requeued_task_is_ready_until_it_is_suspended_again(family, waits):
     family.lease = family.claim("chat")
     family.update(suspend=True, **waits)
     assert len(waiting(family)) == 1
+
+
+def test_resume_names_the_budget_that_a_child_waits_for(family):
+    parent = suspend(family, "costly", children=family.children(g="a"), groups=["g"])
+    family.lease = family.claim("a")
+    family.update(suspend=True, await_budget=True)
+    with pytest.raises(InvalidState, match="waits for its budget"):
+        family.store.resume(parent, "allow")
+
+
+def test_an_upgrade_marks_the_messages_in_the_history_as_received(store, tmp_path):
+    task_id = store.enqueue(queue="q", kind="k", brief={})
+    for text in ("read", "unread"):
+        store.send_message(task_id, text)
+    detail = {"type": "received", "mailbox": "default", "number": 1}
+    store.record_steps(
+        task_id, store.claim("q", "w").fencing_token, [{"key": "a", "name": "receive", "detail": detail}]
+    )
+    (script,) = (text for version, _, text in migrate.migrations() if version == 36)
+    with closing(open_sqlite(tmp_path / "store.db")) as file:
+        file.execute(
+            "update task_messages set is_received = 0;" + script[script.index("update task_messages") :]
+        )
+    assert [each.is_received for each in store.task_messages(task_id).messages] == [True, False]

@@ -9,6 +9,7 @@ from tessera.core.errors import InvalidState
 from tessera.core.limits import INPUT_BYTES_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, INPUT, STATES, WAITING
+from tessera.limits import budgets
 from tessera.queue import input_schema, stored_questions, tasks
 from tessera.queue.models import Resume, TaskView
 from tessera.queue.rows import TaskRow
@@ -81,7 +82,8 @@ def require_parked(tx: Transaction, task: TaskRow) -> None:
     if task.state == WAITING and task.wait_reason == INPUT and not suspensions.suspended(tx, [task.serial]):
         return
     reason = reasons.wait_reasons(tx, [task]).get(task.serial)
-    if reason == "budget":
+    budget = budgets.of_task(tx, task) if reason == "children" else None
+    if reason == "budget" or (budget and budget.to_model().question_id):
         raise InvalidState(
             "the task waits for its budget, which `resume` cannot raise: find the budget's question with "
             "`tessera questions list --open`, and run `tessera questions answer QUESTION allow`"

@@ -42,7 +42,6 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
     rows: list[JobCost] = tx.all(
         "labelled_job_costs" if labels else "latest_job_costs",
         labels=json_text(labels),
-        before=INTEGER_MAX,
         since=since,
         until=until,
         queues=queues,

@@ -150,9 +150,9 @@ select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coale
   t.labels
 from jobs j cross join tasks t on t.serial = j.serial cross join queues q on q.queue = t.queue
   left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token
-where j.job < :before and j.created_at >= :since and j.created_at < :until
+where j.created_at >= :since and j.created_at < :until
   and (:queues is null or t.queue in (select value from json_each(:queues)))
-order by j.job desc limit :limit;
+order by j.created_at desc, j.job desc limit :limit;
 
 -- name: costs_of_removed
 -- row: DailyCost
@@ -327,7 +327,7 @@ with recursive spent (serial, cost_usd, unpriced) as (
     select j.serial, j.cost_usd from jobs j cross join tasks t on t.serial = j.serial
     where j.created_at >= :since and j.created_at < :until
       and (:queues is null or t.queue in (select value from json_each(:queues)))
-    order by j.job desc limit :jobs) newest
+    order by j.created_at desc, j.job desc limit :jobs) newest
   group by serial
 ), line (spender, serial, cost_usd, unpriced) as (
   select serial, serial, cost_usd, unpriced from spent

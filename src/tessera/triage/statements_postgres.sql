@@ -113,9 +113,9 @@ select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coale
 from jobs j join lateral (select queue, labels from tasks where serial = j.serial limit 1) t on true
   join queues q on q.queue = t.queue
   left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token
-where j.job < :before and j.created_at >= :since and j.created_at < :until
+where j.created_at >= :since and j.created_at < :until
   and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
-order by j.job desc limit :limit;
+order by j.created_at desc, j.job desc limit :limit;
 
 -- name: alerted_with_cause
 -- row: Scalar
@@ -262,7 +262,7 @@ with recursive spent (serial, cost_usd, unpriced) as (
     select j.serial, j.cost_usd from jobs j join lateral (select * from tasks where serial = j.serial offset 0) t on true
     where j.created_at >= :since and j.created_at < :until
       and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
-    order by j.job desc limit :jobs) newest
+    order by j.created_at desc, j.job desc limit :jobs) newest
   group by serial
 ), line (spender, serial, cost_usd, unpriced) as (
   select serial, serial, cost_usd, unpriced from spent

@@ -7,6 +7,9 @@ select t.serial, t.queue, t.lane, t.due from tasks t
 where t.state = 0 and t.due is not null and t.attempts > t.failures
   and t.attempts = (select w.suspended_attempt from task_waits w where w.serial = t.serial);
 
+-- For the costs of a period.
+create index jobs_by_time on jobs (created_at, job);
+
 -- Earlier versions marked a message as received only when its task asked for the next one.
 update task_messages set is_received = 1 where is_received = 0 and exists (
   select 1 from steps s where s.serial = task_messages.serial and s.name = 'receive'
