@@ -73,3 +73,11 @@ def test_a_budget_applies_to_each_tenant_while_it_is_declared(pipeline):
 
     pipeline.deploy(flow)
     assert (pipeline.run().state, pipeline.store.budgets().rules) == ("done", [])
+
+
+def test_scheduled_tasks_have_the_labels_of_their_template(pipeline):
+    store = pipeline.store
+    store.define_queue("q")
+    store.define_schedule("s", every_seconds=60, task=dict(queue="q", kind="k", brief={}, labels=ACME))
+    store.run_schedule("s")
+    assert store.count_tasks(labels=ACME) == 1

@@ -193,3 +193,15 @@ def test_labels_and_budgets_survive_a_restore(store: tessera.Tessera, world: Wor
     tessera.restore(tmp_path / "backup.db", path, runtime=world.runtime())
     with tessera.open(path, runtime=world.runtime()) as restored:
         assert_continues(family, restored)
+
+
+def test_tenants_take_turns_at_a_limit(family: Family) -> None:
+    def ask(lease) -> bool:
+        limit = dict(uses=[family.queue], permit=lease.task_id, join_line=True)
+        return family.store.start_step(lease.task_id, lease.fencing_token, **limit).may_start
+
+    family.store.define_shared_limit(family.queue, at_once=1)
+    leases = [lease_for(family, value) for value in "aaaaab"]
+    assert sum(map(ask, leases)) == 1
+    family.store.define_shared_limit(family.queue, at_once=4)
+    assert [ask(lease) for lease in leases[3:]] == [False, False, True]

@@ -182,7 +182,6 @@ def move_all(
     assert event in states.TASK[old_state, new_state], event
     begins, ends = new_state == LEASED, old_state == LEASED
     tx.save_all("save_task", after)
-    label_index.save(tx, after)
     if begins:
         tx.save_all("insert_lease", after)
     elif ends:
@@ -191,10 +190,12 @@ def move_all(
         reservations.withdraw(tx, before)
     event_data = json_text(data) if data else None
     moved: dict[int, int] = {}
+    has_labels = False
     for old, new, key_id in zip(before, after, key_ids, strict=True):
         assert old.state == old_state, event
         assert new.state == new_state, event
         moved[new.queue] = moved.get(new.queue, 0) + 1
+        has_labels |= new.labels is not None
         due = new.expires_at if begins else next_due(new)
         if due is not None:
             tx.alarm(new.queue, due)
@@ -202,6 +203,8 @@ def move_all(
             event_log.note(tx, event, new, key_id, json_text(data | {"not_before": rfc3339(old.not_before)}))
         else:
             event_log.note(tx, event, old if ends else new, key_id, event_data)
+    if has_labels:
+        label_index.save(tx, after)
     if new_state == READY:
         task_groups.ready(tx, [task for task in after if task.due is None])
     if ends:
