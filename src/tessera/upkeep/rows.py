@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 from tessera.core.rows import Row
-from tessera.records.rows import RecordRow
+from tessera.files.rows import ObjectRow
+from tessera.limits.rows import BudgetRow
+from tessera.queue.rows import InputRow, StoredResultRow
+from tessera.records.rows import RecordHeadRow, RecordRow
 from tessera.steps.rows import StepBlobRow, StepRow
+from tessera.transcripts.rows import TranscriptRow
+from tessera.waits.rows import ListedMessage
 
 
 class ProblemRow(Row, frozen=True):
@@ -112,29 +117,18 @@ class BlobSizes(Row, frozen=True):
     steps: int
 
 
-class ExportedResult(Row, frozen=True):
+class ExportedResult(StoredResultRow, frozen=True):
     """A result of a task."""
 
     serial: int
-    idempotency_key: str
-    fencing_token: int
-    worker: str
-    ok: int
-    output: bytes
-    error: bytes | None
-    sha256: str
-    submitted_at: int
     state: int
 
 
-class ExportedInput(Row, frozen=True):
+class ExportedInput(InputRow, frozen=True):
     """The human input that resumed a parked (waiting) task."""
 
     serial: int
-    park: int
-    input: str
     key_id: str | None
-    resumed_at: int
 
 
 class ExportedQuestion(Row, frozen=True):
@@ -185,22 +179,6 @@ class ExportedNote(Row, frozen=True):
     created_at: int
     kind: str | None
     subject: str | None
-
-
-class ExportedJob(Row, frozen=True):
-    """The record of an LLM call that a task made, with its token usage and cost."""
-
-    serial: int
-    job_id: str
-    fencing_token: int
-    key_id: str | None
-    model: str
-    status: str
-    usage: str
-    cost_usd: float | None
-    created_at: int
-    updated_at: int
-    worker: str | None
 
 
 class ExportedRecord(RecordRow, frozen=True):
@@ -343,12 +321,9 @@ class StoredPart(Row, frozen=True):
     detail: str
 
 
-class StoredVersion(Row, frozen=True):
+class StoredVersion(RecordHeadRow, frozen=True):
     """The metadata of a stored record version, without its value."""
 
-    store: str
-    key: str
-    version: int
     created_at: int
     size: int
 
@@ -380,16 +355,11 @@ class ExportedItem(Row, frozen=True):
     is_last: int
 
 
-class ExportedObject(Row, frozen=True):
+class ExportedObject(ObjectRow, frozen=True):
     """A version of an object, with the name of its bucket."""
 
     bucket: int
     name: str
-    key: str
-    version: int
-    sha256: str
-    content_type: str
-    created_at: int
 
 
 class StoredItem(Row, frozen=True):
@@ -400,21 +370,10 @@ class StoredItem(Row, frozen=True):
     size: int
 
 
-class ExportedTranscriptEntry(Row, frozen=True):
+class ExportedTranscriptEntry(TranscriptRow, frozen=True):
     """An entry of a transcript, with its task's id."""
 
-    serial: int
     task_id: str
-    position: int
-    size: int
-    attempt: int
-    number: int
-    used: int
-    at: int
-    exit_code: int | None
-    kind: str
-    label: str
-    text: str
 
 
 class StoredTranscriptEnd(Row, frozen=True):
@@ -446,33 +405,20 @@ class StoredStep(Row, frozen=True):
     sha256: str
 
 
-class ExportedMessage(Row, frozen=True):
+class ExportedMessage(ListedMessage, frozen=True):
     """A message of the task `serial`."""
 
     serial: int
     task_id: str
-    number: int
-    mailbox: str
     key: str
-    sent_at: int
-    is_received: int
-    value: str
 
 
-class ExportedBudget(Row, frozen=True):
+class ExportedBudget(BudgetRow, frozen=True):
     """The budget that the task `serial` counts against. `number` is always 1."""
 
     serial: int
     task_id: str
     number: int
-    budget: str
-    usd: float | None
-    tokens: int | None
-    allowed_usd: float | None
-    allowed_tokens: int | None
-    spent_usd: float
-    spent_tokens: int
-    question_id: str | None
 
 
 class ExportedStepInput(Row, frozen=True):

@@ -430,14 +430,14 @@ from nouns n where n.noun not in (select rowid from nouns_words);
 -- row: ExportedResult
 -- The results of the given tasks (a JSON array of serials), in order. Text is returned as bytes, because it
 -- may be damaged.
-select r.serial, r.idempotency_key, r.fencing_token, r.worker, r.ok, cast(r.output as blob) as output,
-  cast(r.error as blob) as error, r.sha256, r.submitted_at, r.state
+select r.result, r.idempotency_key, r.fencing_token, r.worker, r.ok, cast(r.output as blob) as output,
+  cast(r.error as blob) as error, r.sha256, r.submitted_at, r.serial, r.state
 from json_each(:serials) j cross join results r on r.serial = j.value order by r.serial, r.result;
 
 -- name: exported_inputs
 -- row: ExportedInput
 -- The inputs that resumed the given tasks (a JSON array of serials).
-select i.serial, i.park, i.input, i.key_id, i.resumed_at
+select i.park, i.input, i.resumed_at, i.serial, i.key_id
 from json_each(:serials) j cross join task_inputs i on i.serial = j.value order by i.serial, i.park;
 
 -- name: exported_questions
@@ -467,11 +467,12 @@ select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.creat
 from json_each(:serials) j cross join notes n on n.serial = j.value order by n.serial, n.note;
 
 -- name: exported_jobs
--- row: ExportedJob
+-- row: JobRow
 -- The model jobs of the given tasks (a JSON array of serials).
-select m.serial, m.job_id, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at, m.updated_at,
-  m.worker
-from json_each(:serials) j cross join jobs m on m.serial = j.value order by m.serial, m.job;
+select m.job, m.job_id, m.serial, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at,
+  m.updated_at, m.worker, t.task_id, t.queue
+from json_each(:serials) j cross join jobs m on m.serial = j.value
+  cross join tasks t on t.serial = m.serial order by m.serial, m.job;
 
 -- name: exported_queue_notes
 -- row: ExportedNote
@@ -755,7 +756,7 @@ where (i.feed, i.cursor) > (:feed, :cursor) order by i.feed, i.cursor limit :lim
 -- name: exported_objects
 -- row: ExportedObject
 -- A page of all versions of all objects.
-select o.bucket, b.name, o.key, o.version, o.sha256, o.content_type, o.created_at
+select o.key, o.version, o.sha256, o.size, o.content_type, o.created_at, o.bucket, b.name
 from objects o cross join buckets b on b.bucket = o.bucket
 where (o.bucket, o.key, o.version) > (:bucket, :key, :version) order by o.bucket, o.key, o.version limit :limit;
 
@@ -791,7 +792,7 @@ update buckets set objects = objects + :objects, bytes = bytes + :bytes where na
 -- name: exported_transcripts
 -- row: ExportedTranscriptEntry
 -- A page of the transcript entries of the given queues (a JSON array of numbers).
-select x.serial, t.task_id, x.position, x.size, x.attempt, x.number, x.used, x.at, x.exit_code, x.kind, x.label, x.text
+select x.serial, x.position, x.size, x.attempt, x.number, x.used, x.at, x.exit_code, x.kind, x.label, x.text, t.task_id
 from transcripts x cross join tasks t on t.serial = x.serial
 where (x.serial, x.position) > (:serial, :position) and t.queue in (select value from json_each(:queues))
 order by x.serial, x.position limit :limit;
@@ -902,7 +903,7 @@ on conflict (serial, origin) do nothing;
 -- name: exported_messages
 -- row: ExportedMessage
 -- A page of the messages of the tasks in the given queues (a JSON array of numbers).
-select m.serial, t.task_id, m.number, m.mailbox, m.key, m.sent_at, m.is_received, m.value
+select m.number, m.mailbox, m.sent_at, m.value, m.is_received, m.serial, t.task_id, m.key
 from task_messages m cross join tasks t on t.serial = m.serial
 where (m.serial, m.number) > (:serial, :number) and t.queue in (select value from json_each(:queues))
 order by m.serial, m.number limit :limit;
@@ -910,8 +911,7 @@ order by m.serial, m.number limit :limit;
 -- name: exported_budgets
 -- row: ExportedBudget
 -- A page of the tasks with a budget in the given queues (a JSON array of numbers).
-select t.serial, t.task_id, 1 as number, b.budget, b.usd, b.tokens, b.allowed_usd, b.allowed_tokens,
-  b.spent_usd, b.spent_tokens, b.question_id from tasks t cross join budgets b on b.budget = t.budget
+select b.*, t.serial, t.task_id, 1 as number from tasks t cross join budgets b on b.budget = t.budget
 where (t.serial, 1) > (:serial, :number) and t.serial >= :serial and t.queue in (select value from json_each(:queues))
   and exists (select 1 from budgets)
 order by t.serial limit :limit;

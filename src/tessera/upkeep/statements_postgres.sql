@@ -255,16 +255,16 @@ where r.has_own_key = 1 and not exists (select 1 from removed_keys k where k.lea
 -- row: ExportedResult
 -- The results of the given tasks (a JSON array of serials), in order. Text is returned as bytes, because it
 -- may be damaged.
-select r.serial, r.idempotency_key, r.fencing_token, r.worker, r.ok, convert_to(r.output, 'UTF8') as output,
+select r.result, r.idempotency_key, r.fencing_token, r.worker, r.ok, convert_to(r.output, 'UTF8') as output,
   case when r.error ~ ('^' || chr(64976) || '\\x([0-9a-f]{2})+$') then decode(substr(r.error, 4), 'hex')
-  else convert_to(r.error, 'UTF8') end as error, r.sha256, r.submitted_at, r.state
+  else convert_to(r.error, 'UTF8') end as error, r.sha256, r.submitted_at, r.serial, r.state
 from json_array_elements_text(cast(:serials as json)) j (value)
   join results r on r.serial = j.value::bigint order by r.serial, r.result;
 
 -- name: exported_inputs
 -- row: ExportedInput
 -- The inputs that resumed the given tasks (a JSON array of serials).
-select i.serial, i.park, i.input, i.key_id, i.resumed_at
+select i.park, i.input, i.resumed_at, i.serial, i.key_id
 from json_array_elements_text(cast(:serials as json)) j (value) join task_inputs i on i.serial = j.value::bigint order by i.serial, i.park;
 
 -- name: exported_questions
@@ -294,11 +294,12 @@ select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.creat
 from json_array_elements_text(cast(:serials as json)) j (value) join notes n on n.serial = j.value::bigint order by n.serial, n.note;
 
 -- name: exported_jobs
--- row: ExportedJob
+-- row: JobRow
 -- The model jobs of the given tasks (a JSON array of serials).
-select m.serial, m.job_id, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at, m.updated_at,
-  m.worker
-from json_array_elements_text(cast(:serials as json)) j (value) join jobs m on m.serial = j.value::bigint order by m.serial, m.job;
+select m.job, m.job_id, m.serial, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at,
+  m.updated_at, m.worker, t.task_id, t.queue
+from json_array_elements_text(cast(:serials as json)) j (value) join jobs m on m.serial = j.value::bigint
+  join tasks t on t.serial = m.serial order by m.serial, m.job;
 
 -- name: exported_queue_notes
 -- row: ExportedNote
@@ -483,7 +484,7 @@ order by i.cursor;
 -- name: exported_transcripts
 -- row: ExportedTranscriptEntry
 -- A page of the transcript entries of the given queues (a JSON array of numbers).
-select x.serial, t.task_id, x.position, x.size, x.attempt, x.number, x.used, x.at, x.exit_code, x.kind, x.label, x.text
+select x.serial, x.position, x.size, x.attempt, x.number, x.used, x.at, x.exit_code, x.kind, x.label, x.text, t.task_id
 from transcripts x join tasks t on t.serial = x.serial
 where (x.serial, x.position) > (:serial, :position)
   and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
@@ -546,7 +547,7 @@ on conflict (serial, origin) do nothing;
 -- name: exported_messages
 -- row: ExportedMessage
 -- A page of the messages of the tasks in the given queues (a JSON array of numbers).
-select m.serial, t.task_id, m.number, m.mailbox, m.key, m.sent_at, m.is_received, m.value
+select m.number, m.mailbox, m.sent_at, m.value, m.is_received, m.serial, t.task_id, m.key
 from task_messages m join lateral (select task_id, queue from tasks where serial = m.serial offset 0) t on true
 where (m.serial, m.number) > (:serial, :number) and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 order by m.serial, m.number limit :limit;
@@ -554,8 +555,7 @@ order by m.serial, m.number limit :limit;
 -- name: exported_budgets
 -- row: ExportedBudget
 -- A page of the tasks with a budget in the given queues (a JSON array of numbers).
-select t.serial, t.task_id, 1 as number, b.budget, b.usd, b.tokens, b.allowed_usd, b.allowed_tokens,
-  b.spent_usd, b.spent_tokens, b.question_id
+select b.*, t.serial, t.task_id, 1 as number
 from tasks t join lateral (select * from budgets where budget = t.budget offset 0) b on true
 where (t.serial, 1) > (:serial, :number::bigint) and t.serial >= :serial and t.budget is not null
   and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint) and exists (select 1 from budgets)

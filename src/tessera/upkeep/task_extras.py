@@ -24,7 +24,9 @@ _ENTRIES: Final[dict[str, Callable[..., Entry]]] = {
     "exported_messages": lambda value, sent_at, is_received, **fields: MessageEntry(
         value=raw(value), sent_at=rfc3339(sent_at), is_received=bool(is_received), **fields
     ),
-    "exported_budgets": lambda number, **fields: BudgetEntry(**fields),
+    "exported_budgets": lambda **fields: BudgetEntry(
+        *(fields[name] for name in BudgetEntry.__struct_fields__)
+    ),
     "exported_step_inputs": lambda number, **fields: StepInputEntry(**fields),
 }
 
