@@ -51,7 +51,7 @@ def test_a_batch_with_dead_and_waiting_children(cli, store, monkeypatch):
     assert "ValueError: the first line" in cli("steps", dead).stdout
     assert '{"approve": true|false, "amount": …}' in cli("status").stdout
     assert f"Retry the dead children: tessera retry {dead}\n" in cli("retry", "parent", code=1).stderr
-    assert "1 dead, 1 ready, 1 waiting. List them: tessera tasks children" in cli("logs", "parent").stderr
+    assert "2 waiting, 1 dead. List them: tessera tasks children" in cli("logs", "parent").stderr
     assert dead in cli("tasks", "children", "parent").stdout
     resumed = cli("resume", asking, '{"approve": true}').stdout
     assert resumed == f"{asking}: ready. Follow it: tessera logs {asking} --follow\n"

@@ -81,6 +81,7 @@ def test_resume_names_the_budget_that_a_child_waits_for(family):
     parent = suspend(family, "costly", children=family.children(g="a"), groups=["g"])
     family.lease = family.claim("a")
     family.update(suspend=True, await_budget=True)
+    assert family.store.child_results(parent).suspended == {family.id: "budget"}
     with pytest.raises(InvalidState, match="waits for its budget"):
         family.store.resume(parent, "allow")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from itertools import accumulate
 
-from msgspec import Raw
+from msgspec import UNSET, Raw
 
 from tessera.access import grants
 from tessera.access.grants import Caller
@@ -19,6 +19,7 @@ from tessera.queue import stored_results, tasks
 from tessera.queue.models import ChildResult, ChildResults, ListChildResults
 from tessera.queue.rows import ChildRow, ChildText, ListedTask, TaskRow
 from tessera.storage.port import Transaction
+from tessera.waits.reasons import of_suspended
 
 
 def child_results(
@@ -38,7 +39,14 @@ def child_results(
     lineages = Lineages(tx, (row.serial for row in originals))
     current = {row.task_id: lineages.current(row.serial) for row in originals[: request.limit]}
     page = page_of(tx, caller, parent, current)
-    return ChildResults(page, cursor=originals[len(page) - 1].serial, more=len(page) < len(originals))
+    ready = {current[child.original_id]: child.task_id for child in page if child.state == "ready"}
+    suspended = {ready[serial]: reason for serial, reason in of_suspended(tx, ready).items()}
+    return ChildResults(
+        page,
+        cursor=originals[len(page) - 1].serial,
+        more=len(page) < len(originals),
+        suspended=suspended or UNSET,
+    )
 
 
 def page_of(

@@ -73,13 +73,6 @@ class Checked(Struct, frozen=True):
     intact: bool
 
 
-class Holder(Struct, frozen=True):
-    """The API key that claimed a running task, and the hard deadline of the task's lease."""
-
-    key_id: str | None
-    hard_expires_at: str | None
-
-
 class TaskPage(Struct, frozen=True):
     """The data for a task's detail page.
 
@@ -88,7 +81,7 @@ class TaskPage(Struct, frozen=True):
     """
 
     view: TaskView
-    holder: Holder | None
+    hard_expires_at: str | None  # of the lease, if the task has one
     inputs: list[InputRow]
     results: list[Checked]
     earlier: int
@@ -179,7 +172,7 @@ def story(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskPageRe
     events, after = _task_events(tx, runtime, caller, task, request.since)
     return TaskPage(
         view=view,
-        holder=None if view.worker is None else Holder(task.key_id, rfc3339_or_none(task.hard_expires_at)),
+        hard_expires_at=rfc3339_or_none(task.hard_expires_at),
         inputs=tx.all("inputs_of", serial=task.serial)[-RESULTS_SHOWN_MAX:],
         results=[Checked(result, _is_intact(result)) for result in results[-RESULTS_SHOWN_MAX:]],
         earlier=max(0, len(results) - RESULTS_SHOWN_MAX),

@@ -1003,6 +1003,8 @@ class ChildResults(Answer, frozen=True):
     """The value of `after` for the next page."""
     more: bool
     """True if another page follows."""
+    suspended: dict[str, str] | UnsetType = UNSET
+    """The `wait_reason` of each `ready` child that has one, by task id. Absent if there are none."""
 
 
 class Park(Model, frozen=True):

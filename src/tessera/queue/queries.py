@@ -133,7 +133,7 @@ def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts
     With `recount`, also count the task rows in the same snapshot, and compare the result with the stored
     counts.
     """
-    visible = _names(tx, caller)
+    visible = {queue.name for queue in task_rows.visible_queues(tx, caller)}
     stored, as_of = _by_queue(tx.all("counts"), visible), rfc3339(tx.now)
     if not request.recount:
         return Counts(as_of=as_of, queues=stored)
@@ -194,10 +194,6 @@ def events(tx: Transaction, runtime: Runtime, caller: Caller, request: ListEvent
     return Events(
         events=[event(row) for row in tx.all("events_after", after=request.after, limit=request.limit)]
     )
-
-
-def _names(tx: Transaction, caller: Caller) -> set[str]:
-    return {queue.name for queue in task_rows.visible_queues(tx, caller)}
 
 
 def _by_queue(rows: list[CountsRow], visible: set[str]) -> dict[str, QueueCounts]:

@@ -190,15 +190,11 @@ class TaskScan:
         return {row.serial for row in remaining}
 
     def _fits(self, row: TaskRow) -> bool:
-        if self._since is not None and row.updated_at < self._since:
-            return False
-        if self._until is not None and row.updated_at > self._until:
-            return False
-        if self._request.min_priority is not None and row.priority < self._request.min_priority:
-            return False
-        if self._request.max_priority is not None and row.priority > self._request.max_priority:
-            return False
-        return self._error is None or self._error in (row.last_error or "").casefold()
+        return (
+            _between(row.updated_at, self._since, self._until)
+            and _between(row.priority, self._request.min_priority, self._request.max_priority)
+            and (self._error is None or self._error in (row.last_error or "").casefold())
+        )
 
     def _with_cause(self, rows: list[TaskRow], cause: str) -> list[TaskRow]:
         """Return the dead tasks in `rows` whose error has the fingerprint `cause`.
@@ -255,6 +251,10 @@ def _runs(tx: Transaction, rows: Sequence[TaskRow]) -> list[TaskRow]:
     lineages = Lineages(tx, (row.serial for row in rows if row.state in FAILED or row.requeued_from))
     current = (row for row in rows if lineages.current(row.serial) == row.serial)
     return [row for row in current if not lineages.original_id(row).startswith(CLEANUP_PREFIX)]
+
+
+def _between(value: int, low: int | None, high: int | None) -> bool:
+    return (low is None or value >= low) and (high is None or value <= high)
 
 
 def _dismissed(row: TaskRow) -> bool:

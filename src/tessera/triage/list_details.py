@@ -22,16 +22,6 @@ _STRING: Final = re.compile(r'"((?:[^"\\]|\\.)*)"(:?)')
 _PARSED_CHARS_MAX: Final = 20_000  # a match beyond these is shown in its JSON text
 
 
-class AskDetails(Struct, frozen=True):
-    """A request for extra details about search results: each task's cost and a text excerpt.
-
-    `words_by_task` maps each task id to the search words that its excerpt should show. Access is not checked
-    again, so pass only tasks that the caller's own search returned.
-    """
-
-    words_by_task: dict[str, list[str]]
-
-
 class Details(Struct, frozen=True):
     """Extra details for one task in a list: its total cost, and an excerpt that matches the search.
 
@@ -46,11 +36,15 @@ class Details(Struct, frozen=True):
 
 
 def list_details(
-    tx: Transaction, runtime: Runtime, caller: Caller, request: AskDetails
+    tx: Transaction, runtime: Runtime, caller: Caller, words_by_task: dict[str, list[str]]
 ) -> dict[str, Details]:
-    """Return the details of each task, keyed by its id."""
-    rows: list[TaskExtras] = tx.all("extras_of_tasks", task_ids=json_text(list(request.words_by_task)))
-    texts = _texts(tx, caller, [row for row in rows if request.words_by_task[row.task_id]])
+    """Return the details of each task, keyed by its id.
+
+    `words_by_task` maps each task id to the search words that its excerpt should show. Access is not checked
+    again, so pass only tasks that the caller's own search returned.
+    """
+    rows: list[TaskExtras] = tx.all("extras_of_tasks", task_ids=json_text(list(words_by_task)))
+    texts = _texts(tx, caller, [row for row in rows if words_by_task[row.task_id]])
     lineages = Lineages(tx, (row.serial for row in rows))
     origins = json_text([lineages.origin(row.serial) for row in rows])
     found = tx.all("run_costs", serials=origins, queues=tasks.covered(tx, caller, None))
@@ -60,7 +54,7 @@ def list_details(
             costs.get(lineages.origin(row.serial)),
             row.parent_id is not None or row.children > 0,
             row.children,
-            *_excerpt(texts.get(row.serial, []), request.words_by_task[row.task_id]),
+            *_excerpt(texts.get(row.serial, []), words_by_task[row.task_id]),
         )
         for row in rows
     }

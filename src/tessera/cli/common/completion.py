@@ -32,7 +32,10 @@ def tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
         if page.next is None or any(task.task_id.startswith(prefix) for task in page.tasks):
             break
         page = store.find_tasks(limit=PAGE_MAX, after=page.next)
-    return [(task.task_id, f"{task.state}: {task.title}") for task in page.tasks]
+    return [
+        (task.task_id, f"{'waiting' if task.wait_reason else task.state}: {task.title}")
+        for task in page.tasks
+    ]
 
 
 def suggestions(

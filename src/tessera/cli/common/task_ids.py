@@ -59,7 +59,11 @@ def expand(store: Tessera, prefix: str) -> str:
     if len(tasks) == 1 and not (page.tasks and splits_number):
         click.echo(f"Using task {first}.", err=True)
         return first
-    lines = [f"  {task.task_id}  {task.state}  {visible(shortened(task.title, 40))}" for task in tasks]
+    lines = [
+        f"  {task.task_id}  {'waiting' if task.wait_reason else task.state}  "
+        f"{visible(shortened(task.title, 40))}"
+        for task in tasks
+    ]
     more = ["  and more"] if page.next else []
     which = "these start with it" if page.tasks else "these have it as their `id=` in a plan"
     raise NotFound("\n".join([f"no task has the id {prefix!r}; {which}:", *lines, *more]))

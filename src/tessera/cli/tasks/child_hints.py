@@ -28,7 +28,10 @@ def hint_at_children(store: Tessera, task_id: str) -> None:
         cursor, more = 0, bool(task.children)
         while more:
             page = store.child_results(task.task_id, cursor)
-            states.update(child.state for child in page.children)
+            states.update(
+                "waiting" if child.task_id in (page.suspended or ()) else child.state
+                for child in page.children
+            )
             dead += [child.task_id for child in page.children if child.state == "dead"]
             cursor, more = page.cursor, page.more
     except TesseraError:  # the command has already printed its result

@@ -326,7 +326,8 @@ def _mention_successor(store: Tessera, task: models.TaskView) -> None:
     with suppress(TesseraError):  # the successor may be in a queue that this key cannot read
         current = store.task(task.task_id, follow=True)
         if current.task_id != task.task_id:
-            note = f"{task.task_id} was requeued as {current.task_id}, which is {current.state}."
+            state = "waiting" if current.wait_reason else current.state
+            note = f"{task.task_id} was requeued as {current.task_id}, which is {state}."
             click.echo(f"{note} Add --follow to use that task.", err=True)
 
 

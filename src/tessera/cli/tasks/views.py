@@ -45,7 +45,7 @@ def _child_results(answer: models.ChildResults) -> Renderable:
         (
             child.task_id,
             child.kind,
-            child.state,
+            shown_state(child.state, (answer.suspended or {}).get(child.task_id)),
             shortened(child.error or "", ERROR_CHARS) or text_layout.short_or_none(child.output),
         )
         for child in answer.children

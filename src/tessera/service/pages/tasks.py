@@ -29,7 +29,7 @@ from tessera.service.pages.time_ranges import SPANS, since
 from tessera.service.responses import Response
 from tessera.triage.filters import parse_time
 from tessera.triage.full_pages import extended, is_short
-from tessera.triage.list_details import AskDetails, list_details, word_pattern
+from tessera.triage.list_details import list_details, word_pattern
 from tessera.triage.root_causes import GROUPS_MAX
 from tessera.triage.search import find_top_level
 from tessera.user_tasks.names import LANDING_QUEUE_SUFFIX, original_id
@@ -125,7 +125,7 @@ class Tasks(Handlers):
                 if task.queue in swarm_queues and original_id(task.task_id) != task.task_id
             },
             found=found,
-            details=await self._actions.read(request, _DETAILS, AskDetails(unseen)) if unseen else {},
+            details=await self._actions.read(request, _DETAILS, unseen) if unseen else {},
             searched=word_pattern(words),
             counts=counts,
             total=total,
