@@ -330,8 +330,8 @@ _ROWS: tuple[Row, ...] = (
         "/v1/tasks/{task_id}/transcript", _QUEUE, "logs", "GET",
     ),
     Row(
-        "transcripts.streams.append_streams", "AppendStreams", "StreamsAppended", "/v1/streams", _HOLDER,
-        "work", idempotent=True,
+        "transcripts.append_streams.append_streams", "AppendStreams", "StreamsAppended", "/v1/streams",
+        _HOLDER, "work", idempotent=True,
     ),
     Row(
         "transcripts.streams.stream", "ReadStream", "StreamPage", "/v1/tasks/{task_id}/stream", _QUEUE,

@@ -75,8 +75,8 @@ def test_a_stream_is_followed_to_its_end(cli, store, enqueue, monkeypatch):
         parts = [{"step": "s", "name": "reply", "chunks": each and json.dumps(each)} for each in chunks]
         store.append_streams([{"task_id": "t", "fencing_token": token, "key": key, "parts": parts}])
 
-    def finish_after_reading(self, *args):
-        page = read(self, *args)
+    def finish_after_reading(self, *args, **options):
+        page = read(self, *args, **options)
         monkeypatch.setattr(Tessera, "stream", read)
         emit("b", None, ["Hello", " you\x1b[2J", {"n": 1}, "Bye"])
         store.submit("t", token, None, "done")
@@ -93,6 +93,16 @@ def test_a_stream_is_followed_to_its_end(cli, store, enqueue, monkeypatch):
     assert [event["type"] for event in events] == ["chunk"] * 2 + ["reset"] + ["chunk"] * 4
     assert cli("stream", "t", "--after", events[-2]["id"]).stdout == "Bye\n"
     assert "Hello" not in cli("logs", "t").stdout
+
+
+def test_a_stream_names_children_and_ended_steps(cli, store, enqueue):
+    enqueue(task_id="t")
+    store.split("t", store.claim("q", "w").fencing_token, [{"brief": {}, "task_id": "c"}])
+    held = {"task_id": "c", "fencing_token": store.claim("q", "w").fencing_token}
+    store.append_streams([held | {"key": "k", "parts": [{"step": "s", "name": "say", "chunks": '["Hi"]'}]}])
+    store.record_steps(**held, steps=[{"key": "k", "name": "say", "stream_end": {"step": "s"}}])
+    store.cancel("t", "enough")
+    assert cli("stream", "t", "--children", "--compact", code=1).stdout == "[task c]\nHi\n[step say: done]\n"
 
 
 def test_the_stream_of_a_cancelled_task_fails(any_cli, store, enqueue):

@@ -116,6 +116,10 @@ def test_a_task_stream_resumes_resets_and_ends(service: RunningService) -> None:
             assert follower.fields() == {"event": "end", "data": '{"state":"done"}'}
             assert follower.fields() is None
 
+    with closing(StreamClient(service, path=path, accept="text/event-stream")) as browser:
+        assert browser.answer.headers["x-accel-buffering"] == "no"
+        *_, end = iter(browser.fields, None)
+    assert service.get(f"{path}?follow=true", headers={"last-event-id": end["id"]}).status == 204
     assert service.get(f"{path}?follow=true", headers={"last-event-id": "x"}).code == "invalid_request"
     assert service.get(f"{path}?follow=true", key=service.key(queues=["other"])).code == "forbidden"
 

@@ -1,10 +1,10 @@
 """Read a task's stream as a client would."""
 
 
-def events_of(store, task_id, after=None):
+def events_of(store, task_id, after=None, **options):
     """Return the events that are stored now."""
     events = []
-    while (page := store.stream(task_id, after)).cursor != after:
+    while (page := store.stream(task_id, after, **options)).cursor != after:
         events, after = events + page.events, page.cursor
     return events
 

@@ -34,3 +34,17 @@ def test_rejections(harness, lease):
     refused(harness, "not_found", store.streams, [{"task_id": "none"}])
     refused(harness, "forbidden", outsider.streams, [{"task_id": own}, {"task_id": "t"}])
     refused(harness, "invalid_request", store.streams, [])
+
+
+def test_a_reader_gets_only_the_children_in_its_queues(harness, lease):
+    store, queues = harness.store, ("q", harness.queue("other"))
+    store.split("t", 1, [{"brief": {}, "queue": queue} for queue in queues])
+    for queue in queues:
+        part = {"step": queue, "name": "say", "chunks": f'["{queue}"]', "omitted_bytes": 1}
+        child = harness.claim(queue).task_id
+        store.append_streams([{"task_id": child, "fencing_token": 1, "key": "k", "parts": [part]}])
+
+    assert shown(events_of(store, "t", children=True), " ") == "q other"
+    scoped = events_of(harness.key(queues=["q"]), "t", children=True)
+    assert [(event.type, event.data) for event in scoped] == [("gap", None), ("chunk", "q")]
+    assert events_of(store, "t") == []

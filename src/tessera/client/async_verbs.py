@@ -1786,6 +1786,7 @@ class AsyncVerbs:
         - `detail`: Up to 8 KiB of JSON metadata.
         - `input`: The step's arguments, as up to 16,000 characters for people to read.
         - `permit`: The name that `start_step` was given.
+        - `stream_end`: A dict with the id of a `step` in the stream, and whether it was `stopped`.
         - `error`, `duration_seconds`, `model`, `input_tokens`, `output_tokens` and `cost_usd`.
 
         Args:
@@ -1997,12 +1998,16 @@ class AsyncVerbs:
             "group_results", task_id=task_id, groups=list(groups), after=after, limit=limit
         )
 
-    async def stream(self, task_id: str, after: str | None = None) -> models.StreamPage:
+    async def stream(
+        self, task_id: str, after: str | None = None, *, children: bool = False, compact: bool = False
+    ) -> models.StreamPage:
         """Read the next events of a task's stream: the chunks that its steps have emitted, and resets.
 
         Args:
             task_id: The task's id. If it was requeued, the stream continues with its replacement.
-            after: The `id` of the last event received, or the previous page's `cursor`.
+            after: The `id` of the last event received, a page's `cursor`, or "latest" for the latest reply.
+            children: Include the events of the task's children and of their descendants.
+            compact: Join each step's consecutive strings into one chunk, and include `step_end` events.
 
         Returns:
             The `events`, and the `cursor` from which to continue. Once the task has ended and no events
@@ -2012,7 +2017,8 @@ class AsyncVerbs:
             NotFound: The task does not exist.
             InvalidRequest: `after` does not belong to this stream.
         """
-        return await self._call("stream", task_id=task_id, after=after)
+        options = {"children": children, "compact": compact} if children or compact else {}
+        return await self._call("stream", task_id=task_id, after=after, **options)
 
     async def streams(self, streams: Iterable[Mapping[str, Any]]) -> models.StreamPages:
         """Read the next events of several streams in one request.

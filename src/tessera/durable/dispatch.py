@@ -250,7 +250,7 @@ class Dispatcher:
         if execution.history.cancellation is None:
             await self.waits.family.withdraw_requeued()
             await self._set_budget()
-        for key, name in list(execution.history.streamed.items()):  # of steps that were interrupted
+        for key, (_, name) in list(execution.history.streamed.items()):  # of steps that were interrupted
             if (record := execution.history.records.get(key)) is None or record.end is None:
                 execution.emit(key, name, None)
         execution.replay, execution.is_open = (

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import cached_property, lru_cache
+from functools import cached_property
 from typing import Any, Final, NoReturn, TypeVar
 
 from tessera.core.errors import StaleLease
@@ -172,9 +172,14 @@ class Execution:
         history = self.history
         with history.lock:
             if chunk is not None and key not in history.streamed:
-                history.append(events.Emitted(key), name)
+                history.append(events.Emitted(key, self.stream_id(key)), name)
             if key in history.streamed and not self.policy.is_dry_run:
-                self.journal.stream.add(_stream_id(self.journal.scope, key), name, chunk)
+                self.journal.stream.add(self.stream_id(key), name, chunk)
+
+    def stream_id(self, key: str) -> str:
+        """Return a step's id in the stream. A step that a rerun has copied keeps its original id."""
+        recorded, _ = self.history.streamed.get(key, ("", ""))
+        return recorded or digest(self.journal.scope, key)[:12]
 
     def check(self) -> None:
         """Raise if this run was interrupted or has ended. Call this before each step and wait."""
@@ -322,8 +327,3 @@ class Execution:
         except RuntimeError:  # the worker has abandoned this thread, and closed its loop
             request.close()
             raise Stopped from None
-
-
-@lru_cache(maxsize=1_024)
-def _stream_id(scope: str, key: str) -> str:
-    return digest(scope, key)[:12]

@@ -12,7 +12,7 @@ from typing import Any, Final, Generic, TypeVar
 import msgspec
 
 from tessera import models
-from tessera.core.errors import InvalidRequest, InvalidState, NotFound
+from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.names import DEFAULT_MAILBOX, STOP_MAILBOX
 from tessera.core.plain_json import plain_json
@@ -23,6 +23,7 @@ from tessera.durable.history.entries import RESULT
 from tessera.durable.scheduling.loop_hooks import current_run
 from tessera.durable.stored import results
 from tessera.durable.streams.reader import Stream
+from tessera.durable.streams.responses import respond
 from tessera.durable.usage import running_step
 from tessera.library.steps import step_key
 from tessera.worker import Failed
@@ -192,23 +193,56 @@ class Handle(Generic[R]):
             raise NotFound("the question does not exist")
         self._app.store.answer(question_id, plain_json(value), worker=by)
 
-    def stream(self, after: str | None = None) -> Stream:
+    def stream(self, after: str | None = None, *, children: bool = False, compact: bool = False) -> Stream:
         """Follow what the task's steps emit, until the task has ended. The wait continues during an outage.
 
         Args:
-            after: The `id` of the last event that was received, such as a browser's `Last-Event-ID` header.
-                Default: start at the beginning.
+            after: The `id` of the last event that was received, or "latest" to start at the reply to the
+                latest message. Default: start at the beginning.
+            children: Include the events of the task's children and of their descendants.
+            compact: Join each step's consecutive strings into one chunk, and include `step_end` events.
 
         Returns:
             The events, for `for` or `async for`. For a `chunk`, append its `data` to the output of its
             `step`. For a `reset`, clear that output, or all output if `step` is None.
 
         Example:
-            async for event in handle.stream(after=last_event_id):
-                yield event.server_sent()
+            for event in handle.stream(children=True):
+                print(event.task_id, event.type, event.data)
         """
         self._check_may_wait()
-        return Stream(self._app._streams, self._task_id, after)
+        return Stream(self._app._streams, self._task_id, after, children=children, compact=compact)
+
+    def stream_response(
+        self, request: Any, *, after: str | None = None, children: bool = False, compact: bool = True
+    ) -> Any:
+        """Serve the task's stream as server-sent events, from a `def` or `async def` view.
+
+        Args:
+            request: The view's request, from FastAPI, Starlette or Django.
+            after: Where to start, as for `stream`. The request's `Last-Event-ID` header overrides it.
+            children: Include the events of the task's children and of their descendants.
+            compact: Join each step's consecutive strings into one chunk, and include `step_end` events.
+
+        Returns:
+            The framework's response. Its last event is `end`, and a reconnection after that gets status 204.
+            The status is 404 if this function has no task with the id, and 400 for an invalid cursor.
+
+        Raises:
+            TypeError: The request belongs to another framework.
+
+        Example:
+            return chat.handle(chat_id).stream_response(request, children=True)
+        """
+        return respond(
+            request,
+            self._app._streams,
+            self._first_page,
+            task_id=self._task_id,
+            after=after,
+            children=children,
+            compact=compact,
+        )
 
     def cost(self) -> models.WorkflowCost:
         """Add up the cost of the task, its retries and all their children.
@@ -310,6 +344,13 @@ class Handle(Generic[R]):
                 "was passed to .handle(...) or .options(task_id=...)"
             )
         return view
+
+    def _first_page(self, **place: Any) -> models.StreamPage:
+        try:
+            self._view()
+        except (Forbidden, InvalidRequest, NotFound):  # a client must not learn which other ids exist
+            raise NotFound("the task does not exist") from None
+        return self._app.store.stream(**place)
 
     def _has_ended(self, waited: float, timeout: float | None) -> bool:
         """Return True if the task has ended. Raise an exception if the wait cannot continue."""

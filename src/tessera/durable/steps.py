@@ -561,6 +561,9 @@ class StepCall(Call):
         if error is not None:
             self._execution.emit(self.identity.key, self.name, None)
             columns["error"] = truncate_error(f"{type(error).__name__}: {text_of(error)}")
+        elif self.identity.key in self._execution.history.streamed:
+            step = self._execution.stream_id(self.identity.key)
+            columns["stream_end"] = {"step": step, "stopped": isinstance(event, events.Stopped)}
         for row in others:
             self._execution.journal.add({"key": self._execution.journal.new_key(), "name": "cost", **row})
         return self._execution.history.append(event, self.name, output, **columns)

@@ -16,12 +16,16 @@ class ApplicationMethods:
 
     # Streams, messages and budgets
 
-    def stream(self, task_id: str, after: str | None = None) -> models.StreamPage:
+    def stream(
+        self, task_id: str, after: str | None = None, *, children: bool = False, compact: bool = False
+    ) -> models.StreamPage:
         """Read the next events of a task's stream: the chunks that its steps have emitted, and resets.
 
         Args:
             task_id: The task's id. If it was requeued, the stream continues with its replacement.
-            after: The `id` of the last event received, or the previous page's `cursor`.
+            after: The `id` of the last event received, a page's `cursor`, or "latest" for the latest reply.
+            children: Include the events of the task's children and of their descendants.
+            compact: Join each step's consecutive strings into one chunk, and include `step_end` events.
 
         Returns:
             The `events`, and the `cursor` from which to continue. Once the task has ended and no events
@@ -31,7 +35,9 @@ class ApplicationMethods:
             NotFound: The task does not exist.
             InvalidRequest: `after` does not belong to this stream.
         """
-        return self._call("stream", task_id=task_id, after=after)
+        # An older service rejects these fields.
+        options = {"children": children, "compact": compact} if children or compact else {}
+        return self._call("stream", task_id=task_id, after=after, **options)
 
     def streams(self, streams: Iterable[Mapping[str, Any]]) -> models.StreamPages:
         """Read the next events of several streams in one request.

@@ -38,6 +38,7 @@ class StepMethods:
         - `detail`: Up to 8 KiB of JSON metadata.
         - `input`: The step's arguments, as up to 16,000 characters for people to read.
         - `permit`: The name that `start_step` was given.
+        - `stream_end`: A dict with the id of a `step` in the stream, and whether it was `stopped`.
         - `error`, `duration_seconds`, `model`, `input_tokens`, `output_tokens` and `cost_usd`.
 
         Args:

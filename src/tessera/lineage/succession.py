@@ -24,6 +24,7 @@ from tessera.queue import tasks, transitions
 from tessera.queue.cancel import plan_cancellation, write_cancellation
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
+from tessera.transcripts.appender import Appender
 from tessera.waits import suspensions
 
 
@@ -67,6 +68,10 @@ class Succession:
         self._with_checkpoint = [continued[item.serial] for item in saved if item.checkpoints]
         self._with_steps = [(continued[item.serial], item.serial) for item in saved if item.has_steps]
         self._with_step_blobs = [(continued[item.serial], item.serial) for item in saved if item.step_blobs]
+        heirs = {*dict(self._with_steps), *(link.waiter_id for link in self._new_links if link.is_child)}
+        restarted = [item.source for item in selected if item.new.task_id not in heirs]
+        self._resets = Appender(tx, [task for task in restarted if task.parent or task.requeued_from])
+        self._resets.withdraw(restarted)
 
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
         """Create a replacement for each requeued task, and link it into the workflow in its place.
@@ -115,6 +120,7 @@ class Succession:
             members = json_text(self._members[first : first + CHILDREN_PER_UPDATE_MAX])
             tx.save_any("follow_members", [SimpleNamespace(rows=members)])
         self._write_links(tx)
+        self._resets.write()
 
     def _replace_in_waiting_tasks(self, tx: Transaction) -> None:
         waiters = waiters_of(tx, self._links.lineages, self._selected, READY, LEASED, WAITING)

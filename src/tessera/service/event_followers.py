@@ -12,9 +12,12 @@ from tessera.service.event_stream import Followed, Stream, apply_last_event_id
 from tessera.service.exchange import ClientDisconnected, Pairs
 from tessera.service.notifier import LOG, Notifier
 from tessera.service.request import Request
+from tessera.service.responses import NO_STORE, Response
 from tessera.service.routes import RoutedOperation
 from tessera.service.waiting import until_disconnect
 from tessera.storage.port import AsyncEngine
+from tessera.transcripts.models import StreamPage
+from tessera.transcripts.server_sent import is_exhausted
 
 log = logging.getLogger("tessera.service")
 
@@ -34,10 +37,10 @@ class EventStreams:
 
     async def follow(
         self, request: Request, target: RoutedOperation, caller: Caller, params: Followed, headers: Pairs
-    ) -> None:
+    ) -> Response | None:
         """Stream events until the client disconnects or the service stops.
 
-        Raises `Unavailable` if too many streams are open.
+        Returns a response only if there is nothing to stream. Raises `Unavailable` if too many are open.
         """
         if self.count >= STREAMS_MAX or self._stopping:
             raise Unavailable("cannot open another event stream now; try again later", definite=True)
@@ -46,11 +49,13 @@ class EventStreams:
             return await self._engine.read(target.run, caller, page)
 
         params = apply_last_event_id(params, request.headers)
-        stream = Stream(request.exchange, read_page, params, lambda: self._stopping)
+        stream = Stream(request, read_page, params, lambda: self._stopping)
         self.count += 1
         try:
             with self._notifier.listening(LOG) as changed:
                 first = await read_page(params)
+                if isinstance(first, StreamPage) and is_exhausted(str(params.after), first):
+                    return Response(204, [NO_STORE])
                 await stream.start(headers, first)
                 try:
                     await until_disconnect(stream.follow(changed), request.exchange.wait_for_disconnect)
@@ -59,3 +64,4 @@ class EventStreams:
                 await request.exchange.end()
         finally:
             self.count -= 1
+        return None

@@ -19,15 +19,15 @@ from tessera.core.limits import (
     WRITE_SECONDS_MAX,
 )
 from tessera.queue.models import Event, Events, ListEvents
-from tessera.service.exchange import Exchange, Pairs
+from tessera.service.exchange import Pairs
 from tessera.service.notifier import until_changed
+from tessera.service.request import Request
 from tessera.service.request_parsing import Headers
-from tessera.service.responses import NO_STORE, NOSNIFF
+from tessera.transcripts import server_sent
 from tessera.transcripts.models import ReadStream, StreamPage
 
-STREAM: Final = (b"content-type", b"text/event-stream")
+_HEADERS: Final = [(name.encode(), value.encode()) for name, value in server_sent.HEADERS.items()]
 _SEQ: Final = re.compile(rb"[0-9]{1,16}")
-_KEEPALIVE: Final = b": still here\n\n"
 
 _IDLE_POLL_SECONDS: Final = 0.25  # of a task's stream, whose chunks cause no notification
 
@@ -51,9 +51,13 @@ class Stream:
     """One client's stream of server-sent events."""
 
     def __init__(
-        self, exchange: Exchange, read_page: ReadPage, params: Followed, stopping: Callable[[], bool]
+        self, request: Request, read_page: ReadPage, params: Followed, stopping: Callable[[], bool]
     ) -> None:
-        self._exchange = exchange
+        self._exchange = request.exchange
+        # Earlier releases sent `end` without an id, which a client with its own parser may rely on.
+        self._with_end_id = b"text/event-stream" in (request.headers.get(b"accept") or b"") or (
+            isinstance(params, ReadStream) and (params.children or params.compact)
+        )
         self._read_page = read_page
         self._params = (
             structs.replace(params, limit=STREAM_PAGE) if isinstance(params, ListEvents) else params
@@ -67,8 +71,8 @@ class Stream:
         The caller reads that page beforehand, so that an invalid API key can still be reported with an HTTP
         error status.
         """
-        self._exchange.start(200, [STREAM, NO_STORE, NOSNIFF, *extra_headers])
-        await self._write(_KEEPALIVE)
+        self._exchange.start(200, [*_HEADERS, *extra_headers])
+        await self._write(server_sent.KEEPALIVE)
         await self._send_page(first)
 
     async def follow(self, changed: asyncio.Event) -> None:
@@ -79,12 +83,11 @@ class Stream:
         idle_seconds = 0.0
         while not (self._stopping() or self._has_ended):
             before = self._params.after
-            await self._send_page(await self._read_page(self._params))
-            if self._params.after != before:
-                idle_seconds = 0.0
+            await self._send_page(page := await self._read_page(self._params))
+            if self._params.after != before:  # also behind entries that are not events for this reader
+                idle_seconds = 0.0 if page.events else idle_seconds + STREAM_POLL_SECONDS
                 await asyncio.sleep(STREAM_POLL_SECONDS)
-                continue
-            if isinstance(self._params, ReadStream):
+            elif isinstance(self._params, ReadStream):
                 await asyncio.sleep(pause := min(STREAM_POLL_SECONDS + idle_seconds / 20, _IDLE_POLL_SECONDS))
                 idle_seconds += pause
             else:
@@ -92,14 +95,13 @@ class Stream:
                 idle_seconds += 1.0
             if idle_seconds >= STREAM_KEEPALIVE_SECONDS:
                 idle_seconds = 0.0
-                await self._write(_KEEPALIVE)
+                await self._write(server_sent.KEEPALIVE)
 
     async def _send_page(self, page: Events | StreamPage) -> None:
         if isinstance(page, StreamPage):
-            end = b'event: end\ndata: {"state":"%s"}\n\n' % page.ended.encode() if page.ended else b""
-            if page.events or end:
-                await self._write(b"".join(event.server_sent() for event in page.events) + end)
-            self._params, self._has_ended = structs.replace(self._params, after=page.cursor), bool(end)
+            if page.events or page.ended:
+                await self._write(server_sent.encode(page, with_end_id=self._with_end_id))
+            self._params, self._has_ended = structs.replace(self._params, after=page.cursor), bool(page.ended)
         elif page.events:
             await self._write(b"".join(_encode_event(event) for event in page.events))
             self._params = structs.replace(self._params, after=page.events[-1].seq)

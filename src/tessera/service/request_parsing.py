@@ -36,7 +36,7 @@ _WHITESPACE: Final = b" \t"  # optional whitespace around header values
 _UTF8: Final = (b"utf-8", b"utf8", b'"utf-8"')
 
 
-_LISTS: Final = frozenset({b"if-match", b"if-none-match", b"x-forwarded-for"})
+_LISTS: Final = frozenset({b"accept", b"if-match", b"if-none-match", b"x-forwarded-for"})
 
 
 class Headers:

@@ -235,8 +235,9 @@ class Service:
         self, request: Request, target: RoutedOperation, caller: Caller, params: Model
     ) -> Response | None:
         if isinstance(params, Followed) and params.follow and request.method == "GET":
-            await self._followers.follow(request, target, caller, params, self._tracker.headers(request))
-            return None
+            return await self._followers.follow(
+                request, target, caller, params, self._tracker.headers(request)
+            )
         headers = request.headers
         trace = tracing.traceparent_of(headers) if self._spans is None else self._spans.here()
         params = of_tasks(params, trace)

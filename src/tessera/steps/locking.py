@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from tessera.core.canonical_json import json_text
 from tessera.steps.charges import job_ids
 from tessera.steps.models import RecordSteps, StartStep
-from tessera.storage.hints import Calls, Hints, Planner, Read
+from tessera.storage.hints import Calls, Hints, Locks, Planner, Read
+from tessera.transcripts.rows import Relative
 
 _POOLS = dict.fromkeys(("record_steps", "record_costs", "start_step", "append_streams"), "holding")
 
@@ -25,7 +26,15 @@ def _reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
                 yield planner.read("budget_named", budget=task.budget)
 
 
+def _add_locks(locks: Locks, operation: str, request: object) -> None:
+    """Lock the ancestors of a task that streams. Doing so after locking the task could deadlock."""
+    steps = request.steps if isinstance(request, RecordSteps) else ()
+    locks.ancestors |= operation == "append_streams" or any(step.stream_end for step in steps)
+
+
 POSTGRES = Hints(
+    locks=(_add_locks,),
+    locked_rows=(Relative,),
     pools=_POOLS,
     prefetch=(_reads,),
     optimistic={"record_steps": lambda request: not any(step.blobs or step.permit for step in request.steps)},

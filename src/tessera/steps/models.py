@@ -23,6 +23,7 @@ from tessera.core.models import (
 )
 from tessera.files.models import Sha256
 from tessera.queue.models import ChildResult
+from tessera.transcripts.models import StreamEnd
 from tessera.waits.models import WaitName
 
 StepKind = Literal["step", "sleep", "internal"]
@@ -63,6 +64,8 @@ class NewStep(Model, frozen=True):
     """The step's arguments, as text for people. Remove secrets first."""
     permit: StepKey | None = None
     """The name that `start_step` was given, which ends the step's use of its resources."""
+    stream_end: StreamEnd | None = None
+    """Adds a `step_end` event to the task's stream, if this step is new."""
 
 
 class RecordSteps(Model, frozen=True):

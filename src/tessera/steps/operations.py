@@ -23,9 +23,11 @@ from tessera.queue import leases, tasks, transitions
 from tessera.queue.rows import TaskRow
 from tessera.steps import access, blobs, stored_steps
 from tessera.steps.charges import Charges
-from tessera.steps.models import ReadSteps, RecordSteps, Steps, StepsRecorded
+from tessera.steps.models import NewStep, ReadSteps, RecordSteps, Steps, StepsRecorded
 from tessera.steps.rows import StepBlobRow
 from tessera.storage.port import Transaction
+from tessera.transcripts.appender import Appender
+from tessera.transcripts.entries import Mark
 from tessera.waits import mailboxes
 
 
@@ -45,12 +47,26 @@ def record_many(
     new = _NewSteps()
     outcomes = [result_or_error(new.add, tx, caller, request) for caller, request in requests]
     calls = new.charges.next_in_line(tx)
+    marks = _marks(tx, new.marked) if new.marked else None
     runtime.reach("record_steps.read")
 
+    if marks:
+        marks.write()
     new.write(tx)
     new.charges.write(tx, calls)
     runtime.reach("record_steps.written")
     return outcomes
+
+
+def _marks(tx: Transaction, steps: Sequence[tuple[TaskRow, NewStep]]) -> Appender:
+    """Prepare to mark ended steps and received messages in their tasks' streams."""
+    appender = Appender(tx, [task for task, _ in steps], is_stream=any(step.stream_end for _, step in steps))
+    for task, step in steps:
+        if end := step.stream_end:
+            appender.end_step(task, Mark.STOPPED if end.stopped else Mark.DONE, end.step, step.key, step.name)
+        else:
+            appender.start_reply(task, step.key)
+    return appender
 
 
 class _Reception(Struct):
@@ -69,6 +85,7 @@ class _NewSteps(Struct):
     charges: Charges = field(default_factory=Charges)
     recovered: dict[int, TaskRow] = {}  # crashed tasks that have made progress, by serial
     received: list[tuple[int, _Reception]] = []  # with the task's serial
+    marked: list[tuple[TaskRow, NewStep]] = []  # the steps that leave a mark in the stream
 
     def add(self, tx: Transaction, caller: Caller, request: RecordSteps) -> StepsRecorded:
         """Accept all of a request's new steps, or raise an error and accept none."""
@@ -95,9 +112,12 @@ class _NewSteps(Struct):
         for step, values in accepted:
             row = SimpleNamespace(serial=task.serial, attempt=task.attempts, recorded_at=tx.now, **values)
             self.rows[task.serial, step.key] = row
-            if step.name == "receive":
+            if step.stream_end:
+                self.marked.append((task, step))
+            elif step.name == "receive":
                 with suppress(msgspec.ValidationError):  # such as the start of the wait
                     self.received.append((task.serial, msgspec.json.decode(step.detail, type=_Reception)))
+                    self.marked.append((task, step))
             if task.lapse and queue.max_crashes and step.kind != "internal" and not step.error:
                 self.recovered[task.serial] = task
         self.charges.add(tx, task.key_id, task, task.fencing_token, [step for step, _ in accepted])

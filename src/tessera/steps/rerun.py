@@ -25,6 +25,7 @@ from tessera.steps import stored_steps
 from tessera.steps.models import NewStep, Rerun
 from tessera.steps.rows import StepRow
 from tessera.storage.port import Transaction
+from tessera.transcripts.reuse import reused_stream
 
 
 def rerun(tx: Transaction, runtime: Runtime, caller: Caller, request: Rerun) -> Enqueued:
@@ -42,6 +43,7 @@ def rerun(tx: Transaction, runtime: Runtime, caller: Caller, request: Rerun) -> 
         raise IdempotencyConflict("new_task_id: another task has this id: choose a different one")
     data = json_text({"rerun_of": task.task_id, "from_step": request.from_step})
     marker = step and _marker(task.task_id, step, runtime.new_id(""))
+    stream = reused_stream(tx, task, step.number) if step else {}
     runtime.reach("rerun.read")
 
     enqueue.add(tx, caller, replace(planned, event_data={new_id: data}))
@@ -51,6 +53,7 @@ def rerun(tx: Transaction, runtime: Runtime, caller: Caller, request: Rerun) -> 
         if marker:
             tx.save_any("copy_steps", [copy])
             tx.save_any("copy_step_blobs", [copy])
+            tx.save_any("copy_stream", [SimpleNamespace(task_id=new_id, **stream)])
             tx.write("insert_rerun_step", task_id=new_id, number=copy.before, now=tx.now, **marker)
     runtime.reach("rerun.written")
     return Enqueued(new_id)

@@ -59,6 +59,7 @@ class Locks(Struct):
     tasks: set[str] = set()
     ending: set[str] = set()  # the `tasks` that may finish, and so unblock other tasks
     families: set[str] = set()  # tasks to lock together with their descendants
+    ancestors: bool = False  # lock the `tasks` together with their ancestors
     claim_keys: set[str] = set()  # idempotency keys of claims
     requeues: bool = False  # take the lock that serializes requeues
 

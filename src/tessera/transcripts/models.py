@@ -116,6 +116,15 @@ class StreamPart(Model, frozen=True):
     omitted_bytes: Annotated[int, Meta(ge=0, le=limits.TRANSCRIPT_OMITTED_BYTES_MAX)] = 0
 
 
+class StreamEnd(Model, frozen=True):
+    """The end of a step whose chunks stay in the stream."""
+
+    step: StreamToken
+    """The step's id in the stream."""
+    stopped: bool = False
+    """True if the step was stopped before it had finished."""
+
+
 class StreamAppend(Model, frozen=True):
     """The parts to append to one leased task's stream."""
 
@@ -146,7 +155,11 @@ class StreamCursor(Model, frozen=True):
 
     task_id: KnownId
     after: StreamAfter | None = None
-    """The id of the last event received, or the previous page's `cursor`. Default: the beginning."""
+    """The id of the last event received, a page's `cursor`, or `latest` for the latest reply."""
+    children: bool = False
+    """Include the events of the task's children and of their descendants."""
+    compact: bool = False
+    """Join each step's consecutive strings into one chunk, and include `step_end` events."""
 
 
 class ReadStream(StreamCursor, frozen=True):
@@ -167,19 +180,22 @@ class StreamEvent(Answer, frozen=True):
     """An event of a task's stream.
 
     A `chunk` has data that a step emitted. A `reset` withdraws all earlier chunks of its step, or of all
-    steps if `step` is null. A `gap` stands for events that were dropped because of a size limit.
+    steps if `step` is null. A `gap` stands for events that were dropped by a size limit or by retention.
+    A `step_end`, which only a compact stream has, follows the last chunk of a step that was not reset.
     """
 
     id: str
     """Pass this as `after` to continue behind this event."""
     type: str
-    """`chunk`, `reset` or `gap`."""
+    """`chunk`, `reset`, `gap` or `step_end`."""
     step: str | None
     """Identifies the step within its task. It stays the same if the step runs again."""
     name: str | None
     """The step's name."""
     data: Document
-    """The chunk, as any JSON."""
+    """The chunk, as any JSON. For a `step_end`, "done" or "stopped"."""
+    task_id: str | None = None
+    """The task that the event belongs to. A requeue does not change this id."""
 
     def server_sent(self) -> bytes:
         """Encode the event for a `text/event-stream` response.

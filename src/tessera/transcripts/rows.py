@@ -34,11 +34,13 @@ class TranscriptEnd(Row, frozen=True):
     """
 
     serial: int
-    position: int
-    attempt: int
-    number: int
-    used: int
-    label: str
+    position: int = 0
+    attempt: int = 0
+    number: int = 0
+    used: int = 0
+    exit_code: int | None = None
+    kind: str = ""
+    label: str = ""
 
 
 class TranscriptSize(Row, frozen=True):
@@ -49,11 +51,30 @@ class TranscriptSize(Row, frozen=True):
 
 
 class StreamRow(Row, frozen=True):
-    """An entry that a reader of a stream has not seen. `place` is the reader's index in the request."""
+    """An entry that a reader of a stream has not seen. `place` is an index into the query's list."""
 
     place: int
     position: int
     size: int
+    exit_code: int | None
     kind: str
     label: str
     text: str
+
+
+class Relative(Row, frozen=True):
+    """A task's place in its workflow. `has_inherited` is 1 if a requeue has kept steps or children for it."""
+
+    serial: int
+    parent: int | None
+    requeued_from: int | None
+    has_inherited: int
+
+
+class StreamedStep(Row, frozen=True):
+    """The first entry of a step that has emitted in the task `root`, or in one of its descendants."""
+
+    root: int
+    task_id: str
+    position: int
+    size: int

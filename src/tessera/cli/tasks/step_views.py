@@ -37,7 +37,8 @@ class StepReport(Steps, frozen=True):
 class StreamPrinter:
     """Prints a stream's events as text. Each step's text starts on a new line."""
 
-    def __init__(self) -> None:
+    def __init__(self, task_id: str) -> None:
+        self._task_id = task_id  # of the last event
         self._open_step: str | None = None  # the step whose line is unfinished
 
     def print(self, event: StreamEvent) -> None:
@@ -46,6 +47,10 @@ class StreamPrinter:
         is_text = event.type == "chunk" and isinstance(data, str)
         if not is_text or event.step != self._open_step:
             self.end_line()
+        if event.task_id and event.task_id != self._task_id:
+            self._task_id = event.task_id
+            self.end_line()
+            click.secho(f"[task {event.task_id}]", dim=True)
         if is_text:
             click.echo(reveal_controls(data), nl=False)
             if data:
@@ -55,8 +60,10 @@ class StreamPrinter:
         elif event.type == "reset":
             subject = f"step {visible(event.name or '')}" if event.step else "the task"
             click.secho(f"[reset: {subject} starts again; disregard its earlier output]", fg="yellow")
+        elif event.type == "step_end":
+            click.secho(f"[step {visible(event.name or '')}: {data}]", dim=True)
         else:
-            click.secho("[gap: some chunks exceeded the size limit]", fg="yellow")
+            click.secho("[gap: some chunks exceeded the size limit or have expired]", fg="yellow")
 
     def end_line(self) -> None:
         """End the current line, if it has text."""

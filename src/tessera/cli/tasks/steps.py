@@ -51,10 +51,14 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
 
 @click.command()
 @options.task
-@click.option("--after", metavar="ID", help="Start after this event. --json shows the ids.")
+@click.option(
+    "--after", metavar="ID", help="Start after this event (--json shows the ids), or at the `latest` reply."
+)
+@click.option("--children", is_flag=True, help="Include the task's children and their descendants.")
+@click.option("--compact", is_flag=True, help="Join each step's text, and include the ends of steps.")
 @options.prints
 @options.takes_store
-def stream(store: Tessera, emit: Any, task_id: str, after: str | None) -> None:
+def stream(store: Tessera, emit: Any, task_id: str, after: str | None, **choices: bool) -> None:
     """Print the chunks that a task's steps emit, until the task ends.
 
     Text is printed as it arrives, and other values as lines of JSON. If a step runs again, a line marks the
@@ -65,14 +69,14 @@ def stream(store: Tessera, emit: Any, task_id: str, after: str | None) -> None:
     \b
     Example:
       tessera stream t_0198c2
-      tessera stream t_0198c2 --json
+      tessera stream t_0198c2 --children --json
     """
     from tessera.cli.tasks.step_views import StreamPrinter
     from tessera.core.runtime import real_runtime
 
-    printer = StreamPrinter()
+    printer = StreamPrinter(task_id)
     try:
-        while not (page := store.stream(task_id, after)).ended:
+        while not (page := store.stream(task_id, after, **choices)).ended:
             for event in page.events:
                 (emit if options.wants_json() else printer.print)(event)
             if page.cursor == after:

@@ -77,12 +77,17 @@ class Retried(CallEvent):
     """A step failed, and runs again without the function seeing the error."""
 
 
-class End(CallEvent):
+class _OfChildren(CallEvent, kw_only=True):
+    first_child: str = ""
+
+
+class End(_OfChildren):
     """The outcome of a call.
 
     Attributes:
         was_cancelled: The function cancelled the call before it ended.
         changes: How a step changed its inputs, as `[output, types]`, or why that cannot be recorded.
+        first_child: The id of the call's first child, by which a rerun finds the streams that it reuses.
     """
 
     was_cancelled: bool = False
@@ -181,9 +186,10 @@ class Continued(Event):
 
 
 class Emitted(Event):
-    """A try of the step with the key `key` is about to write to the stream."""
+    """A try of the step with the key `key` is about to write to the stream, where its id is `step`."""
 
     key: str
+    step: str = ""
 
 
 class Forked(Event):

@@ -51,7 +51,7 @@ class History:
         fruitless_attempts: The number of attempts in a row that have failed without such a success.
         diverged_at: The position at which `rerun_changed` last left the recorded path.
         received: The number of the last message that was taken from each mailbox.
-        streamed: The names of the steps whose chunks are in the stream and have not been reset, by key.
+        streamed: The stream id and name of each step that has emitted and has not been reset, by key.
     """
 
     def __init__(self, save: Callable[[Entry, dict[str, Any]], None]) -> None:
@@ -64,7 +64,7 @@ class History:
         self.has_progressed = False
         self.diverged_at = -1
         self.received: dict[str, int] = {}
-        self.streamed: dict[str, str] = {}
+        self.streamed: dict[str, tuple[str, str]] = {}
         self.patches: dict[str, bool] = {}
         self.cancellation: Entry | None = None
         self.continuation: Entry | None = None
@@ -137,8 +137,8 @@ class History:
             case events.Retried(call):
                 self.record_of(call, entry.name).retries += 1
                 self.streamed.pop(call.key, None)
-            case events.Emitted(key):
-                self.streamed[key] = entry.name
+            case events.Emitted(key, step):
+                self.streamed[key] = step, entry.name
             case events.Forked():
                 self._fork(entry)
             case events.Amended(key, changes) if isinstance(end := self._by_key[key].event, events.End):
@@ -178,13 +178,14 @@ class History:
         """Forget the open failures, the original task's waits, and the inside of the chosen step."""
         for setback in self.members(self.setbacks):
             self._remove(setback)
+        ended = {key for key, record in self.records.items() if record.end}  # only their chunks were copied
+        self.streamed = {key: step for key, step in self.streamed.items() if key in ended}
         inner = list(self.inside((entry.output or {}).get("call", {}).get("key") or "none"))
         for record in inner:  # the list grows
             record.end = None
             inner += self.inside(record.identity.key)
         for record in (each for each in self.records.values() if each.end is None):
             record.start, record.retries = record.start if record.identity.kind == "sleep" else None, 0
-        self.streamed.clear()
 
     def _remove(self, entry: Entry) -> None:
         self.setbacks &= ~entry.bit

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from concurrent.futures import Future, InvalidStateError
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
+from concurrent.futures import Future, InvalidStateError, wait
 from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
@@ -30,36 +30,25 @@ class Stream:
     Iterate over it with `for` or `async for`. Each event is a `tessera.models.StreamEvent`.
     """
 
-    def __init__(self, poller: Poller, task_id: str, after: str | None) -> None:
+    def __init__(self, poller: Poller, task_id: str, after: str | None, **options: bool) -> None:
         """Use `Handle.stream` to create a stream.
 
         Args:
             poller: Reads the store for all streams of an app.
             task_id: The task's id.
             after: The id of the last event that was received, or None to start at the beginning.
+            **options: Further arguments of `Tessera.stream`.
         """
-        self._poller, self._task_id, self._after = poller, task_id, after
+        chosen = {name: True for name in options if options[name]}  # an older service rejects these fields
+        self._poller, self._place = poller, {"task_id": task_id, "after": after, **chosen}
 
     def __iter__(self) -> Iterator[models.StreamEvent]:
-        after, is_open = self._after, True
-        while is_open:
-            future: Future[models.StreamPage] = Future()
-            self._poller.request(future, self._task_id, after)
-            try:
-                page = future.result()
-            finally:
-                future.cancel()  # after Ctrl-C
-            after, is_open = page.cursor, page.ended is None
-            yield from page.events
+        for page in self._poller.pages(self._place):
+            yield from page.events if page else ()
 
     async def __aiter__(self) -> AsyncIterator[models.StreamEvent]:
-        after, is_open = self._after, True
-        while is_open:
-            future: asyncio.Future[models.StreamPage] = asyncio.get_running_loop().create_future()
-            self._poller.request(future, self._task_id, after)
-            page = await future
-            after, is_open = page.cursor, page.ended is None
-            for event in page.events:
+        async for page in self._poller.pages_async(self._place):
+            for event in page.events if page else ():
                 yield event
 
 
@@ -73,10 +62,40 @@ class Poller:
         self._thread: threading.Thread | None = None
         self._active_us = 0
 
-    def request(self, future: Page, task_id: str, after: str | None) -> None:
-        """Resolve `future` with the next page that has events or ends the stream, unless it is cancelled."""
+    def pages(
+        self, place: dict[str, Any], seconds: float | None = None
+    ) -> Iterator[models.StreamPage | None]:
+        """Yield a stream's pages until it ends, and None whenever `seconds` pass without one."""
+        place, page = dict(place), None
+        while not (page and page.ended):
+            future: Future[models.StreamPage] = Future()
+            self._request(future, place)
+            try:
+                while not wait([future], seconds).done:
+                    yield None
+            finally:
+                future.cancel()
+            yield (page := future.result())
+
+    async def pages_async(
+        self, place: dict[str, Any], seconds: float | None = None
+    ) -> AsyncGenerator[models.StreamPage | None]:
+        """Yield a stream's pages as `pages` does, without blocking the event loop."""
+        place, page = dict(place), None
+        while not (page and page.ended):
+            future: asyncio.Future[models.StreamPage] = asyncio.get_running_loop().create_future()
+            self._request(future, place)
+            try:
+                while not (await asyncio.wait([future], timeout=seconds))[0]:
+                    yield None
+            finally:
+                future.cancel()
+            yield (page := future.result())
+
+    def _request(self, future: Page, place: dict[str, Any]) -> None:
+        """Resolve `future` with the next page that has events or ends the stream, and advance `place`."""
         with self._changed:
-            self._wanted[future] = {"task_id": task_id, "after": after}
+            self._wanted[future] = place
             if self._thread is None or not self._thread.is_alive():  # a fork leaves no thread
                 self._thread = threading.Thread(target=self._run, name="tessera-streams", daemon=True)
                 self._thread.start()

@@ -170,7 +170,7 @@ class Children(Wait):
         """Set the wait's outcome from those of its children, by id."""
         listed = [outcomes[each] for each in self.ids]
         event = events.Raised if any("error" in each for each in listed) else events.Returned
-        self.outcome = event(self.identity), listed
+        self.outcome = event(self.identity, first_child=self.ids[0] if self.ids else ""), listed
 
     def _describe(self, event: events.Started, execution: Execution) -> dict[str, Any]:
         return {"output": self.ids}

@@ -144,6 +144,9 @@ class Responses:
         for kind in REPLAYED_RESULTS:
             if issubclass(kind, row.answer) and row.status != HTTPStatus.OK:
                 found[HTTPStatus.OK] = {"description": prose(kind), "headers": headers(), "content": content}
+        if row.ask is ReadStream:
+            description = "With `follow`: the client has already received the `end` event."
+            found[HTTPStatus.NO_CONTENT] = {"description": description, "headers": headers()}
         if issubclass(row.ask, Claim):
             description = "No task is available. Retry after the delay in `Retry-After`."
             found[HTTPStatus.NO_CONTENT] = {"description": description, "headers": headers("Retry-After")}

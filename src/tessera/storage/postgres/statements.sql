@@ -99,6 +99,18 @@ select t.serial as value from tasks t where t.serial = any (array(
   select d.dependent from family f join task_deps d on d.dependency = f.serial
 )) order by t.serial for no key update of t;
 
+-- name: lock_ancestors
+-- row: Scalar
+-- Lock tasks and, transitively, their parents, predecessors and successors, oldest first.
+with recursive relatives as (
+  select serial, parent, requeued_from from tasks where task_id = any (array(select json_array_elements_text(:task_ids::json)))
+  union select t.* from relatives r join lateral (
+    select serial, parent, requeued_from from tasks where serial in (r.parent, r.requeued_from)
+    union all select serial, parent, requeued_from from tasks where requeued_from = r.serial offset 0) t on true
+)
+select t.serial as value from tasks t where t.serial = any (array(select serial from relatives))
+order by t.serial for no key update of t;
+
 -- name: lock_claim_keys
 -- row: Scalar
 -- Serialize claims that share an idempotency key, so that a duplicate on any node waits for the first one's

@@ -185,6 +185,8 @@ class Writer(Batching):
                 self.locks.add((name, ()))
         if locks.families:
             locking.append(self.enqueue_named("lock_families", task_ids=json_text(sorted(locks.families))))
+        if locks.ancestors:
+            locking.append(self.enqueue_named("lock_ancestors", task_ids=json_text(sorted(locks.tasks))))
         if locks.tasks:
             locking.append(self._lock_tasks(sorted(locks.tasks), locks.ending, []))
         self._read_clock(locking, reads=list(hints.reads_of_jobs(self, jobs)))

@@ -1,0 +1,41 @@
+"""The cursors of a stream, which are also the ids of its events."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from tessera.core.errors import InvalidRequest
+
+LATEST: Final = "latest"
+END_PREFIX: Final = "end."  # before the cursor of a reader that has been sent the end of the stream
+_NUMBER: Final = "([0-9]{1,16})"
+_CURSOR: Final = re.compile(rf"{_NUMBER}\.{_NUMBER}(?:-{_NUMBER}-{_NUMBER}-{_NUMBER})?\.(.+)")
+
+Place = tuple[int, int]  # an offset in a transcript, and a number of chunks of the entry that starts there
+
+
+class Cursor(NamedTuple):
+    """A place in one task's transcript.
+
+    Joining chunks moves them ahead of other steps' events. A cursor inside a compact page therefore names the
+    whole page, from `place` to the offset `page_end`. The reader has the events that begin up to `seen`.
+    """
+
+    task_id: str
+    place: Place = (0, 0)
+    page_end: int = 0
+    seen: Place = (0, 0)
+
+    def __str__(self) -> str:
+        page = f"-{self.page_end}-{self.seen[0]}-{self.seen[1]}" if self.page_end else ""
+        return f"{self.place[0]}.{self.place[1]}{page}.{self.task_id}"
+
+    @classmethod
+    def parse(cls, text: str) -> Cursor:
+        """Decode a cursor, or raise `InvalidRequest`."""
+        if found := _CURSOR.fullmatch(text.removeprefix(END_PREFIX)):
+            offset, chunks, page_end, seen_offset, seen_chunks = map(int, found.groups("0")[:5])
+            if not 0 < page_end <= offset:
+                return cls(found[6], (offset, chunks), page_end, (seen_offset, seen_chunks))
+        raise InvalidRequest("after: this is not the id of an event or the cursor of a page")
