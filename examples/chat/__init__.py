@@ -1,1 +1,1 @@
-"""A chat application with streamed replies, a tool that needs approval, and a budget."""
+"""A chat for two tenants, with streamed replies, a stop button, an approval and a budget each."""

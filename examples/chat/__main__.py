@@ -3,7 +3,7 @@
 In production, run the two separately:
 
     tessera work examples.chat.conversation:app --poll 0.1
-    uvicorn examples.chat.web:api --timeout-graceful-shutdown 5
+    uvicorn examples.chat.web:api
 """
 
 import argparse
@@ -20,15 +20,6 @@ from fastapi import FastAPI
 from examples.chat import scripted_model
 
 WORKER = ("-m", "tessera", "work", "examples.chat.conversation:app", "--poll=0.1", "--grace=0")
-
-
-class Server(uvicorn.Server):
-    """A server that closes its connections when it stops, because a chat's stream never ends."""
-
-    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        for connection in self.server_state.connections:
-            connection.transport.close()
-        await super().shutdown(sockets)
 
 
 async def keep_worker_running() -> None:
@@ -71,7 +62,7 @@ def main() -> None:
     site.mount("/", web.api)
     print(f"Open {url}", flush=True)
     with suppress(KeyboardInterrupt):
-        Server(uvicorn.Config(site, log_level="warning")).run([listener])
+        uvicorn.Server(uvicorn.Config(site, log_level="warning")).run([listener])
 
 
 if __name__ == "__main__":

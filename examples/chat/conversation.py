@@ -1,59 +1,72 @@
 """The worker's side of the chat: each conversation is one durable task."""
 
+import json
 from typing import Any
 
-from openai import AsyncOpenAI, pydantic_function_tool
+from openai import AsyncOpenAI, omit, pydantic_function_tool
 from openai.types.chat import ChatCompletion
 from pydantic import BaseModel
 
 import tessera
-from tessera.durable import emit
+from tessera.durable import StepStopped, emit, record_cost
 
 # With these short leases, a killed worker's conversations continue after 5 seconds instead of 30.
 app = tessera.App(queue="chat", heartbeat_seconds=1, miss_limit=3, backoff_base_seconds=1)
+app.budget("tenant", usd=0.03, per="month")
 provider = app.limit("provider:openai", at_once=8, per_minute=500)
-client = AsyncOpenAI()
+client, MODEL = AsyncOpenAI(), "gpt-4o"
 
 
-class Refund(BaseModel):
-    """Refund an order."""
+class Research(BaseModel):
+    """Write a report on each topic."""
 
-    order: int
-
-
-def refund(order: int) -> str:
-    return f"Order {order} is refunded."  # a real payment would pass `tessera.durable.idempotency_key()`
+    topics: list[str]
 
 
-async def ask_model(messages: list[Any]) -> ChatCompletion:
+async def ask_model(messages: list[Any], has_tools: bool) -> ChatCompletion:
     """Emit the reply as it arrives, and return the whole response, whose usage counts against the budget."""
+    tools, chunks = [pydantic_function_tool(Research)] if has_tools else omit, 0
     async with client.chat.completions.stream(
-        model="gpt-4o",
-        messages=messages,
-        tools=[pydantic_function_tool(Refund)],
-        stream_options={"include_usage": True},  # without this, a streamed call reports no tokens
+        model=MODEL, messages=messages, tools=tools, stream_options={"include_usage": True}
     ) as stream:
-        async for event in stream:
-            if event.type == "content.delta":
-                emit(event.delta)
+        try:
+            async for event in stream:
+                if event.type == "content.delta":
+                    chunks += 1
+                    emit(event.delta)
+        except BaseException:  # a stopped reply has no usage, so charge an estimate
+            record_cost(model=MODEL, input_tokens=len(str(messages)) // 4, output_tokens=chunks)
+            raise
         return await stream.get_final_completion()
 
 
-@app.task(budget_usd=0.01)
+async def reply(context: tessera.TaskContext, name: str, messages: list[Any]) -> dict[str, Any]:
+    """Return the model's next message, or as much of it as the user read before pressing Stop."""
+    step = context.options(uses=provider, stoppable=True).step
+    try:
+        completion = await step(name, ask_model, messages, has_tools=name == "assistant")
+    except StepStopped as stopped:
+        return {"role": "assistant", "content": stopped.text}
+    return completion.choices[0].message.to_dict(exclude_none=True)
+
+
+@app.task
+async def report(context: tessera.TaskContext, topic: str) -> str:
+    """A child has its parent's labels, and so its tenant's budget."""
+    return (await reply(context, "report", [{"role": "user", "content": f"Report on {topic}"}]))["content"]
+
+
+@app.task
 async def chat(context: tessera.TaskContext, messages: list[Any]) -> None:
     """Answer the next message. Messages that arrive in the meantime wait in the task's mailbox."""
     text = await context.receive(str)
     await context.step("user", emit, text)  # so that the stream holds the whole conversation
     messages.append({"role": "user", "content": text})
     while messages[-1]["role"] != "assistant":
-        completion = await context.options(uses=provider).step("assistant", ask_model, messages)
-        reply = completion.choices[0].message
-        messages.append(reply.to_dict(exclude_none=True))
-        for call in reply.tool_calls or []:
-            order = Refund.model_validate_json(call.function.arguments).order
-            if await context.approval(f"Refund order {order}?"):
-                result = await context.step("refund", refund, order)
-            else:
-                result = "The refund was declined."
-            messages.append({"role": "tool", "tool_call_id": call.id, "content": result})
-    context.continue_as_new(messages)  # keeps replays short; the stream, mailbox and budget carry over
+        messages.append(answer := await reply(context, "assistant", messages))
+        for call in answer.get("tool_calls", []):
+            topics = Research.model_validate_json(call["function"]["arguments"]).topics
+            is_approved = await context.approval(f"Write reports on {', '.join(topics)}?")
+            result = await context.map(report, topics) if is_approved else "The user has declined."
+            messages.append({"role": "tool", "tool_call_id": call["id"], "content": json.dumps(result)})
+    context.continue_as_new(messages)  # keeps replays short; the stream and the mailbox carry over

@@ -10,7 +10,7 @@ from fastapi import Body, FastAPI
 from fastapi.responses import StreamingResponse
 
 WORD_SECONDS = 0.1
-PROMPT_TOKENS = 1_500  # as if there were a long system prompt, so that three calls spend the budget
+PROMPT_TOKENS = 1_500  # as if there were a long system prompt, so that eight calls spend the budget
 STORY = (
     "Once upon a time a worker was killed in the middle of a sentence, and another worker took over its "
     "task, withdrew the unfinished words and told the story again, so that the reader saw it exactly once."
@@ -23,9 +23,11 @@ def reply_to(messages: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Return the deltas of the reply to the last message."""
     last = messages[-1]["content"]
     if messages[-1]["role"] == "tool":
-        text = last
-    elif order := re.search(r"refund\D*(\d{1,9})", last, re.IGNORECASE):
-        function = {"name": "Refund", "arguments": json.dumps({"order": int(order[1])})}
+        text = "Then I will leave it." if "declined" in last else "The reports are above."
+    elif topic := re.match("Report on (.+)", last):
+        text = f"There is more to say about {topic[1]} than a scripted model will ever know."
+    elif topics := re.match("research (.+)", last, re.IGNORECASE):
+        function = {"name": "Research", "arguments": json.dumps({"topics": re.split(", | and ", topics[1])})}
         call = {"index": 0, "id": f"call_{len(messages)}", "type": "function", "function": function}
         return [{"tool_calls": [call]}]
     elif "story" in last.lower():

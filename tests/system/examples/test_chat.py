@@ -16,18 +16,18 @@ from playwright.sync_api import Browser, Page, expect
 
 import tessera
 from tests.service.browser.conftest import chromium
-from tests.support.streams import events_of, shown
 from tests.support.waiting import until
 
 ROOT = Path(__file__).parents[3]
 WAIT_MS = 60_000  # includes the start of a worker on a busy machine
 STORY = re.compile(r"^Once upon a time(?!.*Once).* exactly once\.$")
-# The example, with a model that stalls a few words into its first reply, so that a kill always interrupts it.
+REPORT = re.compile(r"^There is more to say about (\w+) than a scripted model will ever know\.$")
+# The example, with a model that stalls a few words into its first two replies, for a stop and a kill.
 CHAT = """
 import asyncio, itertools, runpy, types
 from examples.chat import scripted_model
 words = itertools.count()
-scripted_model.asyncio = types.SimpleNamespace(sleep=lambda _: asyncio.sleep(600 if next(words) == 4 else 0))
+scripted_model.asyncio = types.SimpleNamespace(sleep=lambda _: asyncio.sleep(600 * (next(words) in (4, 9))))
 runpy.run_module("examples.chat", run_name="__main__")
 """
 
@@ -85,38 +85,54 @@ def expect_conversation(page: Page, paragraphs: list[str | re.Pattern[str]]) -> 
     expect(page.get_by_role("log").locator("p")).to_have_text(paragraphs, timeout=WAIT_MS)
 
 
-def test_a_conversation_with_a_crash_an_approval_and_a_budget(page: Page, log: Path, tmp_path: Path) -> None:
+def test_two_tenants_with_a_stop_a_crash_children_and_budgets(page: Page, log: Path, tmp_path: Path) -> None:
     with tessera.open(tmp_path / "store.db") as store:
         store.define_queue("chat", heartbeat_seconds=30, miss_limit=10)
         send(page, "Tell me a story")
-        chat_id = page.url.partition("#")[2]
-        until(lambda: "Once upon" in shown(events_of(store, chat_id)))
+        chat_id, expected = page.url.partition("chat=")[2], ["Tell me a story", "Once upon a time"]
+        expect_conversation(page, expected)
+        page.get_by_role("button", name="Stop").click()
+        expect(page.locator(".stopped")).to_have_text("Once upon a time", timeout=WAIT_MS)
+
+        send(page, "Another story")
+        expect_conversation(page, [*expected, "Another story", "Once upon a time"])
         os.kill(int(re.findall(r"kill -9 (\d+)", log.read_text())[0]), signal.SIGKILL)
-        assert "exactly once" not in shown(events_of(store, chat_id))
         store.release(chat_id, store.task(chat_id).fencing_token)  # instead of waiting for the expiry
-        send(page, "Refund order 7")
-        page.reload()
-
-        expected = ["Tell me a story", STORY, "Refund order 7"]
+        send(page, "Research tea and coffee")
+        expected += ["Another story", STORY, "Research tea and coffee"]
         expect_conversation(page, expected)
-        assert "reset" in [event.type for event in events_of(store, chat_id)]
 
-        expect(page.get_by_text("Refund order 7?")).to_be_visible(timeout=WAIT_MS)
-        assert "refund" not in [step.name for step in store.steps(chat_id).steps]
         page.get_by_role("button", name="Approve").click()
-        expected += ["Order 7 is refunded."]
+        expected += [REPORT, REPORT, "The reports are above."]
         expect_conversation(page, expected)
+        assert {REPORT.match(text)[1] for text in page.locator(".report").all_inner_texts()} == {
+            "tea",
+            "coffee",
+        }
 
+        for text in "abc":
+            send(page, text)
+            expected += [text, f"You said: {text}"]
         send(page, "Thanks")
-        expect(page.get_by_text(re.compile(r"has spent \$0\.011\d* of \$0\.01,"))).to_be_visible(
-            timeout=WAIT_MS
+        until(lambda: store.budget("tenant", "north").question_id)
+        question_id = store.budget("tenant", "north").question_id
+        expect(page.get_by_text("until an operator allows more")).to_be_visible(timeout=WAIT_MS)
+        expect_conversation(page, expected)
+        expect(page.locator("#questions p")).to_have_count(0)
+        site = page.url.partition("?")[0]
+        own_answer = page.request.post(
+            f"{site}north/chats/{chat_id}/questions/{question_id}", data={"value": True}
         )
-        expect_conversation(page, expected)
-        page.get_by_role("button", name="Allow more").click()
-        expected += ["Thanks", "You said: Thanks"]
-        expect_conversation(page, expected)
-        expect(page.get_by_text("Spent $0.015")).to_be_visible()
-        expect(page.locator("#queued p, #questions p")).to_have_count(0)
+        assert own_answer.status == page.request.get(f"{site}south/chats/{chat_id}/events").status == 404
 
-        page.reload()
-        expect_conversation(page, expected)
+        page.get_by_role("link", name="south").click()
+        expect(page.get_by_text("Spent $0.0000")).to_be_visible(timeout=WAIT_MS)
+        send(page, "Hello")
+        expect_conversation(page, ["Hello", "You said: Hello"])
+        expect(page.locator("#chats a")).to_have_text(["Hello"], timeout=WAIT_MS)
+
+        store.answer(question_id, "allow")
+        page.get_by_role("link", name="north").click()
+        page.get_by_role("link", name="Tell me a story").click()
+        expect_conversation(page, [*expected, "Thanks", "You said: Thanks"])
+        expect(page.locator(".stopped")).to_have_count(1)
