@@ -30,7 +30,7 @@ def store(path: str, size: int) -> tessera.Tessera:
     """Create a store with `size` finished tasks, records and objects.
 
     Ten of the tasks are dead and have a rare kind. Every task has a note and a question. All belong to
-    one tenant, and each user has 250, spread over the whole store.
+    one tenant, and each user has 200, spread over the whole store.
     """
     with tessera.open(path) as store:
         store.define_queue("q")
@@ -48,7 +48,7 @@ def store(path: str, size: int) -> tessera.Tessera:
         "select 't' || printf('%08d', i), 1 + (i > ?3), 1 + (i > ?3), 3 + (i > ?3), 0, ?2, ?2 from g",
         (size, now, size - 10),
     )
-    execute("update tasks set labels = 'tenant=acme,user=' || (serial % ?)", (size // 250,))
+    execute("update tasks set labels = 'tenant=acme,user=' || (serial % ?)", (size // 200,))
     for label in ("'tenant=acme'", "substr(labels, length('tenant=acme,') + 1)"):
         execute(f"insert into task_labels select serial, {label}, lane, state from tasks")
     execute(
@@ -82,7 +82,7 @@ def store(path: str, size: int) -> tessera.Tessera:
 def queries(store: Any, size: int) -> dict[str, Callable[[], Any]]:
     """Return the queries to measure, keyed by label."""
     late = f"{size - 50:08d}"
-    tenant, user = {"tenant": "acme"}, {"user": "7"}
+    tenant, user = {"tenant": "acme"}, {"user": "0"}
     return {
         "records, first page": lambda: store.list_records("s", limit=20),
         "records, near the end": lambda: store.list_records("s", limit=20, after=late),

@@ -68,7 +68,9 @@ def test_of_an_unknown_field_that_is_like_none_all_are_told() -> None:
     assert refusal({"colour": 1}, Nothing) == "Unknown field 'colour' (no fields are accepted)"
     with pytest.raises(InvalidRequest) as raised:
         convert({"colour": "red"}, models.ListTasks)
-    assert raised.value.detail == "Unknown field 'colour' (optional: after, kind, limit, queue, state)"
+    assert (
+        raised.value.detail == "Unknown field 'colour' (optional: after, kind, labels, limit, queue, state)"
+    )
 
 
 @pytest.mark.parametrize(

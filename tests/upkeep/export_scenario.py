@@ -24,6 +24,7 @@ CARRIED = (
     "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
     "object_heads", "blobs", "chunks", "transcripts", "steps", "step_blobs", "shared_limits",
     "task_waits", "group_members", "task_messages", "budgets", "task_labels", "budget_rules",
+    "removed_label_costs",
 )  # fmt: skip
 REBUILT = (
     "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",
@@ -138,10 +139,12 @@ class Scenario:
     def _retention(self) -> None:
         store = self.store
         store.define_queue("removed", max_attempts=2)
-        lease = self.lease("gone", "removed", labels={"tenant": "a"})
-        for number, cost in enumerate((0.25, None)):
-            store.register_job(lease.task_id, lease.fencing_token, f"gone-{number}", "model")
-            store.update_job(f"gone-{number}", "completed", cost_usd=cost)
+        labelled, lease = self.lease("labelled", "removed", labels={"a": "b"}), self.lease("gone", "removed")
+        for held in (labelled, lease):
+            for number, cost in enumerate((0.25, None)):
+                store.register_job(held.task_id, held.fencing_token, f"{held.task_id}-{number}", "model")
+                store.update_job(f"{held.task_id}-{number}", "completed", cost_usd=cost)
+        self.submit(labelled)
         self.submit(lease, "first-try", error="flaky")
         self.submit(self.claim("removed", "gone"))
         self.submit(self.lease("buried", "removed", brief={"goal": "rotate the signing keys"}), error="no")

@@ -591,7 +591,8 @@ from queues q cross join lanes l on l.queue = q.queue cross join tasks t on t.la
 where q.name in (:name, :name || '.landing') and j.created_at >= :day * 86400000000
 group by 1
 union all
-select '{}', 0, coalesce(sum(cost_usd), 0), 0 from removed_costs
+select '{}', 0, coalesce(sum(cost_usd), 0), 0
+from (select *, '' as labels from removed_costs union all select * from removed_label_costs) c
 where day >= :day and queue in (select queue from queues where name in (:name, :name || '.landing'));
 
 -- name: spending_of_family
@@ -781,7 +782,7 @@ select case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) a
 from task_labels x cross join jobs j on j.serial = x.serial where x.label = :name and j.created_at >= :day * 86400000000
 group by 1
 union all
-select '{}', 0, coalesce(sum(cost_usd), 0), 0 from removed_costs
+select '{}', 0, coalesce(sum(cost_usd), 0), 0 from removed_label_costs
 where day >= :day and replace(',' || labels || ',', ',' || :name || ',', '') <> ',' || labels || ',';
 
 -- name: queues_of_label

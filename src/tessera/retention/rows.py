@@ -141,6 +141,11 @@ class CostRow(Row, frozen=True):
     cost_usd: float
     labels: str
 
+    @property
+    def statement(self) -> str:
+        """The statement that adds this cost to the daily totals."""
+        return "keep_removed_label_cost" if self.labels else "keep_removed_cost"
+
 
 class ReceiptLog(Row, frozen=True):
     """The stored state of the Merkle tree that holds the hashes of deleted tasks' results.

@@ -277,10 +277,17 @@ group by 1, 2, 3, 4, 8 order by 1, 2, 3, 4, 8;
 
 -- name: keep_removed_cost
 -- Add the cost of removed model jobs to the daily totals.
-insert into removed_costs (day, queue, worker, model, jobs, unpriced, cost_usd, labels)
-values (:day, :queue, :worker, :model, :jobs, :unpriced, :cost_usd, :labels)
-on conflict (day, queue, worker, model, labels) do update set jobs = removed_costs.jobs + excluded.jobs,
+insert into removed_costs (day, queue, worker, model, jobs, unpriced, cost_usd)
+values (:day, :queue, :worker, :model, :jobs, :unpriced, :cost_usd)
+on conflict (day, queue, worker, model) do update set jobs = removed_costs.jobs + excluded.jobs,
   unpriced = removed_costs.unpriced + excluded.unpriced, cost_usd = removed_costs.cost_usd + excluded.cost_usd;
+
+-- name: keep_removed_label_cost
+-- Add the cost of removed model jobs to the daily totals of their labels.
+insert into removed_label_costs (day, queue, worker, model, jobs, unpriced, cost_usd, labels)
+values (:day, :queue, :worker, :model, :jobs, :unpriced, :cost_usd, :labels)
+on conflict (day, queue, worker, model, labels) do update set jobs = removed_label_costs.jobs + excluded.jobs,
+  unpriced = removed_label_costs.unpriced + excluded.unpriced, cost_usd = removed_label_costs.cost_usd + excluded.cost_usd;
 
 -- name: empty_results
 -- Clear the outputs and errors of the given results (a JSON array of numbers). A real output is never empty.

@@ -87,8 +87,8 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
                 task=removed_tasks.packed(task_id).hex(),
                 day=tx.now // removed_tasks.DAY_US,
             )
-        if costs:
-            tx.save_all("keep_removed_cost", costs)
+        for cost in costs:
+            tx.save(cost.statement, cost)
         for table, statement in _TASK_TABLES.items():
             if getattr(row_counts, table):
                 tx.write(statement, serials=serials)

@@ -205,7 +205,7 @@ class Settings:
                     "totals for the same day, worker and model"
                 )
             return False
-        self._plan.add("keep_removed_cost", row)
+        self._plan.add(row.statement, row)
         costs = UncountedChange(row.day * DAY_US, row.queue, row.worker, row.model)
         self._plan.count(replace(costs, jobs=row.jobs, unpriced=row.unpriced, cost_usd=row.cost_usd))
         self._costs[key] = row

@@ -455,9 +455,9 @@ where coalesce(subject, closed_as) is not null and queue in (select value from j
 union all
 select 1 from notes where kind is not null and queue in (select value from json_each(:queues))
 union all
-select 1 from task_labels where serial > 0 and lane in (select lane from lanes where queue in (select value from json_each(:queues)))
+select 1 from task_labels where lane in (select lane from lanes where queue in (select value from json_each(:queues)))
 union all
-select 1 from removed_costs where day >= 0 and labels <> '' and queue in (select value from json_each(:queues))
+select 1 from removed_label_costs where queue in (select value from json_each(:queues))
 limit 1;
 
 -- name: exported_notes
@@ -606,14 +606,17 @@ from json_each(:task_ids) j cross join records r on r.store = :tombstones and r.
 -- name: exported_costs
 -- row: CostRow
 -- The costs of removed tasks in a range of days, for the given queues (a JSON array of numbers).
-select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_costs
+select day, queue, worker, model, jobs, unpriced, cost_usd, labels
+from (select *, '' as labels from removed_costs union all select * from removed_label_costs) c
 where day >= :first and day <= :last and queue in (select value from json_each(:queues))
 order by day, queue, worker, model, labels;
 
 -- name: next_cost_day
 -- row: Scalar
 -- The last day in the next page of costs of removed tasks.
-select max(day) as value from (select day from removed_costs where day >= :first order by day limit :limit) c;
+select max(day) as value from (
+  select day from removed_costs where day >= :first union all select day from removed_label_costs where day >= :first
+  order by day limit :limit) c;
 
 -- name: exported_pauses
 -- row: ExportedPause

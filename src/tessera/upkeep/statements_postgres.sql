@@ -198,6 +198,9 @@ from (
   select 'removed_keys row ' || k.leaf, 'removed_tasks' from removed_keys k
   where not exists (select 1 from removed_tasks r where r.leaf = k.leaf)
   union all
+  select 'removed_label_costs row ' || c.day || ' ' || c.queue, 'queues' from removed_label_costs c
+  where not exists (select 1 from queues q where q.queue = c.queue)
+  union all
   select 'removed_costs row ' || c.day || ' ' || c.queue, 'queues' from removed_costs c
   where not exists (select 1 from queues q where q.queue = c.queue)
   union all
@@ -282,9 +285,9 @@ where coalesce(subject, closed_as) is not null and queue in (select json_array_e
 union all
 select 1 from notes where kind is not null and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 union all
-select 1 from task_labels where serial > 0 and lane in (select lane from lanes where queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+select 1 from task_labels where lane in (select lane from lanes where queue in (select json_array_elements_text(cast(:queues as json))::bigint))
 union all
-select 1 from removed_costs where day >= 0 and labels <> '' and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
+select 1 from removed_label_costs where queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 limit 1;
 
 -- name: exported_notes
@@ -384,7 +387,8 @@ from json_array_elements_text(cast(:task_ids as json)) j (value)
 -- name: exported_costs
 -- row: CostRow
 -- The costs of removed tasks in a range of days, for the given queues (a JSON array of numbers).
-select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_costs
+select day, queue, worker, model, jobs, unpriced, cost_usd, labels
+from (select *, '' as labels from removed_costs union all select * from removed_label_costs) c
 where day >= :first and day <= :last and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 order by day, queue, worker, model, labels;
 

@@ -19,9 +19,8 @@ create table budget_rules (
   per text not null
 ) strict, without rowid;
 
--- The costs of removed tasks keep their labels.
-alter table removed_costs rename to unlabelled_costs;
-create table removed_costs (
+-- The daily costs of removed tasks with labels. `removed_costs` has those of the others.
+create table removed_label_costs (
   day integer not null,
   queue integer not null references queues,
   worker text not null,
@@ -29,8 +28,6 @@ create table removed_costs (
   jobs integer not null,
   unpriced integer not null,
   cost_usd real not null,
-  labels text not null default '',
+  labels text not null,
   primary key (day, queue, worker, model, labels)
 ) strict, without rowid;
-insert into removed_costs select *, '' from unlabelled_costs;
-drop table unlabelled_costs;

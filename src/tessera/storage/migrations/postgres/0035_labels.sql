@@ -19,6 +19,15 @@ create table budget_rules (
   per text collate "C" not null
 );
 
--- The costs of removed tasks keep their labels.
-alter table removed_costs add column labels text collate "C" not null default '';
-alter table removed_costs drop constraint removed_costs_pkey, add primary key (day, queue, worker, model, labels);
+-- The daily costs of removed tasks with labels. `removed_costs` has those of the others.
+create table removed_label_costs (
+  day bigint not null,
+  queue bigint not null,
+  worker text collate "C" not null,
+  model text collate "C" not null,
+  jobs bigint not null,
+  unpriced bigint not null,
+  cost_usd double precision not null,
+  labels text collate "C" not null,
+  primary key (day, queue, worker, model, labels)
+);
