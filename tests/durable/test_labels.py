@@ -81,3 +81,13 @@ def test_scheduled_tasks_have_the_labels_of_their_template(pipeline):
     store.define_schedule("s", every_seconds=60, task=dict(queue="q", kind="k", brief={}, labels=ACME))
     store.run_schedule("s")
     assert store.count_tasks(labels=ACME) == 1
+
+
+def test_a_run_that_starts_no_step_asks_for_no_budget(pipeline):
+    def flow(context):
+        context.step("pay", payer(pipeline), "a")
+        context.sleep(60)
+
+    pipeline.handle = pipeline.deploy(flow, budget_usd=1).options(labels=ACME).enqueue()
+    assert pipeline.finish().state == "done"
+    assert pipeline.store.questions(pipeline.handle.task_id).questions == []

@@ -83,21 +83,26 @@ class Shortage:
         wait_seconds: How long to suspend the task, unless an answer wakes it earlier.
     """
 
-    def __init__(self, tx: Transaction, task: TaskRow) -> None:
+    def __init__(self, tx: Transaction, task: TaskRow, *, asks: bool = True, waits: bool = True) -> None:
+        """Lock a spent budget only if the task `waits` for it, or `asks` and no question is open."""
+
+        def needs_lock(budget: BudgetRow) -> bool:
+            return waits or (asks and not tx.one("task_of_open_question", question_id=budget.question_id))
+
         self._task, self.wait_seconds = task, 0.0
         self._new: list[BudgetRow] = []
         self._obsolete: list[BudgetRow] = []  # they have a question, but are no longer spent
         owner, budget = task, next((each for each in _read(tx, task, "budget_named") if each.is_spent), None)
-        if budget is not None:
+        if budget and needs_lock(budget):
             owner = _owner(tx, task, budget)  # every operation locks tasks before their budget
             budget = tx.one("budget_to_change", budget=budget.budget)
         if task.labels and not (budget and budget.is_spent) and not _is_cleanup(tx, task):
             owner, budget = task, self._check_labels(tx, "label_budgets")
-            if budget or self._new or self._obsolete:
+            if (budget and needs_lock(budget)) or self._new or self._obsolete:
                 budget = self._check_labels(tx, "label_budgets_to_change")
         self.is_spent, self._owner = budget is not None and budget.is_spent, owner
         self._unasked: BudgetRow | None = None
-        if budget is not None and self.is_spent:
+        if budget and self.is_spent and needs_lock(budget):
             asked = tx.one("task_of_open_question", question_id=budget.question_id)
             self._unasked = None if asked else budget
             # If another task has the question, that task may end without an answer.

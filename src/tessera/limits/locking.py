@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tessera.storage.hints import Hints, Planner
+from tessera.storage.hints import Hints, Locks, Planner
 
 
 def _needs_lock(planner: Planner, operation: str, request: Any) -> bool:
@@ -29,4 +29,9 @@ def _needs_lock(planner: Planner, operation: str, request: Any) -> bool:
     return False
 
 
-POSTGRES = Hints(first_locks={"lock_shared_limits": _needs_lock})
+def _lock_parent(locks: Locks, operation: str, request: Any) -> None:
+    if operation == "update_waits" and request.await_budget:  # the parent gets a workflow's question
+        locks.ending.add(request.task_id)
+
+
+POSTGRES = Hints(locks=(_lock_parent,), first_locks={"lock_shared_limits": _needs_lock})

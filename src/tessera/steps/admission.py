@@ -23,7 +23,9 @@ def start_step(tx: Transaction, runtime: Runtime, caller: Caller, request: Start
         raise InvalidRequest("permit: a step that uses resources needs a name for its permit")
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
     gets_budget = budgets.needs_own(tx, task, request.budget_usd, request.budget_tokens)
-    shortage = budgets.Shortage(tx, task)
+    # A task with labels declares its amounts on every run, even on one that starts no step.
+    only_declares = task.labels and (request.budget_usd or request.budget_tokens)
+    shortage = budgets.Shortage(tx, task, asks=not only_declares, waits=False)
     needs_permits = request.permit is not None and request.uses and not shortage.is_spent
     permits = (
         Permits(tx, task, str(request.permit), request.uses, in_line=request.join_line)
