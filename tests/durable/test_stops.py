@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from tessera.cli.tasks import step_views
-from tessera.durable import emit, record_cost
+from tessera.durable import current_context, emit, record_cost
 from tessera.errors import InvalidRequest, NotFound, StepStopped
 
 
@@ -16,7 +16,7 @@ def shown(handle):
     return "".join(event.data for event in events if event.type == "chunk")
 
 
-@pytest.fixture(params=["async", "thread", "blocking"])
+@pytest.fixture(params=["async", "thread", "blocking", "aborted", "nested", "nested blocking"])
 def chat(request, simulated_pipeline):
     """A conversation whose user stops the first reply to "long", while the model is silent."""
     pipeline = simulated_pipeline
@@ -38,8 +38,28 @@ def chat(request, simulated_pipeline):
         emit(".")
         return f"{text}."
 
+    async def aborted(text):
+        try:
+            return await reply_async(text)
+        except asyncio.CancelledError:
+            raise ConnectionError from None
+
+    async def nested(text):
+        return await current_context().step("model", reply_async, text)
+
+    def nested_blocking(text):
+        return current_context().step("model", reply, text)
+
+    functions = {
+        "async": reply_async,
+        "aborted": aborted,
+        "nested": nested,
+        "nested blocking": nested_blocking,
+    }
+    function = functions.get(request.param, reply)
+
     async def flow(context):
-        replies, function = [], reply_async if request.param == "async" else reply
+        replies = []
         while (text := await context.receive(str)) != "bye":
             try:
                 replies.append(await context.options(stoppable=True, retries=2).step("reply", function, text))
@@ -52,13 +72,13 @@ def chat(request, simulated_pipeline):
         replies = []
         while (text := context.receive(str)) != "bye":
             try:
-                replies.append(context.options(stoppable=True, timeout=60).step("reply", reply, text))
+                replies.append(context.options(stoppable=True, timeout=60).step("reply", function, text))
             except StepStopped as stopped:
                 replies.append(stopped.text)
             context.step("save", pipeline.effect, "save")
         return replies
 
-    pipeline.enqueue(flow_blocking if request.param == "blocking" else flow)
+    pipeline.enqueue(flow_blocking if "blocking" in request.param else flow)
     return pipeline
 
 

@@ -36,7 +36,7 @@ from tessera.durable.scheduling import loop_hooks
 from tessera.durable.step_options import StepOptions
 from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
-from tessera.durable.usage import RunningStep, passed_on, running_step
+from tessera.durable.usage import Reply, RunningStep, passed_on, running_step
 from tessera.triage.causes import truncate_error
 from tessera.worker import activity, reports
 from tessera.worker.attempt import is_async
@@ -80,7 +80,9 @@ class StepCall(Call):
         super().__init__("step", name, inputs or calls.reader.of_step(name, function))
         self._meter, self._seconds = Meter(calls.execution, name), 0.0
         self._columns: dict[str, Any] = {}  # of the current try's row
-        self._chunks: list[bytes] = []  # what that try has emitted, if the step is stoppable
+        self._replies = outer.replies if (outer := running_step.get()) else []
+        if options.stoppable:
+            self._replies = [*self._replies, Reply([])]
         self._uses = () if options.uses and interceptor.get() else options.uses  # a test's clock is stopped
         self._activity = activity.Activity(
             f"step {name!r}", None, options.timeout, calls.execution.worker.activity
@@ -90,7 +92,7 @@ class StepCall(Call):
         if around and (doubtful := around.telling & around.accepted):
             self._execution.changed(f"step {name!r} {MIX_UP.format(phrase(min(doubtful)))}")
         self._changes = Changes(name, self.inputs, state, calls.reader.run, self._execution.sharing)
-        if running_step.get() is None:
+        if outer is None:
             self._changes.join(self.branch, function.func)
 
     def describe_inputs(self) -> str | None:
@@ -257,31 +259,35 @@ class StepCall(Call):
 
     # Running
 
+    @property
+    def _is_stopped(self) -> bool:
+        """True if a stop is ending this step, or one around it."""
+        return any(reply.is_stopped for reply in self._replies)
+
     async def _until_stopped(self) -> Any:
         """Run the step's tries, and cancel them if a stop comes first."""
         execution, task = self._execution, asyncio.current_task()
         assert task is not None
         if await execution.on_loop(execution.stops.is_requested()):
             raise _Stop
-        stop, was_stopped = asyncio.wrap_future(execution.submit(execution.stops.wait())), False
+        stop, reply = asyncio.wrap_future(execution.submit(execution.stops.wait())), self._replies[-1]
 
         def cancel(_: object) -> None:
-            nonlocal was_stopped
             if not (stop.cancelled() or stop.exception()) and is_running:
-                was_stopped = task.cancel()
+                reply.is_stopped = task.cancel()
 
         is_running = True
         stop.add_done_callback(cancel)
         try:
             return await self._attempts()
-        except asyncio.CancelledError:
-            if was_stopped and task.cancelling() == self.cancellations + 1:
+        except (Exception, asyncio.CancelledError):  # a client may turn the cancellation into its own error
+            if reply.is_stopped and task.cancelling() == self.cancellations + 1:
                 raise _Stop from None
             raise
         finally:
             is_running = False
             stop.cancel()
-            if was_stopped:
+            if reply.is_stopped:
                 task.uncancel()
 
     def _until_stopped_blocking(self) -> Any:
@@ -335,6 +341,7 @@ class StepCall(Call):
         if stop and stop.done():
             with self._execution.interrupting():
                 stop.result()
+            self._replies[-1].is_stopped = True
             raise _Stop
 
     def _delays(self, pause: float) -> Iterator[float]:
@@ -450,8 +457,9 @@ class StepCall(Call):
         for argument in (*self._function.args, *self._function.keywords.values()):
             meter.usage.arguments += argument if type(argument) in (list, tuple) else [argument]
         execution.worker.activity.steps.append(self._activity)
+        emit = partial(self._emit, meter)
         step = RunningStep(
-            key, self.name, self._idempotency_key, meter.usage, partial(self._emit, meter), execution.history
+            key, self.name, self._idempotency_key, meter.usage, emit, execution.history, self._replies
         )
         prices.load_soon()
         records = (
@@ -483,10 +491,19 @@ class StepCall(Call):
         if self._execution.worker.lost and asyncio._get_running_loop() is not self._execution.worker.loop:
             self._execution.interrupt(StaleLease())
         with self._execution.history.lock:  # so that a stop records exactly the chunks in the stream
+            if any(reply.is_recorded for reply in self._replies):
+                raise asyncio.CancelledError
             if meter.is_open and not meter.is_abandoned:
                 self._execution.emit(self.identity.key, self.name, chunk)
-                if self._options.stoppable:
-                    self._chunks.append(chunk)
+                for reply in self._replies:
+                    reply.chunks.append((self.identity.key, chunk))
+
+    def _reset(self) -> None:
+        """Withdraw the chunks of a failed try."""
+        with self._execution.history.lock:
+            self._execution.emit(self.identity.key, self.name, None)
+            for reply in self._replies:
+                reply.chunks = [each for each in reply.chunks if each[0] != self.identity.key]
 
     def _idempotency_key(self) -> str:
         """Return the step's idempotency key, which derives from its arguments.
@@ -505,7 +522,7 @@ class StepCall(Call):
         """Record a failure and return the seconds until the step's next try. Raise it if there is none."""
         execution, options, history = self._execution, self._options, self._execution.history
         assert self.record is not None
-        has_retries = self.record.retries < (options.retries or 0)
+        has_retries = self.record.retries < (options.retries or 0) and not self._is_stopped
         if not (self._is_own(error) and has_retries and options.is_retryable(error)):
             raise error
         self._append(events.Retried(self.identity), None, error)
@@ -534,9 +551,7 @@ class StepCall(Call):
         changes = self._changes.find()
         call.check = self._changes.check()
         if isinstance(error, _Stop):
-            with execution.history.lock:
-                chunks = list(map(msgspec.json.decode, self._chunks))
-            return self._append(events.Stopped(call, was_cancelled, changes), chunks), None
+            return self._append(events.Stopped(call, was_cancelled, changes), self._close_reply()), None
         if is_cancelled:
             event = events.Abandoned(call, was_cancelled, changes, seconds=execution.run_seconds())
             return self._append(event, None, error), None
@@ -554,16 +569,31 @@ class StepCall(Call):
         self._take_output(entry := self._append(events.Returned(call, was_cancelled, changes, types), output))
         return entry, result
 
+    def _close_reply(self) -> list[Any]:
+        """Return a stopped step's chunks. End the inner steps in its thread, which a replay would reset."""
+        reply, history = self._replies[-1], self._execution.history
+        with history.lock:
+            reply.is_recorded = True
+            for key in sorted({key for key, _ in reply.chunks} - {self.identity.key}):
+                if (inner := history.records[key]).end is None:
+                    end = {"step": self._execution.stream_id(key), "stopped": True}
+                    history.append(events.Abandoned(inner.identity), inner.name, stream_end=end)
+            return [msgspec.json.decode(chunk) for _, chunk in reply.chunks]
+
     def _append(self, event: events.Event, output: Any, error: BaseException | None = None) -> Entry:
         *others, own = self._meter.close() or [{}]  # a row has only one model
         columns = {"kind": "step", "duration_seconds": self._seconds, **own, **self._columns}
-        self._columns, self._chunks, self._meter = {}, [], Meter(self._execution, self.name)
+        self._columns, self._meter = {}, Meter(self._execution, self.name)
         if error is not None:
-            self._execution.emit(self.identity.key, self.name, None)
             columns["error"] = truncate_error(f"{type(error).__name__}: {text_of(error)}")
+        if error is not None and not self._is_stopped:
+            self._reset()
         elif self.identity.key in self._execution.history.streamed:
             step = self._execution.stream_id(self.identity.key)
-            columns["stream_end"] = {"step": step, "stopped": isinstance(event, events.Stopped)}
+            columns["stream_end"] = {
+                "step": step,
+                "stopped": self._is_stopped or isinstance(event, events.Stopped),
+            }
         for row in others:
             self._execution.journal.add({"key": self._execution.journal.new_key(), "name": "cost", **row})
         return self._execution.history.append(event, self.name, output, **columns)

@@ -175,6 +175,15 @@ def _tokens(call: ModelCall) -> tuple[int, int]:
 
 
 @dataclass
+class Reply:
+    """What a stoppable step and the steps inside it have emitted, as pairs of a step's key and a chunk."""
+
+    chunks: list[tuple[str, bytes]]
+    is_stopped: bool = False
+    is_recorded: bool = False  # as stopped, so no chunk may follow
+
+
+@dataclass
 class RunningStep:
     """A step whose function is running. `emit` takes a chunk as JSON."""
 
@@ -184,6 +193,7 @@ class RunningStep:
     usage: Usage
     emit: Callable[[bytes], None]
     history: History
+    replies: list[Reply]  # of this step and those around it, if they are stoppable
 
     @cached_property
     def replay(self) -> Replay:
