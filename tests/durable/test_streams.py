@@ -79,6 +79,12 @@ def test_an_interrupted_step_is_reset_even_if_it_never_runs_again(pipeline, is_r
     pipeline.finish()
 
     assert text(pipeline) == "half a sentence"
+    assert [each.type for each in pipeline.handle.stream(compact=True)] == [
+        "chunk",
+        "reset",
+        "chunk",
+        "step_end",
+    ]
 
 
 def test_concurrent_steps_with_one_name_are_reset_separately(pipeline):

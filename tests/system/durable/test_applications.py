@@ -78,7 +78,7 @@ def test_a_conversation(workers, deployment):
         step for step in owner.steps(handle.task_id, inputs=True).steps if step.name == "reply" and step.input
     ][-1]
     assert '"two"' in last.input
-    assert shown(task.handle(owner.rerun(handle.task_id, last.key)).stream()) == "two 4. "
+    assert shown(task.handle(owner.rerun(handle.task_id, last.key)).stream()) == "one 2. two 4. "
 
 
 @on_each_database

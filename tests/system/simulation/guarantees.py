@@ -75,6 +75,9 @@ def _check_output(scenario: Scenario, task: models.TaskView) -> None:
     if task.kind == "chat":
         text = shown(events_of(scenario.store, task.task_id))
         assert text == "".join(f"{value}." for value in values), f"the stream shows {text}"
+        events = events_of(scenario.store, task.task_id, compact=True)
+        ended = [event.step for event in events if event.type == "step_end"]
+        assert len(ended) == len(set(ended)) == len(values), f"the stream ends the steps {ended}"
 
 
 def _check_death(scenario: Scenario, task: models.TaskView) -> None:

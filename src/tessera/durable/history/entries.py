@@ -78,7 +78,7 @@ class Retried(CallEvent):
 
 
 class _OfChildren(CallEvent, kw_only=True):
-    first_child: str = ""
+    first_child: str = ""  # keyword-only, because the subclasses of `End` add positional fields
 
 
 class End(_OfChildren):

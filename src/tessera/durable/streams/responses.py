@@ -85,7 +85,7 @@ def respond(request: Any, poller: Poller, read: Callable[..., models.StreamPage]
         from tessera.durable.streams.starlette_response import DeferredResponse
 
         return DeferredResponse(events.open, events.body_async())
-    from django.http import StreamingHttpResponse  # type: ignore[import-untyped]
+    from django.http import StreamingHttpResponse
 
     status, headers = events.open()
     headers = headers | {"content-encoding": "identity"}  # or else GZipMiddleware holds events back
