@@ -48,7 +48,7 @@ def test_a_conversation_is_continued_inspected_and_rerun(cli, store, work):
     steps = cli("steps", "t").stdout
     assert "1.0000 of 1.0000 USD" in steps
     assert "10 of 500 tokens" in steps
-    cli(*shlex.split(steps.rpartition(": tessera ")[2]))
+    cli(*shlex.split(steps.rpartition(": tessera ")[2].splitlines()[0]))
     work()
 
     assert '{"prompt":"good day"} "GOOD DAY"' in " ".join(cli("steps", "t").stdout.split())
