@@ -80,9 +80,8 @@ class StepCall(Call):
         super().__init__("step", name, inputs or calls.reader.of_step(name, function))
         self._meter, self._seconds = Meter(calls.execution, name), 0.0
         self._columns: dict[str, Any] = {}  # of the current try's row
-        self._replies = outer.replies if (outer := running_step.get()) else []
-        if options.stoppable:
-            self._replies = [*self._replies, Reply([])]
+        outer, own = running_step.get(), [Reply([])] if options.stoppable else []
+        self._replies: list[Reply] = outer.replies + own if outer else own
         self._uses = () if options.uses and interceptor.get() else options.uses  # a test's clock is stopped
         self._activity = activity.Activity(
             f"step {name!r}", None, options.timeout, calls.execution.worker.activity
