@@ -91,3 +91,14 @@ def test_a_run_that_starts_no_step_asks_for_no_budget(pipeline):
     pipeline.handle = pipeline.deploy(flow, budget_usd=1).options(labels=ACME).enqueue()
     assert pipeline.finish().state == "done"
     assert pipeline.store.questions(pipeline.handle.task_id).questions == []
+
+
+def test_a_spent_budget_lets_inner_steps_finish_and_frees_the_worker(pipeline):
+    def flow(context):
+        context.step("agent", lambda: [context.step("pay", payer(pipeline), name) for name in "ab"])
+        context.step("pay", payer(pipeline), "c")
+
+    task = pipeline.deploy(flow)
+    pipeline.app.budget("tenant", usd=1)
+    pipeline.handle = task.options(labels=ACME).enqueue()
+    assert (pipeline.run().wait_reason, pipeline.handle.cost().usd) == ("budget", 2)

@@ -2103,6 +2103,7 @@ class AsyncVerbs:
         budget_tokens: int | None = None,
         join_line: bool = False,
         hold: bool = False,
+        nested: bool = False,
     ) -> models.StepAdmission:
         """Ask whether the workflow's budget and the shared limits let a step start.
 
@@ -2116,6 +2117,7 @@ class AsyncVerbs:
             budget_tokens: Give the task a budget in tokens, if it has none or has inherited a larger one.
             join_line: Take turns with other tasks. `update_waits` can suspend the task until its turn.
             hold: Keep the permit for `heartbeat_seconds` even if the lease ends.
+            nested: The step is part of a running step, which the budgets of labels let finish.
 
         Returns:
             `may_start`, or else `is_over_budget` or the `wait_seconds` until a limit opens, if known.
@@ -2131,6 +2133,7 @@ class AsyncVerbs:
             uses=list(uses),
             permit=permit,
             **{"join_line": join_line, "hold": hold} if join_line or hold else {},
+            **{"nested": True} if nested else {},
             budget_usd=budget_usd,
             budget_tokens=budget_tokens,
         )

@@ -27,7 +27,7 @@ async def admit(
 
     If the budget is spent, the run ends with `OverBudget`. During a long wait for a limit, `rest` is called
     to suspend the task. A step inside another step keeps its worker in both cases, because the outer step
-    would have to run again.
+    would have to run again. It never waits for a label's budget, which would block other tenants.
     """
     line = execution.lines.setdefault(tuple(uses), Line()) if uses else Line()
     line.calls.add(call)
@@ -48,7 +48,8 @@ async def _take_turn(
 ) -> models.StepAdmission | None:
     """Ask until the step may start or the budget is spent. Return None if the run ends first."""
     held, pause, idle_seconds, entries = execution.held, POLL_SECONDS_MIN, 0.0, execution.history.entries
-    ask = partial(held.link.store.start_step, held.lease.task_id, uses=uses, permit=permit)
+    nested = bool(held.lease.labels and running_step.get())  # an older service has neither field
+    ask = partial(held.link.store.start_step, held.lease.task_id, uses=uses, permit=permit, nested=nested)
 
     async def join(token: int) -> models.StepAdmission:
         with suppress(InvalidRequest):  # an older service has no lines

@@ -122,6 +122,7 @@ class ApplicationMethods:
         budget_tokens: int | None = None,
         join_line: bool = False,
         hold: bool = False,
+        nested: bool = False,
     ) -> models.StepAdmission:
         """Ask whether the workflow's budget and the shared limits let a step start.
 
@@ -135,6 +136,7 @@ class ApplicationMethods:
             budget_tokens: Give the task a budget in tokens, if it has none or has inherited a larger one.
             join_line: Take turns with other tasks. `update_waits` can suspend the task until its turn.
             hold: Keep the permit for `heartbeat_seconds` even if the lease ends.
+            nested: The step is part of a running step, which the budgets of labels let finish.
 
         Returns:
             `may_start`, or else `is_over_budget` or the `wait_seconds` until a limit opens, if known.
@@ -150,6 +152,7 @@ class ApplicationMethods:
             uses=list(uses),
             permit=permit,
             **({"join_line": join_line, "hold": hold} if join_line or hold else {}),
+            **({"nested": True} if nested else {}),
             budget_usd=budget_usd,
             budget_tokens=budget_tokens,
         )

@@ -83,7 +83,15 @@ class Shortage:
         wait_seconds: How long to suspend the task, unless an answer wakes it earlier.
     """
 
-    def __init__(self, tx: Transaction, task: TaskRow, *, asks: bool = True, waits: bool = True) -> None:
+    def __init__(
+        self,
+        tx: Transaction,
+        task: TaskRow,
+        *,
+        asks: bool = True,
+        waits: bool = True,
+        with_labels: bool = True,
+    ) -> None:
         """Lock a spent budget only if the task `waits` for it, or `asks` and no question is open."""
 
         def needs_lock(budget: BudgetRow) -> bool:
@@ -96,7 +104,7 @@ class Shortage:
         if budget and needs_lock(budget):
             owner = _owner(tx, task, budget)  # every operation locks tasks before their budget
             budget = tx.one("budget_to_change", budget=budget.budget)
-        if task.labels and not (budget and budget.is_spent) and not _is_cleanup(tx, task):
+        if with_labels and task.labels and not (budget and budget.is_spent) and not _is_cleanup(tx, task):
             owner, budget = task, self._check_labels(tx, "label_budgets")
             if (budget and needs_lock(budget)) or self._new or self._obsolete:
                 budget = self._check_labels(tx, "label_budgets_to_change")

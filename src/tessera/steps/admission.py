@@ -25,7 +25,7 @@ def start_step(tx: Transaction, runtime: Runtime, caller: Caller, request: Start
     gets_budget = budgets.needs_own(tx, task, request.budget_usd, request.budget_tokens)
     # A task with labels declares its amounts on every run, even on one that starts no step.
     only_declares = task.labels and (request.budget_usd or request.budget_tokens)
-    shortage = budgets.Shortage(tx, task, asks=not only_declares, waits=False)
+    shortage = budgets.Shortage(tx, task, asks=not only_declares, waits=False, with_labels=not request.nested)
     needs_permits = request.permit is not None and request.uses and not shortage.is_spent
     permits = (
         Permits(tx, task, str(request.permit), request.uses, in_line=request.join_line)

@@ -224,6 +224,8 @@ class StartStep(Model, frozen=True):
     """Take turns with other tasks. If the step must wait, its task keeps its place while it is suspended."""
     hold: bool = False
     """Keep the permit for `heartbeat_seconds` even if the lease ends. `record_costs` extends that."""
+    nested: bool = False
+    """The step is part of a running step, which the budgets of labels let finish."""
 
 
 class StepAdmission(Answer, frozen=True):
