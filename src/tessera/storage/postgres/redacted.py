@@ -7,10 +7,12 @@ from urllib.parse import unquote
 
 # Unlike other URL parsers, libpq allows `?`, `#` and brackets in a password.
 _CREDENTIALS = re.compile(r"://([^:/?]*):[^/]*@")
+_PASSWORD_VALUE = re.compile(r"([?&]\w*password=)[^&]*")
 
 
 def shown(url: str) -> str:
     """Return a libpq URL without its passwords."""
+    url = _PASSWORD_VALUE.sub(r"\1", url)  # it may contain `@`
     address, _, query = _CREDENTIALS.sub(r"://\1@", url, count=1).replace("://@", "://").partition("?")
     named = [pair for pair in query.split("&") if pair and "password" not in unquote(pair.partition("=")[0])]
     return address + "?" * bool(named) + "&".join(named)
