@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import re
 import sys
 from pathlib import Path
@@ -206,3 +207,15 @@ def test_steps_and_children_are_traced_under_their_task(app, monkeypatch) -> Non
         ("producer", "parent", True),
     ]
     assert not any("private" in span.to_json() for span in spans)
+
+
+def test_a_store_outlives_its_app_and_closes_when_it_is_dropped(tmp_path):
+    app = tessera.App(tmp_path / "store.db")
+    store, closer = app.store, app._connection._closer
+    del app
+    gc.collect()
+    assert store.define_queue("q").name == "q"
+
+    del store
+    gc.collect()
+    assert not closer.alive

@@ -169,6 +169,7 @@ def test_a_generated_password_is_used_and_hidden(password):
             "me:a?sesame=1@db/shop?sslmode=require&sslaccept=strict",
             "no connection parameter named sslaccept;",
         ),
+        ("me:sesame/a@db/shop", "percent-encoded"),
         ("me@db/shop?password=a&sesame=1", "percent-encoded"),
     ],
 )

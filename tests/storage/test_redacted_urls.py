@@ -12,6 +12,8 @@ from tessera.storage.postgres.redacted import shown
         ("h:5432?user=a@b&password=secret", "h@b&password="),
         ("u:se?c=ret@h/d", "u@h/d"),
         ("u:12?c=ret@h/d", "u@h/d"),
+        ("u:se/cret@h/d", "u@h/d"),
+        ("h:1,i:2/d?user=a@b", "h:1,i:2/d?user=a@b"),
         ("u:se@cret@h/d", "u@h/d"),
     ],
 )

@@ -27,7 +27,7 @@ class Connection:
         self._url: str | None = None  # fixed when first opened, because the working directory may change
         self._lock = threading.Lock()
         self._opened: Tessera | None = None
-        self._closer: weakref.finalize[[], Connection] | None = None
+        self._closer: weakref.finalize[[], Tessera] | None = None
         _connections.add(self)
 
     @property
@@ -39,7 +39,8 @@ class Connection:
             if self._opened is None:
                 self._url = self._url or _absolute(self.given)
                 self._opened = open_store(self._url, key=self.key)
-                self._closer = weakref.finalize(self, self._opened.close)
+                # A caller may keep the store for longer than its app.
+                self._closer = weakref.finalize(self._opened, self._opened._transport.close)
             return self._opened
 
     @property

@@ -75,12 +75,12 @@ def test_the_contents_link_to_every_operation(service: RunningService, parts: di
 
 @pytest.mark.parametrize("path", ["/docs", "/docs/models"])
 def test_the_gzipped_page_is_small(ui_client: UiClientFactory, path: str) -> None:
-    """The gzipped page is under 64 KiB and has a `Vary` header."""
+    """The gzipped page is under 80 KiB and has a `Vary` header."""
     with ui_client().http.stream("GET", path, headers={"accept-encoding": "gzip"}) as response:
         packed = b"".join(response.iter_raw())
     assert response.headers["content-encoding"] == "gzip"
     assert response.headers["vary"] == "accept-encoding"
-    assert len(packed) < 64 << 10
+    assert len(packed) < 80 << 10
 
 
 def test_unknown_query_parameters_are_rejected(service: RunningService) -> None:

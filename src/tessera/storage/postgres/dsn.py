@@ -38,7 +38,8 @@ class Dsn:
             args = conninfo_to_dict(url)
         except psycopg.Error:
             args = None
-        if args is None:  # libpq's error message may contain part of the password
+        # libpq's messages may quote part of the password. It takes one with a slash for a port.
+        if args is None or not re.fullmatch(r"[\d,]*", str(args.get("port", ""))):
             raise InvalidRequest(f"invalid PostgreSQL URL: {_problem(url)}")
         self._secrets = [str(args[name]) for name in ("password", "sslpassword") if args.get(name)]
         if str(args.get("host")).endswith(".neon.tech") and "-pooler" not in url:

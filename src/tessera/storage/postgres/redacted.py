@@ -6,7 +6,8 @@ import re
 from urllib.parse import unquote
 
 # Unlike other URL parsers, libpq allows `?`, `#` and brackets in a password.
-_CREDENTIALS = re.compile(r"://([^:/?]*):[^/]*@")
+# It allows no slash, but what follows the first colon is hidden unless it can be a port.
+_CREDENTIALS = re.compile(r"://([^:/?\[]*):(?:[^/]*|(?!\d*[/?,]).*)@")
 _PASSWORD_VALUE = re.compile(r"([?&]\w*password=)[^&]*")
 
 
