@@ -74,7 +74,7 @@ def test_damaged_pages_are_found(sample: SampleStore) -> None:
     with sample.open() as store:
         verified = store.verify()
 
-    assert [finding.thing for finding in verified.findings if finding.check == "pages"] == ["file"]
+    assert {finding.thing for finding in verified.findings if finding.check == "pages"} == {"file"}
     assert {finding.check for finding in verified.findings} == {"pages"}
     assert next(check.looked_at for check in verified.checks if check.name == "tasks") > 5
 

@@ -42,12 +42,11 @@ def found(store, labels, **filters) -> list[str]:
 
 def test_rejections(harness: StoreHarness) -> None:
     store = harness.store
-    for key, code in (
-        (harness.key(), "scope_denied"),
-        (harness.key(scopes=["admin"], queues=["q"]), "forbidden"),
-    ):
-        refused(harness, code, key.define_budget, "tenant", usd=1)
-        refused(harness, code, key.budgets)
+    worker, queue_admin = harness.key(), harness.key(scopes=["admin"], queues=["q"])
+    refused(harness, "scope_denied", worker.define_budget, "tenant", usd=1)
+    refused(harness, "scope_denied", worker.budgets)
+    refused(harness, "forbidden", queue_admin.define_budget, "tenant", usd=1)
+    refused(harness, "forbidden", queue_admin.budgets)
     refused(harness, "invalid_request", store.define_budget, "tenant", usd=1, per="week")
     refused(harness, "invalid_request", store.budgets, value="acme")
     too_much = dict.fromkeys("abcdefghi", "x"), dict.fromkeys("abc", "\u4e00" * 128)
