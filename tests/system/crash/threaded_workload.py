@@ -57,6 +57,7 @@ class WorkloadThread:
 def recorded_responses(file: Path) -> Iterator[tuple[str, Any]]:
     """Yield the step names and responses that a thread recorded, in order."""
     if file.exists():
+        os.truncate(file, file.read_bytes().rfind(b"\n") + 1)  # the kill can cut off the last line
         for line in file.read_text(encoding="utf-8").splitlines():
             name, response = json.loads(line)
             yield name, response
