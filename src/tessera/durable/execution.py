@@ -136,7 +136,7 @@ class Execution:
 
     @cached_property
     def stops(self) -> Stops:
-        """Tells stoppable steps when to end."""
+        """The watcher of stop requests, which stoppable steps share."""
         return Stops(self.held, self.journal)
 
     def now_us(self) -> int:

@@ -46,7 +46,7 @@ class DefineBudget(Model, frozen=True):
     label: Name
     """The label's key, such as `tenant`."""
     value: LabelValue | None = None
-    """One value of the label. Default: each value that has no rule of its own."""
+    """One value of the label. Default: each value without a specific rule."""
     usd: BudgetUsd | None = None
     """The dollars that need no approval. Default: unlimited."""
     tokens: BudgetTokens | None = None

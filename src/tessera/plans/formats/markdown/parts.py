@@ -1,4 +1,4 @@
-"""Merge a list item into the item above it, if it is no work of its own."""
+"""Merge a list item into the item above it, unless it describes separate work."""
 
 from __future__ import annotations
 
