@@ -123,7 +123,9 @@ def test_slots_freed_during_a_long_poll_claim_together(store, monkeypatch) -> No
     store.define_limit("q", at_once=3)
     store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}}] * 6)
     transport, started = EndlessPolls(store), []
-    monkeypatch.setattr("tessera.worker.worker.async_view", lambda store: (AsyncTessera(transport), True))
+    monkeypatch.setattr(
+        "tessera.worker.worker.async_view", lambda store, _running: (AsyncTessera(transport), True)
+    )
     worker = Worker("q", store, parallel=4, listener=RecordingListener())
 
     @worker.handles()

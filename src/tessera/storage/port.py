@@ -187,6 +187,16 @@ class LoopWrites(Protocol):
 
 
 @runtime_checkable
+class FileLoopWrites(LoopWrites, Protocol):
+    """`LoopWrites` for a local file, which a loop can also write without the help of a thread."""
+
+    is_blocking: bool  # the loop is in `run_now`
+
+    def run_now(self, verb: Verb, *args: Any) -> Awaitable[Any]:
+        """Like `submit`, but block the loop while the disk syncs. The loop never waits for the write lock."""
+
+
+@runtime_checkable
 class LoopCapable(Protocol):
     """A storage engine that async code can use too, through `on_loop`."""
 

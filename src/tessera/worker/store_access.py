@@ -8,7 +8,7 @@ thread pool. The operations are the same in all cases, except that claims can lo
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, BinaryIO, Final
 
@@ -24,7 +24,7 @@ from tessera.library import Door, Tessera
 from tessera.queue import waitable
 from tessera.queue.models import Empty, SubmitAndClaim
 from tessera.queue.submit_and_claim import BehindWaitingClaims
-from tessera.storage.port import LoopWrites
+from tessera.storage.port import FileLoopWrites, LoopWrites, Verb
 from tessera.surface import SURFACE
 
 THREADS: Final = 4  # for reads and disk syncs; a store has no more read connections than this
@@ -85,7 +85,7 @@ class LoopTransport(ThreadedTransport):
         if verb in CLAIMS:
             self._writes.forget_changes()
         try:
-            response = await self._writes.submit(run, self._caller, request)
+            response = await self._write(run, request)
         except Unauthorized:  # the key's file may have a new one
             self._caller = None
             return await super().call(verb, ask, body)
@@ -111,6 +111,33 @@ class LoopTransport(ThreadedTransport):
         self._writes.close()
         await super().close()
 
+    def _write(self, run: Verb, request: object) -> Awaitable[Any]:
+        return self._writes.submit(run, self._caller, request)
+
+
+class OwnLoopTransport(LoopTransport):
+    """An async adapter for a SQLite file, on an event loop that runs nothing but one worker.
+
+    If a request carries the result of every running task, no handler needs the loop and no other result can
+    join the commit. The loop then waits for the disk itself, which saves two thread switches.
+    """
+
+    _writes: FileLoopWrites
+
+    def __init__(self, *args: Any, count_running: Callable[[], int]) -> None:
+        super().__init__(*args)
+        self._count_running = count_running
+
+    @property
+    def is_blocking(self) -> bool:
+        """True while the loop waits for the disk. Safe in any thread."""
+        return self._writes.is_blocking
+
+    def _write(self, run: Verb, request: object) -> Awaitable[Any]:
+        results = len(request.submits) if isinstance(request, SubmitAndClaim) else 0
+        write = self._writes.run_now if results == self._count_running() else self._writes.submit
+        return write(run, self._caller, request)
+
 
 async def task_ready(store: AsyncTessera, queues: Collection[str]) -> None:
     """Wait for a hint that one of `queues` may have a new task ready.
@@ -124,11 +151,11 @@ async def task_ready(store: AsyncTessera, queues: Collection[str]) -> None:
         await asyncio.Event().wait()
 
 
-def async_view(store: Tessera) -> tuple[AsyncTessera, bool]:
+def async_view(store: Tessera, count_running: Callable[[], int] | None = None) -> tuple[AsyncTessera, bool]:
     """Return an async wrapper for the store, and whether its claims can wait for a task (long-poll).
 
     Call this on the event loop that will use the wrapper. The caller must close the wrapper, which does not
-    close `store`.
+    close `store`. A worker that has the loop to itself passes a function that counts its running tasks.
     """
     transport = store.door
     if isinstance(transport, HttpTransport):
@@ -138,5 +165,9 @@ def async_view(store: Tessera) -> tuple[AsyncTessera, bool]:
     if type(transport) is LocalTransport and (
         writes := transport.on_loop(asyncio.get_running_loop(), threads)
     ):
+        if count_running is not None and isinstance(writes, FileLoopWrites):
+            return AsyncTessera(
+                OwnLoopTransport(transport, threads, writes, count_running=count_running)
+            ), False
         return AsyncTessera(LoopTransport(transport, threads, writes)), False
     return AsyncTessera(ThreadedTransport(transport, threads)), False

@@ -24,12 +24,14 @@ from tessera.worker.batches import HeartbeatBatcher
 from tessera.worker.guarded_tasks import Guarded, guarding
 from tessera.worker.held_lease import QUERY_SECONDS, HeldLease, LeaseStatus, Link
 from tessera.worker.reports import log
-from tessera.worker.store_access import async_view
+from tessera.worker.store_access import OwnLoopTransport, async_view
 
 TICK_SECONDS: Final = 0.2  # a loop that takes longer to run a callback counts as blocked
 WARN_SECONDS: Final = 2.0
 CLAIMS_SECONDS: Final = 1.0  # between searches for leases that the blocked loop has not received
 _ADVICE: Final = "Use an async client, `asyncio.to_thread`, or `def` instead of `async def`"
+_WRITE: Final = activity.Activity("the worker is writing to the store")
+_OUTSIDE: Final = activity.Activity("code outside any task")
 _THREADS: Final = "too many threads are still running after their timeouts, so no more tasks are claimed"
 
 
@@ -106,13 +108,16 @@ class Watchdog:
             now = self._now() - TICK_SECONDS
             while self._is_blocked():
                 attempts, (culprit, code) = self._attempts.copy(), self._culprit()
+                advice, transport = _ADVICE, self._link.store.door
+                if isinstance(transport, OwnLoopTransport) and transport.is_blocking:
+                    code, advice = _WRITE, "Check the store's disk"
                 passed, now, before = self._now() - now, self._now(), blocked.get(code, 0.0)
                 seconds = blocked[code] = before + passed
-                where = (code or activity.Activity("code outside any task")).position(self._thread)
+                where = _WRITE.name if code is _WRITE else (code or _OUTSIDE).position(self._thread)
                 task = f"{culprit.lease.task_id} ({culprit.lease.kind}): " if culprit else ""
                 what = f"{where}, and has blocked the event loop for {seconds:.0f} s"
                 if before < WARN_SECONDS <= seconds and attempts:
-                    _log(log.warning, f"{task}{what}, which delays all other tasks. {_ADVICE}")
+                    _log(log.warning, f"{task}{what}, which delays all other tasks. {advice}")
                 for step in (step for each in attempts for step in each.context.activity.steps.copy()):
                     step.delayed_seconds += 0 if step is code else passed
                 leases = [*(unreceived | {each.held.lease.task_id: each.held for each in attempts}).values()]
@@ -126,7 +131,7 @@ class Watchdog:
                     "the grace period has ended": now > self._stop_at and seconds > WARN_SECONDS,
                 }
                 if (limit := next(filter(limits.get, limits), None)) and self._is_blocked():
-                    await self._give_up(link, leases, culprit, f"{limit}: {what}. {_ADVICE}")
+                    await self._give_up(link, leases, culprit, f"{limit}: {what}. {advice}")
                     self._report(f"{task}{limit}: {what}")
                     self._responded.wait()
                 await asyncio.sleep(TICK_SECONDS / 2)

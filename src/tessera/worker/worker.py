@@ -265,9 +265,9 @@ class Worker:
             else nullcontext(),
             _collecting_garbage_after(YOUNG_OBJECTS_PER_SLOT * self._parallel) if in_main else nullcontext(),
         ):
-            await self._serve(**mode)
+            await self._serve(owns_loop=True, **mode)
 
-    async def _serve(self, **mode: bool) -> Report | None:
+    async def _serve(self, *, owns_loop: bool = False, **mode: bool) -> Report | None:
         if not self._handlers:
             raise ValueError("the worker has no handler; register one with @worker.handles()")
         if self._current_run is not None:
@@ -280,9 +280,9 @@ class Worker:
         )
         if store is None:
             return None
-        async_store, waits = async_view(store)
+        async_store, waits = async_view(store, (lambda: run.running) if owns_loop else None)
         self._loop = asyncio.get_running_loop()
-        self._current_run = WorkerRun(
+        run: WorkerRun = WorkerRun(
             replace(self._settings, on_stuck=self._shutdown.on_stuck, **mode),
             store,
             async_store,
@@ -292,13 +292,14 @@ class Worker:
             self._runtime,
             self._may_claim,
         )
-        active_runs.add(self._current_run)
+        self._current_run = run
+        active_runs.add(run)
         try:
             if isinstance(self._listener, Log) and not mode.get("claim_once"):
                 self._listener.started(self._description())
-            return await self._current_run.work(self._parallel)
+            return await run.work(self._parallel)
         finally:
-            active_runs.discard(self._current_run)
+            active_runs.discard(run)
             self._current_run = None
             await async_store.close()
             if store is not given:

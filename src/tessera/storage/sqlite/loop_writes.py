@@ -3,7 +3,8 @@
 Operations that arrive during one iteration of the event loop share a transaction. A transaction normally
 runs on the loop without yielding, so no application code can run in the middle of it.
 
-To avoid blocking the loop, a thread handles disk syncs, checkpoints and waits for the write lock.
+To avoid blocking the loop, a thread handles disk syncs, checkpoints and waits for the write lock. A loop
+that has nothing else to do syncs by itself (`run_now`).
 
 Why: docs/decisions/sqlite.md#workers-share-the-librarys-writer
 """
@@ -58,6 +59,7 @@ class SqliteLoopWrites:
         self._loop = loop
         self._threads = threads
         self._queue: list[tuple[Job, asyncio.Future[Any]]] = []
+        self.is_blocking = False  # the loop is in `run_now`; other threads may read this
         self._turn_planned = False
         self._is_thread_writing = False  # later operations wait, so that they cannot overtake earlier ones
         self._version: object = None  # the store's version at the last `forget_changes`
@@ -71,6 +73,14 @@ class SqliteLoopWrites:
         self._queue.append((job, future))
         self._plan_turn()
         return future
+
+    def run_now(self, verb: Verb, *args: Any) -> asyncio.Future[Any]:
+        """Like `submit`, but commit and sync before returning, unless the operation must wait for a lock."""
+        self.is_blocking = True
+        try:
+            return self.submit(verb, *args)
+        finally:
+            self.is_blocking = False
 
     def forget_changes(self) -> None:
         """Ignore all commits so far, so that `changed()` waits for a new one."""
@@ -90,7 +100,11 @@ class SqliteLoopWrites:
             unsynced.put(None)
 
     def _plan_turn(self) -> None:
-        if self._queue and not (self._turn_planned or self._is_thread_writing):
+        if not self._queue or self._turn_planned or self._is_thread_writing:
+            return
+        if self.is_blocking:
+            self._turn()
+        else:
             self._turn_planned = True
             self._loop.call_soon(self._turn)
 
@@ -112,7 +126,8 @@ class SqliteLoopWrites:
         if left := [job for job in jobs if job.outcome is AGAIN]:
             self._is_thread_writing = True
             self._threads.submit(self._finish_in_thread, jobs, left)
-        elif self._engine.is_durable(jobs):
+        elif self.is_blocking or self._engine.is_durable(jobs):
+            self._engine.make_durable(jobs)
             answer(jobs)
         else:
             self._unsynced = self._unsynced or self._start_sync_thread()
