@@ -3,6 +3,7 @@
 bench: .venv/dev  ## measure the queue operations in docs/performance.md; the bench-* targets measure the rest
 	$(BIN)/python -m benchmarks.startup
 	$(BIN)/python -m benchmarks.queue
+	$(BIN)/python -m benchmarks.floor_sqlite
 	$(BIN)/python -m benchmarks.scale
 	$(BIN)/python -m benchmarks.limits
 	$(BIN)/python -m benchmarks.stalls

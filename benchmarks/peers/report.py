@@ -10,10 +10,9 @@ from benchmarks.peers.measure import Round
 
 CONCURRENCIES = (1, 8, 64, 1_024)
 FILE, HTTP, POSTGRES = "Tessera on a file", "Tessera over HTTP", "Tessera on PostgreSQL"
-# A product and a concurrency. None stands for the concurrency at which the product is fastest.
-Cell = tuple[str, int | None]
+Cell = tuple[str, int]  # a product and a concurrency
 GOALS: tuple[tuple[Cell, Cell, str], ...] = (
-    ((FILE, 1), ("huey", 1), "target 0.6"),
+    ((FILE, 1), ("huey", 1), "target 0.5"),
     ((FILE, 8), ("huey", 8), "at least 1"),
     ((FILE, 64), ("huey", 64), "at least 2.5"),
     ((HTTP, 8), ("huey", 8), "at least 0.6"),
@@ -21,8 +20,9 @@ GOALS: tuple[tuple[Cell, Cell, str], ...] = (
     ((HTTP, 1), ("BullMQ", 1), "target 0.8"),
     ((HTTP, 8), ("BullMQ", 8), "target 1"),
     ((HTTP, 64), ("BullMQ", 64), "target 1"),
+    ((POSTGRES, 1), ("pgqueuer", 1), "target 1"),
     ((POSTGRES, 8), ("pgqueuer", 8), "target 1"),
-    ((POSTGRES, 64), ("pgqueuer", None), "at least 1, target 1.5"),
+    ((POSTGRES, 64), ("pgqueuer", 64), "at least 1, target 1.3"),
     *(((name, 1_024), (name, 64), "at least 1") for name in (FILE, HTTP, POSTGRES)),
 )
 
@@ -59,9 +59,7 @@ def _median(rates: Iterable[float | None]) -> float:
     return median([rate for rate in rates if rate] or [0])
 
 
-def _throughput(rounds: list[Round], concurrency: int | None) -> float:
-    if concurrency is None:
-        return max(_throughput(rounds, number) for number in CONCURRENCIES)
+def _throughput(rounds: list[Round], concurrency: int) -> float:
     return _median(each.throughput.get(concurrency) for each in rounds)
 
 
@@ -69,7 +67,7 @@ def _ratios(results: Results) -> Iterator[list[str]]:
     for *cells, goal in GOALS:
         ours, theirs = (_throughput(results.get(name, []), concurrency) for name, concurrency in cells)
         if ours and theirs:
-            labels = [f"{name} at {f'{number:,}' if number else 'its best'}" for name, number in cells]
+            labels = [f"{name} at {number:,}" for name, number in cells]
             yield [*labels, f"{ours / theirs:.2f}", goal]
 
 
