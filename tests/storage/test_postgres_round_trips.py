@@ -13,7 +13,7 @@ import pytest
 import tessera
 from tessera.access.grants import OWNER
 from tessera.app import decode_operation
-from tessera.core.errors import NotFound, StaleLease, Unauthorized, Unavailable
+from tessera.core.errors import InvalidRequest, NotFound, StaleLease, Unauthorized, Unavailable
 from tessera.core.limits import OPTIMISTIC_PAUSE_TRANSACTIONS
 from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
@@ -29,6 +29,7 @@ from tests.storage.silent_proxy import SilentProxy
 from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
 from tests.support.waiting import until
 
+SPEC = {"queue": "q", "kind": "k", "brief": {}}
 SHARED_WRITES = {
     "keep_instant",
     "change_counts",
@@ -53,6 +54,19 @@ def trips(monkeypatch):
     monkeypatch.setattr(Pipeline, "flush", noted)
     yield found
     assert holding == []
+
+
+@pytest.fixture
+def messages(monkeypatch):
+    """The thread that sent each message to the server, and the message's last statement."""
+    found, send = [], Pipeline.send
+
+    def noted(self):
+        found.append((threading.current_thread(), self._expected[-1].statement.name))
+        send(self)
+
+    monkeypatch.setattr(Pipeline, "send", noted)
+    return found
 
 
 def enqueue(store, **fields):
@@ -93,14 +107,101 @@ def test_an_enqueue(store, trips, fields, expected):
     assert len(trips) == expected
 
 
+def test_a_lone_enqueue_sends_nine_statements_from_the_calling_thread(store, trips, messages):
+    warmed(store)
+    trips.clear()
+    messages.clear()
+    enqueue(store)
+    assert list(map(len, trips)) == [9]
+    assert messages == [(threading.current_thread(), last) for last in ("single_insert_task", "reach_disk")]
+
+
+def test_the_server_starts_on_each_round_trip_of_a_task_before_it_is_complete(store, trips, messages):
+    lease = warmed(store)
+    for key in "ab":
+        trips.clear()
+        messages.clear()
+        result = dict(task_id=lease.task_id, fencing_token=1, idempotency_key=key)
+        (lease,) = store.submit_and_claim([result], "q", "w", 1, idempotency_key=key).leases
+    assert list(map(len, trips)) == [9, 10]
+    assert [last for _, last in messages] == [
+        "lock_tasks",
+        "next_ready",
+        "single_insert_result",
+        "reach_disk",
+    ]
+
+
+def test_a_batch_is_written_in_parts_in_one_round_trip(store, trips):
+    warmed(store)
+    trips.clear()
+    task_ids = store.enqueue_batch([SPEC] * 150)
+    assert [trip.count("insert_task") for trip in trips] == [3]
+    assert [event.task_id for event in store.events(limit=200)][-150:] == task_ids == sorted(task_ids)
+    assert store.task(task_ids[0]).created_at == store.task(task_ids[-1]).created_at
+    assert store.counts(recount=True).agree
+
+
+@pytest.mark.parametrize(
+    ("last", "added"), [({"task_id": "a"}, 100), ({"task_id": "first-1"}, 100), ({"kind": "new"}, 101)]
+)
+def test_a_batch_is_written_once_if_a_later_part_needs_the_database(store, last, added):
+    warmed(store)
+    assert len(store.enqueue_batch([SPEC | {"task_id": "a"}, *[SPEC] * 99, SPEC | last])) == 101
+    assert len(store.tasks("q", limit=500).tasks) == 3 + added
+    assert store.counts(recount=True).agree
+
+
+@pytest.mark.parametrize("last", [{"brief": []}, {"task_id": "a", "brief": {"other": 1}}])
+def test_a_batch_adds_nothing_if_a_later_part_is_rejected(store, last):
+    warmed(store)
+    with pytest.raises(InvalidRequest, match=r"tasks\[100\]"):
+        store.enqueue_batch([SPEC | {"task_id": "a"}, *[SPEC] * 99, SPEC | last])
+    enqueue(store)
+    assert len(store.tasks("q").tasks) == 4
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt, TimeoutError])
+def test_an_interrupted_enqueue_is_not_repeated(store, monkeypatch, error):
+    """A signal handler raises `error` while the caller is reading the response to its commit."""
+    warmed(store)
+    take = Pipeline._take
+
+    def interrupted(self, entry, *rest):
+        if entry.statement.name == "commit":
+            patch.undo()
+            raise error
+        return take(self, entry, *rest)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Pipeline, "_take", interrupted)
+        with pytest.raises(error):
+            enqueue(store)
+    enqueue(store)
+    assert len(store.tasks("q").tasks) == 5
+
+
+def test_a_blocked_caller_delays_neither_other_callers_nor_closing(dsn, store):
+    lease = warmed(store)
+    other = store.claim("q", "w")
+    with tessera.open(dsn) as own, ThreadPoolExecutor() as threads, psycopg.connect(dsn) as holder:
+        record(own, lease, "second")
+        holder.execute("select from tasks where task_id = %s for update", (lease.task_id,))
+        blocked = threads.submit(record, own, lease, "third")
+        wait_for_lock_waiter(dsn)
+        assert record(own, other, "first") == []
+        own.close()
+    assert blocked.result() == []
+
+
 def test_a_caller_that_is_faster_than_the_writer_thread_keeps_its_connection(dsn, store):
     """A second connection would start with empty caches."""
     verb, request = decode_operation("enqueue", b'{"queue": "q", "kind": "k", "brief": {}}')
-    threads = []
+    connections = []
 
     def deliver(_):
-        threads.append(len(pool._threads))
-        if len(threads) < 3:
+        connections.append(sum(runner.is_connected for runner in pool._runners))
+        if len(connections) < 3:
             pool.add(Job(verb, (OWNER, request)))
 
     with (
@@ -108,8 +209,8 @@ def test_a_caller_that_is_faster_than_the_writer_thread_keeps_its_connection(dsn
         closing(WorkerPool(database, "pool", deliver)) as pool,
     ):
         pool.add(Job(verb, (OWNER, request)))
-        until(lambda: len(threads) == 3)
-    assert threads == [1, 1, 1]
+        until(lambda: len(connections) == 3)
+    assert connections == [1, 1, 1]
 
 
 def test_a_step_with_a_cost_takes_one_round_trip(store, trips):

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
-from tessera.queue.models import Empty, TaskSpec
+from tessera.queue.models import Empty, EnqueuedBatch, TaskBatch, TaskSpec
 from tessera.queue.rows import Descendant, NamedTask, ResultRow, TaskRow
 from tessera.storage.hints import Hints, Locks
 
@@ -16,6 +17,7 @@ _POOLS = dict.fromkeys(_CLAIMS, "claiming") | dict.fromkeys((*_HEARTBEATS, *_SUB
 _LISTS = ("submits", "heartbeats", "tasks", "appends")  # the request fields whose entries name tasks
 _CANDIDATES = frozenset({"next_ready", "next_ready_in_lanes", "next_grouped", "first_in_groups"})
 _SKIP_CHECKS = frozenset({"passed_over", "passed_over_in_lanes", "groups_passed_over"})
+_TASKS_PER_PART = 64
 
 
 def _add_locks(locks: Locks, operation: str, request: Any) -> None:
@@ -43,6 +45,14 @@ def _is_plain(spec: TaskSpec) -> bool:
     return not (is_related or spec.delay_seconds or spec.cancel_after_seconds)
 
 
+def _enqueue_in_parts(enqueue: Callable[[TaskBatch], EnqueuedBatch], batch: TaskBatch) -> EnqueuedBatch:
+    """Enqueue plain tasks as several batches. A unique index rejects an id that is in two of them."""
+    task_ids: list[str] = []
+    for start in range(0, len(batch.tasks), _TASKS_PER_PART):
+        task_ids += enqueue(TaskBatch(tasks=batch.tasks[start : start + _TASKS_PER_PART])).task_ids
+    return EnqueuedBatch(task_ids=task_ids)
+
+
 POSTGRES = Hints(
     pools=_POOLS | dict.fromkeys(("release", "park", "split", "fan_out", "update_waits"), "holding"),
     locks=(_add_locks,),
@@ -51,7 +61,8 @@ POSTGRES = Hints(
     skip_locked=_CANDIDATES | {"lapsed_in_queue", "due_in_queue", "expired_in_queue"},
     skip_checks=_SKIP_CHECKS,
     empty_results=(Empty,),
-    optimistic={"enqueue": _is_plain},
+    optimistic={"enqueue": _is_plain, "enqueue_batch": lambda batch: all(map(_is_plain, batch.tasks))},
+    in_parts={"enqueue_batch": _enqueue_in_parts},
     optimistic_writes=frozenset({"insert_task", "insert_brief", "insert_budget", "index_label"}),
     assumed_empty=frozenset({"tasks_named"}),
 )

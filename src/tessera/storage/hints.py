@@ -102,6 +102,9 @@ class Hints(Struct, frozen=True):
     optimistic_writes: frozenset[str] = frozenset()
     # PostgreSQL: queries that such a request may skip, because a unique index then rejects its insert.
     assumed_empty: frozenset[str] = frozenset()
+    # PostgreSQL: by operation name, a function that splits such a request, passes each part to its first
+    # argument and joins the results. Only the first part's leases and API key are checked on the server.
+    in_parts: Mapping[str, Callable[[Callable[[Any], Any], Any], Any]] = {}
 
     # D1: by row type, the columns that suffice to detect a change. Default: all integer and text columns.
     version_columns: Mapping[type[Row], tuple[str, ...]] = {}

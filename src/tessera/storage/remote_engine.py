@@ -86,10 +86,13 @@ class RemoteEngine(_BaseEngine):
         self._watchers: set[Callable[[CommitSummary], None]] = set()
 
     def submit(self, verb: Verb, *args: Any) -> Answer:
-        """Queue an operation and return a future for its result."""
+        """Start an operation and return a future for its result. This may block until it has finished."""
         future: Future[Any] = Future()
-        self.add(Job(verb, args, partial(resolve, future)))
+        self._start(Job(verb, args, partial(resolve, future)))
         return future
+
+    def _start(self, job: Job) -> None:
+        self.add(job)
 
     def add(self, job: Job) -> None:
         """Queue a write operation. Its result or error is delivered in one of the engine's threads."""

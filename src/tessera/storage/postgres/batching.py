@@ -102,7 +102,7 @@ class Batching:
     def _write_rows(self, statement: Prepared, rows: list[tuple[object, ...]]) -> None:
         assert self.pipeline is not None
         self.enqueue_rows(statement, rows)  # the statement fails unless it changes every row
-        if len(rows) >= ROWS_SENT_AHEAD:
+        if not self.wrote or len(rows) >= ROWS_SENT_AHEAD:  # the server works while the rest is encoded
             self.pipeline.send()
         self._forget(statement.name)
 

@@ -47,7 +47,10 @@ class _Backend:
         self._listener: Listener | None = None
 
     def add(self, job: Job) -> None:
-        self._pools[self._database.hints.pools.get(name_of(job.verb), "other")].add(job)
+        self.pool_of(job).add(job)
+
+    def pool_of(self, job: Job) -> WorkerPool:
+        return self._pools[self._database.hints.pools.get(name_of(job.verb), "other")]
 
     def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
         return partial(self._readers.read_until, self._readers.until(), query, *args)
@@ -71,9 +74,19 @@ class _Backend:
 class PostgresEngine(RemoteEngine):
     """The PostgreSQL storage engine for synchronous callers, such as the library and the CLI."""
 
+    _backend: _Backend
+
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._database = _opened(url, runtime)
         super().__init__(_Backend(self._database, answer), notifies=True)
+
+    def _start(self, job: Job) -> None:
+        """Run a lone enqueue or step in the calling thread, which saves waking another and being woken."""
+        self._check_open()
+        if self._database.hints.is_optimistic(job) and self._backend.pool_of(job).run_here(job):
+            answer([job])
+        else:
+            self.add(job)
 
     def add(self, job: Job) -> None:
         """Queue an operation to run, marking it as large if it is a bulk request with many items.

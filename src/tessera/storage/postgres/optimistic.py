@@ -14,7 +14,7 @@ from typing import Any
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import NEVER_US
-from tessera.storage.jobs import Job, run_grouped
+from tessera.storage.jobs import Job, name_of, run_grouped
 from tessera.storage.pending import Pending, RemoteTransaction
 from tessera.storage.port import Overdue
 from tessera.storage.postgres import leased_tasks
@@ -24,55 +24,77 @@ from tessera.storage.postgres.statements import PendingResult
 
 
 class NeedsDatabase(Exception):
-    """The operation cannot run on cached rows alone. Nothing has been sent."""
+    """The operation cannot run on cached rows alone."""
 
 
 class OptimisticTransaction(RemoteTransaction):
-    """A transaction that collects its assumptions and writes without contacting the server.
+    """A transaction that collects its assumptions and writes without waiting for the server.
 
     Attributes:
         now: A lower bound of the transaction's timestamp, which the server chooses.
         deadline: When the first lease or API key that was read expires.
         tasks: The tasks that must be unchanged, by serial.
         writes: Functions that queue the writes.
+        opening: The timestamp that the server chooses. None until the transaction has begun.
     """
 
-    __slots__ = ("_hints", "_writer", "deadline", "now", "tasks", "writes")
+    __slots__ = ("_assumed", "_hints", "_writer", "deadline", "now", "opening", "tasks", "writes")
 
     now: int
 
-    def __init__(self, writer: Batching, pending: Pending) -> None:
+    def __init__(self, writer: Batching, pending: Pending, assumed: Opening) -> None:
         super().__init__(pending)
         self._writer, self._hints = writer, writer.database.hints
         self.now, self.deadline = writer.database.clock.last, NEVER_US
         self.tasks: dict[int, Any] = {}
         self.writes: list[Callable[[], None]] = []
+        self.opening: PendingResult | None = None
+        self._assumed = assumed
 
     def run(self, jobs: list[Job]) -> bool:
-        """Run the jobs. Return False if one needs the database, as every rejection does."""
-        runtime = self._writer.database.runtime
+        """Run the jobs and queue their writes.
+
+        Return False if one needs the database, as every rejection does. The caller must then roll back.
+        """
+        runtime, first = self._writer.database.runtime, jobs[0]
         try:
-            run_grouped(jobs, lambda _, verb, args: verb(self, runtime, *args))
+            if len(jobs) == 1 and (in_parts := self._hints.in_parts.get(name_of(first.verb))):
+                first.outcome = in_parts(partial(self._run_part, first), first.args[-1])
+            else:
+                run_grouped(jobs, lambda _, verb, args: verb(self, runtime, *args))
+                if any(isinstance(job.outcome, Exception) for job in jobs):
+                    return False
+                self._queue_writes()
         except (NeedsDatabase, Overdue, TesseraError):
             return False
-        return bool(self.writes) and not any(isinstance(job.outcome, Exception) for job in jobs)
+        return self.opening is not None
 
-    def enqueue(self, assumed: Opening) -> PendingResult:
-        """Queue the checks and the writes. The result is the timestamp that the server chooses."""
+    def _run_part(self, job: Job, part: object) -> Any:
+        """Run the job on a part of its request, which the server writes while the next one is validated."""
+        result = job.verb(self, self._writer.database.runtime, *job.args[:-1], part)
+        self._queue_writes()
+        return result
+
+    def _queue_writes(self) -> None:
+        for write in self.writes:
+            self.opening = self.opening or self._begin()
+            write()
+        self.writes.clear()
+
+    def _begin(self) -> PendingResult:
+        """Queue the start of the transaction, and the checks of its assumptions."""
         writer = self._writer
+        writer.enqueue_named("begin")
         if self.tasks:
             check = writer.prepared("check_leases")
             writer.enqueue_rows(check, list(map(check.values_of, self.tasks.values())))
-        opening = writer.enqueue_named(
+        return writer.enqueue_named(
             "check_opening",
             scripted=writer.database.clock.scripted(),
             not_before=writer.database.clock.last,
             deadline=self.deadline,
-            unseen=assumed.unseen,
+            unseen=self._assumed.unseen,
         )
-        for write in self.writes:
-            write()
-        return opening
 
     def one(self, name: str, /, **params: object) -> Any:
         if (row := self._writer.recall(name, **params)) is None:

@@ -3,7 +3,7 @@
 This uses libpq's pipeline mode without psycopg's cursors. A statement then costs a few µs instead of about
 100 µs. `send()` starts the queued statements without waiting, so that the client can keep working.
 
-Each round trip ends with a pipeline sync point, so that the server counts the connection as idle. If the
+Each message ends with a pipeline sync point, so that the server counts the connection as idle. If the
 client then freezes, the server's idle-transaction timeout frees the client's locks.
 """
 
@@ -59,8 +59,8 @@ class Pipeline:
         self._incoming.register(self._pg.socket, select.POLLIN)
         self._prepared: set[str] = set()
         self._commands: deque[Callable[[], None]] = deque()
-        # Pending results, and the names of statements that are being prepared.
-        self._expected: list[PendingResult | str] = []
+        # Pending results, the names of statements that are being prepared, and None for each sync point.
+        self._expected: list[PendingResult | str | None] = []
         self._sent = 0  # how many of these have been sent
         self._is_configured = False  # in a pool: the next statement's transaction has its settings
 
@@ -104,12 +104,16 @@ class Pipeline:
         return queued
 
     def send(self) -> None:
-        """Send the queued statements without waiting. Their results arrive with the next `flush`."""
+        """Send the queued statements without waiting. The next `flush` collects their results.
+
+        Outside `begin` and `commit`, this ends the statements' implicit transaction.
+        """
+        self._commands.append(self._pg.pipeline_sync)  # whatever does not fit in the socket is sent later
+        self._expected.append(None)
         try:
-            while self._commands:
+            while self._commands:  # libpq buffers them, so that they need only one system call
                 self._commands.popleft()()
             self._sent = len(self._expected)
-            self._pg.flush()  # whatever does not fit in the socket is sent later
         except BaseException:
             self.connection.close()
             raise
@@ -121,10 +125,14 @@ class Pipeline:
         """
         if not self._expected:
             return
-        expected, self._expected, self._sent = self._expected, [], 0
-        self._commands.append(self._pg.pipeline_sync)
+        error: Exception | None = None
         try:
-            found = self._results(len(expected))
+            self.send()
+            self._finish_sending()
+            for entry in self._expected:
+                results = self._next_results()
+                if entry is not None:
+                    error = self._take(entry, results[-1], error)
         except BaseException as failure:  # unread results could be mistaken for those of later statements
             with closing(self.connection), suppress(psycopg.Error):
                 if isinstance(failure, KeyboardInterrupt | SystemExit):  # free the statement's locks
@@ -132,11 +140,9 @@ class Pipeline:
             raise
         finally:
             self._commands.clear()
+            self._expected, self._sent = [], 0
             self.connection.end_round_trip()
         self._is_configured &= self.connection.in_transaction
-        error: Exception | None = None
-        for entry, results in zip(expected, found, strict=False):
-            error = self._take(entry, results[-1], error)
         if self.connection.became_read_only or isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
             self.connection.close()  # a new connection finds the primary
             error = error or psycopg.OperationalError("the server no longer accepts writes")
@@ -159,15 +165,11 @@ class Pipeline:
         self.flush()
         return queued
 
-    def _results(self, expected: int) -> list[list[PGresult]]:
-        """Send the queued commands and return their results, followed by libpq's pipeline sync result."""
-        while self._commands:  # libpq buffers them, so that they need only one system call
-            self._commands.popleft()()
+    def _finish_sending(self) -> None:
         while self._pg.flush():
             either = select.poll()
             either.register(self._pg.socket, select.POLLIN | select.POLLOUT)
             self._receive(either)
-        return [self._next_results() for _ in range(expected + 1)]
 
     def _next_results(self) -> list[PGresult]:
         """Wait for the results of one command. Each command but the sync point ends with None."""

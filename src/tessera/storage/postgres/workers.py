@@ -1,11 +1,11 @@
-"""Thread pools that run write operations, with one connection per thread.
+"""Thread pools that run write operations, each with a few connections.
 
 There are three pools, so that one type of work never waits for another: one for claims, one for operations on
 a leased task (such as heartbeats and submits), and one for everything else.
 
 The operations queued in a pool share one transaction, and larger batches cost less per operation. So normally
 only one thread per pool works, while the next batch builds up. More threads join in if operations have waited
-a while or the queue is long.
+a while or the queue is long. A caller that finds a pool idle may borrow its connection.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from tessera.storage.remote_engine import Deliver
 log = logging.getLogger("tessera.storage")
 
 _PAUSE_SECONDS = 0.1  # delay before reconnecting
-_FULL_SECONDS = 1  # delay before starting another thread after one could not connect
+_FULL_SECONDS = 1  # delay before opening another connection after one could not be opened
 
 
 class WorkerPool:
@@ -52,9 +52,9 @@ class WorkerPool:
         self._changed = threading.Condition(lock)  # wakes idle threads
         self._many = threading.Condition(lock)  # wakes the standby thread
         self._threads: list[threading.Thread] = []
-        self._runners: list[Runner] = []  # one per thread
-        self._finishing: set[Runner] = set()  # delivering results, and about to check the queue
-        self._full_until = 0  # start no additional thread before this time
+        self._runners = [Runner(database) for _ in range(POOL_THREADS_MAX)]
+        self._free = deque(self._runners)  # the most recently used connection is last
+        self._full_until = 0  # open no additional connection before this time
         self._retry_lock = threading.Lock()  # held by the thread that is retrying empty claims
         self._working = self._idle = 0
         self._has_standby = False
@@ -73,21 +73,35 @@ class WorkerPool:
                 self._many.notify()
             self._call_thread()
 
+    def run_here(self, job: Job) -> bool:
+        """Run an optimistic job in this thread if the pool is idle. Return False if it must be queued."""
+        with self._changed:
+            if self._queue or self._working or not self._free:
+                return False
+            runner = self._free.pop()
+            self._working += 1
+        try:
+            return runner.run_optimistically(job)
+        finally:
+            self._release(runner)
+            with self._changed:
+                self._working -= 1
+                if self._queue:
+                    self._many.notify()
+
     def _call_thread(self) -> None:
-        """Wake or start a thread, unless one is watching the queue or is about to check it."""
-        if self._has_standby or self._finishing or self._closed:
+        """Wake or start a thread, unless one is watching the queue."""
+        if self._has_standby or self._closed:
             return
         if self._idle:
             self._changed.notify()
-        elif len(self._threads) < POOL_THREADS_MAX and (
-            not self._threads or self._database.runtime.elapsed_us() >= self._full_until
-        ):
+        elif len(self._threads) < POOL_THREADS_MAX:
             name = f"tessera-{self._name}-{len(self._threads)}"
             self._threads.append(threading.Thread(target=self._work, name=name, daemon=True))
             self._threads[-1].start()
 
     def close(self) -> None:
-        """Finish the queued jobs, then stop the threads."""
+        """Finish the queued jobs, then stop the threads and disconnect."""
         with self._changed:
             self._closed = True
             self._changed.notify_all()
@@ -95,33 +109,30 @@ class WorkerPool:
             threads = list(self._threads)
         for thread in threads:
             thread.join()
-
-    def _work(self) -> None:
-        runner = Runner(self._database)
         with self._changed:
-            self._runners.append(runner)
-        try:
-            while (jobs := self._next(runner)) is not None:
-                if jobs:
-                    self._run(runner, jobs)
-                elif not runner.try_connect():
-                    return
-        finally:
-            with self._changed:
-                self._leave(runner)
+            unused, self._free, self._runners = self._free, deque(), []
+        for runner in unused:
             runner.close()
 
-    def _leave(self, runner: Runner) -> None:
-        """Remove the exiting thread from the pool, and wake another thread to serve the queued jobs."""
-        self._runners.remove(runner)
-        self._finishing.discard(runner)
-        self._threads.remove(threading.current_thread())
-        if not runner.is_connected:
-            self._full_until = self._database.runtime.elapsed_us() + _FULL_SECONDS * SECOND_US
-        self._changed.notify()
+    def _work(self) -> None:
+        for runner, jobs in iter(self._next, None):
+            if jobs:
+                self._run(runner, jobs)
+                continue
+            if not runner.try_connect():
+                self._full_until = self._database.runtime.elapsed_us() + _FULL_SECONDS * SECOND_US
+            self._release(runner)
+
+    def _release(self, runner: Runner) -> None:
+        """Return a connection to the pool, or close it if the pool has disconnected meanwhile."""
+        with self._changed:
+            if self._runners:
+                self._free.insert(len(self._free) if runner.is_connected else 0, runner)
+                return
+        runner.close()
 
     def _run(self, runner: Runner, jobs: list[Job]) -> None:
-        """Run a batch of queued operations and deliver their results.
+        """Run a batch of queued operations, deliver their results and release `runner`.
 
         If a claim in the batch gets no task because the candidates are locked, it is retried a few times.
         Only one thread per pool retries at a time, so that the others stay free for new operations.
@@ -129,7 +140,7 @@ class WorkerPool:
         self._execute(runner, jobs)
         blocked_claims = runner.blocked_claims(jobs)
         if not blocked_claims or not self._retry_lock.acquire(blocking=False):
-            self._finishing.add(runner)  # the caller's next operation needs no second connection
+            self._release(runner)  # first, so that the caller's next operation needs no second connection
             self._deliver(jobs)
             return
         try:
@@ -145,6 +156,7 @@ class WorkerPool:
             self._deliver_except([], blocked_claims)
         finally:
             self._retry_lock.release()
+            self._release(runner)
 
     def _execute(self, runner: Runner, jobs: list[Job]) -> None:
         try:
@@ -157,24 +169,24 @@ class WorkerPool:
         if now := [job for job in jobs if job not in later]:
             self._deliver(now)
 
-    def _next(self, runner: Runner) -> list[Job] | None:
-        """Wait for the next batch of operations for `runner`, the calling thread's connection.
+    def _next(self) -> tuple[Runner, list[Job]] | None:
+        """Wait for the next batch of operations, and take a connection for it.
 
-        Returns None once the pool is closed and empty. An empty list means: connect to the database, then
-        call again. Meanwhile, an already connected thread can take the batch.
+        Returns None once the pool is closed and empty. An empty batch means: connect to the database, then
+        call again. Meanwhile, an open connection may become free and take the operations.
         """
         with self._changed:
-            self._finishing.discard(runner)
-            while not (self._queue and (self._has_room() or self._is_late())):
+            while not (self._queue and (self._has_room() or (self._is_late() and self._has_connection()))):
                 if not self._queue or self._has_standby:
                     if self._closed and not self._queue:
+                        self._changed.notify_all()
                         return None
                     self._idle += 1
                     self._changed.wait()
                     self._idle -= 1
-            if not runner.is_connected and any(other.is_connected for other in self._runners):
-                self._changed.notify()  # a connected thread may be idle
-                return []
+            runner = self._free.pop()
+            if self._is_additional(runner):
+                return runner, []
             self._working += 1
             self._turn += 1
             jobs = [self._queue.popleft()]
@@ -186,7 +198,15 @@ class WorkerPool:
             self._queue.extendleft(reversed(others))
             if self._queue:
                 self._call_thread()
-            return jobs
+            return runner, jobs
+
+    def _is_additional(self, runner: Runner) -> bool:
+        return not runner.is_connected and any(other.is_connected for other in self._runners)
+
+    def _has_connection(self) -> bool:
+        """Return True if a connection is free, or another one may be opened."""
+        is_full = self._database.runtime.elapsed_us() < self._full_until
+        return bool(self._free) and not (is_full and self._is_additional(self._free[-1]))
 
     def _has_room(self) -> bool:
         """Return True if an idle thread may start the next queued operation now.
@@ -194,7 +214,7 @@ class WorkerPool:
         Normally only one thread works at a time, so that small operations build up into efficient batches. A
         second thread may start if the next operation is large.
         """
-        return self._working == 0 or (self._working == 1 and self._queue[0].is_large)
+        return self._working < (2 if self._queue[0].is_large else 1) and self._has_connection()
 
     def _is_late(self) -> bool:
         """Watch the queue briefly, and return True if the pool needs another working thread.
@@ -223,6 +243,12 @@ def _cause_of(loss: Exception) -> Exception:
     "read-only transaction" error. Otherwise return `loss`.
     """
     return loss.__cause__ if isinstance(loss.__cause__, psycopg.errors.ReadOnlySqlTransaction) else loss
+
+
+def _fail(job: Job, error: Exception) -> None:
+    job.outcome = translate_error(error)
+    level = logging.ERROR if type(job.outcome) is TesseraError else logging.WARNING
+    log.log(level, "operation %s failed", name_of(job.verb), exc_info=error)
 
 
 class Runner:
@@ -279,6 +305,18 @@ class Runner:
         for job in left:
             self._run_alone(job)
 
+    def run_optimistically(self, job: Job) -> bool:
+        """Try a job on cached rows, in its caller's thread. Return False if it must be run again."""
+        try:
+            return self._writer.run([job], in_caller=True)
+        except (Lost, LostRace):
+            return False
+        except UnknownOutcome as unknown:
+            job.outcome = unknown
+        except psycopg.Error as error:
+            _fail(job, error)
+        return True
+
     def _run_alone(self, job: Job) -> None:
         """Run one job in its own transaction, retrying after a write conflict or a lost connection."""
         overdue_processed = job.overdue_processed if job.outcome is AGAIN else 0
@@ -325,7 +363,5 @@ class Runner:
                 job.outcome = rejection
                 return
             except Exception as error:
-                job.outcome = translate_error(error)
-                level = logging.ERROR if type(job.outcome) is TesseraError else logging.WARNING
-                log.log(level, "operation %s failed", name_of(job.verb), exc_info=error)
+                _fail(job, error)
                 return

@@ -64,22 +64,28 @@ class Writer(Batching):
         self._number = 0  # the number of the last commit marker
         self._generation = -1
         self._marked = 0  # the number of the last marker that was committed
-        self._pause = 0  # how many more transactions must not be optimistic
+        self._pause = 0  # counts down; no transaction is optimistic until it is negative
         self._opening = Opening(0, 0, 0, 0)  # read at the start of the open transaction
         self._transaction = PostgresTransaction(self, self.pending)
 
-    def run(self, jobs: list[Job]) -> None:
+    def run(self, jobs: list[Job], *, in_caller: bool = False) -> bool:
         """Run jobs in one transaction, set their outcomes, and return once the outcomes are durable.
 
         Raises `LostRace` after a write conflict and `Lost` after a lost connection. In both cases nothing was
         committed and the jobs can be retried. Raises `UnknownOutcome` if the commit may have succeeded.
+
+        With `in_caller`, this runs in an application's thread, where a signal handler can raise anything at
+        any point. Only cached rows are tried, and the result is False if they did not suffice.
         """
         try:
             if not self._run_optimistically(jobs):
+                if in_caller:
+                    return False
                 self._run_with_locks(jobs)
         except BaseException as error:
-            lost = self._rollback()
-            if lost:
+            if in_caller and not isinstance(error, psycopg.Error):
+                self._drop()  # the commit may have been sent, so this must not count as `Lost`
+            if self._rollback():
                 raise Lost from error
             if isinstance(error, psycopg.errors.LockNotAvailable) and self._terminate_stalled():
                 raise LostRace("silence") from error
@@ -92,6 +98,7 @@ class Writer(Batching):
                 call()
             except Exception:  # already committed, so this must not cause a retry
                 log.exception("an after-commit callback failed")
+        return True
 
     def connect(self) -> None:
         """Connect if necessary. Raises `Unavailable` on failure."""
@@ -118,19 +125,17 @@ class Writer(Batching):
         database = self.database
         if not (self.pipeline and all(map(database.hints.is_optimistic, jobs))):
             return False
-        self._pause -= 1
         # A commit that is sent to a stopped server has an unknown outcome, whereas a read simply fails.
         if self._pause >= 0 or not (
             self.pipeline.is_quiet and database.disk.expects_confirmation(self._opening)
         ):
             return False
-        tx = OptimisticTransaction(self, self.pending)
+        tx = OptimisticTransaction(self, self.pending, self._opening)
         if not tx.run(jobs):
-            self._clear()
+            if self._rollback():
+                raise Lost
             return False
         self.now = tx.now
-        self.enqueue(self.prepared("begin"))
-        opening = tx.enqueue(self._opening)
         try:
             self._commit(self._generation)
         except (psycopg.errors.DivisionByZero, psycopg.errors.UniqueViolation):
@@ -138,11 +143,12 @@ class Writer(Batching):
             if self._rollback():
                 raise Lost from None
             return False
-        if opening.rows:  # unless the response was lost
-            database.clock.instant(opening.only().value, 0)
+        if tx.opening and tx.opening.rows:  # unless the response was lost
+            database.clock.instant(tx.opening.only().value, 0)
         return True
 
     def _run_with_locks(self, jobs: list[Job]) -> None:
+        self._pause -= 1
         self._execute(jobs)
         if self._has_written() and not self.database.disk.expects_confirmation(self._opening):
             if self._rollback():
@@ -189,6 +195,8 @@ class Writer(Batching):
             locking.append(self.enqueue_named("lock_ancestors", task_ids=json_text(sorted(locks.tasks))))
         if locks.tasks:
             locking.append(self._lock_tasks(sorted(locks.tasks), locks.ending, []))
+        if locking:  # the server works while the reads are planned
+            self._require_pipeline().send()
         self._read_clock(locking, reads=list(hints.reads_of_jobs(self, jobs)))
 
     def _seconds_left(self, jobs: list[Job]) -> float:
