@@ -18,7 +18,6 @@ from httpx import Request, Response
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.forges import connect, logs, tokens
-from tessera.swarm.forges.cache import ENTRY_BYTES, Page, PageCache
 from tessera.swarm.forges.client import Rejected
 from tessera.swarm.forges.model import Check, Forge, ForgeError, ForgeNotFound, ForgeUnavailable
 from tessera.swarm.forges.rate_limits import CONTENT_BURST, CONTENT_SECONDS, WRITE_BURST
@@ -103,13 +102,6 @@ def test_gitea_under_a_path_may_shorten_pages_without_linking_them(server: Scrip
     server.script = respond
     with closing(connect.open_forge(server.settings("forgejo", "/git"), ENV, real_runtime())) as forge:
         assert [(each.id, each.author) for each in forge.comments(1)] == [(n, "ghost") for n in (1, 2, 3, 4)]
-
-
-def test_the_cache_drops_the_least_recently_used_page() -> None:
-    cache, page = PageCache(2 * ENTRY_BYTES + 2), Page(b"x", "tag")
-    for url in "abac":
-        cache.put(url, cache.get(url) or page)
-    assert [cache.get(url) for url in "abc"] == [page, None, page]
 
 
 EXHAUSTED = {"x-ratelimit-remaining": "0", "x-ratelimit-reset": str(DATE_SECONDS + 600), "date": DATE}

@@ -9,6 +9,7 @@ import itertools
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 from urllib.parse import parse_qsl
 
@@ -16,8 +17,8 @@ import httpx
 import msgspec
 
 from tessera.core.runtime import Runtime
+from tessera.core.sized_cache import SizedCache
 from tessera.swarm.forge_address import Address
-from tessera.swarm.forges.cache import Page, PageCache
 from tessera.swarm.forges.documents import Item
 from tessera.swarm.forges.model import ForgeError, ForgeNotFound, ForgeUnavailable
 from tessera.swarm.forges.rate_limits import RateLimits
@@ -29,12 +30,23 @@ ItemT = TypeVar("ItemT", bound=Item)
 Query = Mapping[str, str | int]
 
 PAGE_ITEMS: Final = 100  # GitHub's maximum. Gitea returns fewer: 50 by default
+CACHE_BYTES_MAX: Final = 64 * 2**20
 PAGES_MAX: Final = 2_000
 REDIRECTS_MAX: Final = 5
 MESSAGE_CHARS_MAX: Final = 500
 GITHUB_VERSION: Final = "2022-11-28"  # the next one, 2026-03-10, removes `merge_commit_sha`
 _VERSION_HEADER: Final = "x-github-api-version"
 _NEXT_LINK: Final = re.compile(r'<[^>?]*\?([^>]*)>\s*;\s*rel="?next\b')
+
+
+@dataclass(frozen=True)
+class Page:
+    """A successful API response, with its ETag and pagination details."""
+
+    body: bytes
+    etag: str = ""
+    next_query: str | None = None  # of the next page's URL
+    total: int | None = None  # the number of items on all pages
 
 
 class Rejected(ForgeError):
@@ -61,7 +73,8 @@ class Client:
         self._address, self.token = address, token
         self.is_version_rejected = False  # then the server chooses the version of its API
         self._transport = Transport()
-        self._cache = PageCache()
+        # Responses with an ETag, by URL. GitHub does not count `304 Not Modified` against the rate limit.
+        self._cache = SizedCache[Page](CACHE_BYTES_MAX)
         self._limits = RateLimits(address.host, runtime, write_seconds=1 if address.is_github else 0)
 
     def get(self, path: str, shape: type[T]) -> T:
@@ -160,7 +173,7 @@ class Client:
             link[1] if link else None,
             int(total) if total.isdecimal() else None,
         )
-        self._cache.put(str(url), page)
+        self._cache.put(str(url), page if page.etag else None, len(body))
         return page
 
     @contextmanager
