@@ -348,7 +348,8 @@ class BaseContext:
     def _placed(self, wait: AnyWait, legacy_identity: Callable[[], list[str]]) -> AnyWait:
         # Waiting suspends the task, so the unfinished step would run again from its start.
         self._refuse_in_step(f"wait for {wait.name!r}: waiting is not allowed inside a step", "Wait")
-        self._calls.place(wait, self._options.key, legacy_identity)
+        self._calls.place(wait, legacy_identity)
+        self._calls.set_key(wait, self._options.key)
         return wait
 
     def _sleep(self, seconds: Duration) -> Sleep:

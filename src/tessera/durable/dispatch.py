@@ -21,7 +21,7 @@ from tessera.durable.execution import EFFECTS, Execution
 from tessera.durable.history import legacy
 from tessera.durable.history.branches import THREAD, Branch, outline
 from tessera.durable.history.calls import Call
-from tessera.durable.history.entries import Entry, Patched, digest
+from tessera.durable.history.entries import Entry, Patched, Returned, digest
 from tessera.durable.history.replay import Replay
 from tessera.durable.inputs import InputReader
 from tessera.durable.scheduling.scheduler import Scheduler
@@ -74,7 +74,7 @@ class Dispatcher:
 
     async def preload(self) -> None:
         """Load the history, if there is one, before the function starts."""
-        entries = await self.execution.journal.read()
+        entries = await self.execution.journal.read(self.execution.worker.store)
         if self.execution.journal.scope or self.execution.policy.is_dry_run:
             await self._load(entries)
 
@@ -84,7 +84,7 @@ class Dispatcher:
         async with self._opening:
             if execution.is_open:
                 return
-            await self._load(await execution.journal.create())
+            await self._load(await execution.journal.create(execution.worker.store))
             await self.waits.cancel_revived()
             is_patched = history.entries and self.assumed_patches
             if execution.journal.is_legacy or history.continuation or history.cancellation or is_patched:
@@ -119,7 +119,17 @@ class Dispatcher:
             self.schedulers[loop] = Scheduler(self.execution, self.waits, self.open)
         return self.schedulers[loop]
 
-    def place(self, call: Call, key: str | None, legacy_identity: Callable[[], list[str]]) -> None:
+    def expected_hash(self, call: Call) -> str:
+        """Return the recorded hash of a placed step's inputs if it is next and left them unchanged, or ""."""
+        execution = self.execution
+        if execution.is_open and threading.get_ident() == self._thread and not running_step.get():
+            with execution.history.lock:
+                record = execution.replay.expected()
+            if record and record.end and isinstance(end := record.end.event, Returned) and not end.changes:
+                return end.call.exact if call.is_at(record) else ""
+        return ""
+
+    def place(self, call: Call, legacy_identity: Callable[[], list[str]]) -> None:
         """Give a call its place. Do so as the function makes the call, before any `await`."""
         execution, outer = self.execution, running_step.get()
         if execution.stalls.error is None:  # or else a busy loop must reach its `await`, to be closed there
@@ -144,8 +154,12 @@ class Dispatcher:
             if execution.journal.is_legacy:
                 is_main = branch is execution.root
                 call.legacy_key = self.keys.of_call(call.kind, legacy_identity(), is_main=is_main)
-            if key is not None:
-                call.explicit = digest(key) if outer else self._numbered(key, call)
+
+    def set_key(self, call: Call, key: str | None) -> None:
+        """Give a call the key that the program has chosen, if any."""
+        if key is not None:
+            with self.execution.history.lock:
+                call.explicit = digest(key) if running_step.get() else self._numbered(key, call)
 
     async def outcome(self, call: Call) -> Entry | None:
         """Return a call's recorded outcome, or None once it has begun and may run."""
@@ -275,7 +289,7 @@ class Dispatcher:
             label = THREAD + digest(*map(outline, own))[:12]
             return self._threads.setdefault(label, Branch(label, label))
         scheduler = self.scheduler()
-        task = scheduler and asyncio.current_task()
+        task = scheduler and asyncio.current_task(scheduler.loop)
         return scheduler.branches.of(task) if scheduler and task else self.execution.root
 
     def _numbered(self, key: str, call: Call) -> str:

@@ -6,6 +6,7 @@ Coroutines run on the worker's event loop. The other methods are safe in any thr
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import suppress
 from functools import cached_property, partial
@@ -19,15 +20,16 @@ from tessera.core import limits
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraError
 from tessera.core.text_sizes import fitting
 from tessera.durable.history import legacy
+from tessera.durable.history.cache import Copy, histories
 from tessera.durable.history.entries import (
     CONTINUED,
     FORMAT,
     SCOPE,
-    AnyEvent,
     Continued,
     Emitted,
     Entry,
     Forked,
+    LoadedEntry,
     Returned,
     Row,
     digest,
@@ -38,7 +40,10 @@ from tessera.worker.held_lease import HeldLease
 from tessera.worker.outcomes import Failed
 
 REQUEST_BYTES_MIN: Final = 32 << 10  # the smallest body limit of a proxy that the journal adapts to
-_EVENTS: Final = msgspec.json.Decoder(AnyEvent)
+_ENTRIES: Final = msgspec.json.Decoder(LoadedEntry)
+_ROWS: Final = msgspec.json.Decoder()
+_json_lines: Final = msgspec.json.Encoder().encode_lines
+_NEW_SCOPE: Final = (Continued, Forked)
 _OVERSIZED: Final = {"type": "oversized"}  # in place of a large detail, which is then part of the output
 # A worker that knows only the first format fails on the missing run number, instead of repeating every step.
 _FORMAT_ROW: Final = {"key": FORMAT, "name": FORMAT, "kind": "internal", "output": 2, "detail": {"run": None}}
@@ -79,7 +84,7 @@ class Journal:
         """What the steps emit. It is written before their outcomes, because a replay does not emit it."""
         return StreamWriter(self._held, self._start, self._announce)
 
-    async def create(self) -> list[Entry]:
+    async def create(self, store: Tessera) -> list[Entry]:
         """Start the history. Return its entries if it exists already, as it does after a requeue."""
         scope = self._held.link.runtime.new_id("")
         rows: list[Row] = [{"key": SCOPE, "name": SCOPE, "kind": "internal", "output": scope}, _FORMAT_ROW]
@@ -89,21 +94,26 @@ class Journal:
             return []
         if FORMAT not in existing:
             await self._send([_UPGRADE_ROW])
-        return await self.read()
+        return await self.read(store)
 
-    async def read(self) -> list[Entry]:
-        """Return the entries since the task last continued as new."""
-        rows = await self.pages("steps", self._page)
-        self.stored, self._is_inherited = {row.key for row in rows}, any(row.inherited for row in rows)
+    async def read(self, store: Tessera) -> list[Entry]:
+        """Return the entries since the task last continued as new. Each `store` has its own cached copies."""
+        key = weakref.ref(store), self._task_id
+        copy = await self._updated(histories.get(key) or Copy())
+        histories.put(key, copy, len(copy.last_row) + len(copy.entries) + len(copy.other_rows))
+        rows = [models.Step(**fields) for fields in _ROWS.decode_lines(copy.other_rows)]
+        loaded = _ENTRIES.decode_lines(copy.entries)
+        self.stored = {row.key for row in rows} | {entry.key for entry in loaded}
+        self._is_inherited = copy.is_inherited
         self.scope = next((row.output for row in rows if row.key == SCOPE), "")
         self.is_legacy = bool(self.scope) and (FORMAT not in self.stored or "upgraded" in self.stored)
         if self.is_legacy:
             self.add(_UPGRADE_ROW)
             self.add(_FORMAT_ROW)
-        entries = legacy.convert([row for row in rows if legacy.is_legacy(row)], self._held.lease.inputs)
+        entries = legacy.convert(rows, self._held.lease.inputs)
         self.is_legacy |= bool(entries)
-        entries += [await self._entry(row) for row in rows if not legacy.is_legacy(row)]
-        scopes = [each.event.scope for each in entries if isinstance(each.event, Continued | Forked)]
+        entries += loaded
+        scopes = [each.event.scope for each in entries if isinstance(each.event, _NEW_SCOPE)]
         self.scope = scopes[-1] if scopes else self.scope
         return entries
 
@@ -224,20 +234,39 @@ class Journal:
                 await self._send(rows)
             del self._announcements[: len(keys)]
 
-    def _page(self, after: int) -> Awaitable[models.Steps]:
-        start = None if after else CONTINUED
-        return self._store.steps(self._task_id, after=after, limit=limits.PAGE_MAX, from_last=start)
+    async def _updated(self, copy: Copy) -> Copy:
+        """Return a copy of the whole history. Read only the rows after `copy` if that is valid."""
+        read = partial(self._store.steps, self._task_id, limit=limits.PAGE_MAX)
+        page = await self._retrying(partial(read, from_last=CONTINUED), max(0, copy.cursor - 1))
+        rows = list(page.steps)
+        if rows and msgspec.json.encode(rows[0]) == copy.last_row:
+            del rows[0]
+        elif not copy.cursor or (rows and rows[0].key.startswith(CONTINUED)):
+            copy = Copy()
+        else:
+            return await self._updated(Copy())
+        while page.more:
+            page = await self._retrying(read, page.cursor)
+            rows += page.steps
+        return Copy(
+            page.cursor,
+            msgspec.json.encode(rows[-1]) if rows else copy.last_row,
+            copy.entries + _json_lines([await self._entry(row) for row in rows if not legacy.is_legacy(row)]),
+            copy.other_rows + _json_lines(filter(legacy.is_legacy, rows)),
+            copy.is_inherited or any(row.inherited for row in rows),
+        )
 
     def _retrying(self, read: Callable[[Any], Awaitable[Any]], argument: object) -> Awaitable[Any]:
         return self._held.request(lambda token: read(argument))
 
-    async def _entry(self, row: models.Step) -> Entry:
+    async def _entry(self, row: models.Step) -> tuple[Any, ...]:
+        """Return the fields of a row's entry as plain JSON."""
         detail, output, blobs = row.detail, row.output, tuple(row.blobs)
         if blobs and detail["type"] != Returned.__struct_config__.tag:  # results are loaded one at a time
             output, blobs = await self.download(blobs), ()
         if detail == _OVERSIZED:
             detail, output = output["detail"], output["output"]
-        return Entry(row.key, row.name, _EVENTS.decode(msgspec.json.encode(detail)), output, blobs)
+        return row.key, row.name, detail, output, blobs
 
     def _next_batch(self) -> list[tuple[Row, bytes]]:
         rows = list(self.unsent.values())[: limits.STEPS_PER_RECORD_MAX]

@@ -45,6 +45,7 @@ from tessera.worker.outcomes import Failed, Stopped
 # If the history lacks what cancelled a step, a replay waits this much longer for it to happen again.
 CANCEL_MARGIN_SECONDS: Final = 1.0
 POLL_SECONDS: Final = 0.1  # while a step waits to start
+_UNREAD: Final = Inputs({}, {})
 _STREAM_ADVICE: Final = ". To show its chunks as they arrive, pass them to context.emit"
 
 
@@ -77,7 +78,10 @@ class StepCall(Call):
         if not isinstance(name, str) or not name:
             message = "a step needs a name: context.step('name', function, *args)"
             self._execution.interrupt(Failed(message, retry=False))
-        super().__init__("step", name, inputs or calls.reader.of_step(name, function))
+        super().__init__("step", name, inputs or _UNREAD)
+        calls.place(self, partial(self._legacy_identity, name))
+        self.inputs = inputs or calls.reader.of_step(name, function, calls.expected_hash(self))
+        calls.set_key(self, options.key)
         self._meter, self._seconds = Meter(calls.execution, name), 0.0
         self._columns: dict[str, Any] = {}  # of the current try's row
         outer, own = running_step.get(), [Reply([])] if options.stoppable else []
@@ -86,7 +90,6 @@ class StepCall(Call):
         self._activity = activity.Activity(
             f"step {name!r}", None, options.timeout, calls.execution.worker.activity
         )
-        calls.place(self, options.key, partial(self._legacy_identity, name))
         around = self.inputs.around if self._execution.policy.on_change != "reuse" else None
         if around and (doubtful := around.telling & around.accepted):
             self._execution.changed(f"step {name!r} {MIX_UP.format(phrase(min(doubtful)))}")

@@ -101,7 +101,7 @@ def schema_of(hint: Any) -> dict[str, Any]:
 def return_hint(function: Callable[..., Any]) -> Any:
     """Return the type of a function's awaited result, or `Any` if it declares no type that can be stored."""
     inner = underlying(function)
-    if not inspect.isfunction(inner):
+    if not inspect.isfunction(inner) or inner.__code__.co_name == "<lambda>":
         return Any
     if inner not in _return_hints:
         try:

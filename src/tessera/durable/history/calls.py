@@ -54,6 +54,11 @@ class Call:
         assert self.record is not None
         return self.record.identity
 
+    def is_at(self, record: Record) -> bool:
+        """Return True if a record has the call's name and place."""
+        old, place = record.identity, (self.kind, self.group, self.branch.label, self.ordinal)
+        return record.name == self.name and (old.kind, old.group, old.branch, old.ordinal) == place
+
     def base_key(self, outer: str) -> str:
         """Return the part of the call's key that identical calls share."""
         parts = (self.explicit,) if self.explicit else (self.name, self.inputs.digest)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
 from typing import Any, Final, Literal
 
 from msgspec import Struct
@@ -24,7 +23,7 @@ def digest(*parts: object) -> str:
     return hashlib.sha256(ascii(parts).encode()).hexdigest()[:32]
 
 
-class Identity(Struct, omit_defaults=True):
+class Identity(Struct, omit_defaults=True, gc=False):
     """Which call an entry belongs to, and hashes of the call's inputs.
 
     Attributes:
@@ -53,7 +52,7 @@ class Identity(Struct, omit_defaults=True):
     labels: tuple[str, ...] = ()
 
 
-class Event(Struct, tag=str.lower, omit_defaults=True):
+class Event(Struct, tag=str.lower, omit_defaults=True, gc=False):
     """Something that happened to a task."""
 
 
@@ -222,8 +221,7 @@ AnyEvent = (
 )
 
 
-@dataclass(eq=False, slots=True)
-class Entry:
+class Entry(Struct, eq=False, array_like=True, gc=False):
     """An event and its data.
 
     Attributes:
@@ -244,3 +242,9 @@ class Entry:
     def bit(self) -> int:
         """The entry as a member of a bit set. Branches copy and merge such sets at every wake-up."""
         return 1 << self.index
+
+
+class LoadedEntry(Entry):
+    """An entry that can be decoded from JSON."""
+
+    event: AnyEvent

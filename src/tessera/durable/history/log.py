@@ -35,7 +35,7 @@ class Record:
     @property
     def index(self) -> int:
         """The position of the call's earliest entry, or -1 if it has none."""
-        return -1 if (first := self.first) is None else first.index
+        return -1 if (first := self.start or self.end) is None else first.index
 
 
 class History:

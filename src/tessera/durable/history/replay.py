@@ -51,20 +51,24 @@ class Replay:
         self._claimed: dict[Record, str] = {}  # with the ordinal of the call
         self._reused: dict[tuple[str, str], Record] = {}
         self._index: defaultdict[tuple[str, ...], dict[Record, None]] = defaultdict(dict)
+        # Only a search needs the index, and a replay in the original order makes none.
+        self._unindexed = dict.fromkeys([*self._missing, *records])
         self._seen: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)
         self._telling: defaultdict[str, set[str]] = defaultdict(set)
-        for record in (*self._missing, *(record for record in records if not record.first)):
+        for record in records:
             if check := record.identity.check:
                 self._telling[_base(record)].update(check.get("telling", ()))
                 self._seen[_run(record)].update(check.get("around", {}).items())
-            for key in _index_keys(record):
-                self._index[key][record] = None
+
+    def expected(self) -> Record | None:
+        """Return the first recorded call that this run has neither made nor skipped."""
+        while self._missing and self._missing[0] in self._claimed:
+            self._missing.popleft()
+        return self._missing[0] if self._missing else None
 
     def first_missing(self) -> float:
         """Return the position of the first entry whose call this run has not made, or infinity."""
-        while self._missing and self._missing[0] in self._claimed:
-            self._missing.popleft()
-        return self._missing[0].index if self._missing else math.inf
+        return record.index if (record := self.expected()) else math.inf
 
     def skip_to(self, index: float) -> None:
         """Stop expecting the calls that were recorded before a position. They can still be matched."""
@@ -77,8 +81,12 @@ class Replay:
         legacy = self._history.records.get(call.legacy_key)
         if legacy and not legacy.identity.exact and self._claim_first(call, [legacy]):
             return True
-        if not self._index:
+        if not (self._index or self._unindexed):
             return False
+        if not self.has_skipped and (record := self.expected()) and call.is_at(record):
+            is_same = (record.identity.explicit, record.identity.exact) == (call.explicit, call.inputs.exact)
+            if is_same and self._claim_first(call, [record]):
+                return True
         if self._claim_first(call, self._find("key", call.kind, call.group, call.explicit)):
             return True
         placed = self._at_place(call)
@@ -105,9 +113,9 @@ class Replay:
 
     def match_shifted(self, timer: Call) -> bool:
         """Give a timer the first missing record, if that is the same timer at another position."""
-        if self.first_missing() == math.inf:
+        if (record := self.expected()) is None:
             return False
-        record, branch = self._missing[0], timer.branch
+        branch = timer.branch
         is_same = (record.name, record.identity.branch) == (timer.name, branch.label)
         return branch.is_shifted and is_same and self._claim_first(timer, [record])
 
@@ -219,6 +227,10 @@ class Replay:
         return self._find("name", call.kind, call.name, call.group, *exact)
 
     def _find(self, *key: str) -> Iterable[Record]:
+        for record in self._unindexed:
+            for each in _index_keys(record):
+                self._index[each][record] = None
+        self._unindexed.clear()
         return self._index.get(key, ())
 
     def _claim_first(self, call: Call, records: Iterable[Record]) -> bool:
@@ -234,7 +246,8 @@ class Replay:
             self._claimed[record] = call.ordinal
             call.branch.is_shifted |= record.identity.ordinal != call.ordinal
             self.unclaimed.pop(record, None)
-            for key in _index_keys(record):
+            self._unindexed.pop(record, None)
+            for key in _index_keys(record) if self._index else ():
                 self._index[key].pop(record, None)
         return call.record is not None
 

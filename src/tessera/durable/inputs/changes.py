@@ -67,6 +67,7 @@ class Changes:
     def start(self) -> None:
         """Note that the step's function is about to run."""
         lifetimes, self._turns_at_start = self._run.lifetimes, self._sharing.turns
+        self._watched = {label: each.with_copies() for label, each in self._watched.items()}
         self._sharing.running[self] = self._watched.values() if self._uses else ()
         for label, snapshot in self._watched.items():
             self._library_states[label] = states_in(snapshot, lifetimes)
@@ -148,7 +149,7 @@ class Changes:
             try:
                 may_be_older = check and (around := self._inputs.around) and around.may_be_older(label, check)
                 older = lifetimes.all_older if may_be_older else lifetimes.older
-                patches.apply(self._watched[label], listed, older, is_alone=is_alone)
+                patches.apply(self._watched[label].with_copies(), listed, older, is_alone=is_alone)
             except (LookupError, AttributeError, TypeError, ValueError) as error:
                 return f"{phrase(label)}, which now has another structure ({error!r})"
         return None

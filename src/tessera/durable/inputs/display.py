@@ -12,7 +12,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import cache, lru_cache, partial
 from itertools import islice, starmap, takewhile, zip_longest
-from operator import eq
+from operator import call, eq
 from pathlib import PurePath
 from types import FunctionType
 from typing import Any, Final
@@ -33,7 +33,7 @@ _CREDENTIAL: Final = re.compile(
     r"(api|access|private).?key|token\b|secret|passw|authoriz|credential|cookie", re.I
 )
 _MARGIN_CHARS: Final = 300  # beyond a cut, so that a secret which it divides is still recognised
-_AS_TEXT: Final = (date, time, timedelta, Decimal, UUID, PurePath, Enum)
+AS_TEXT: Final = (date, time, timedelta, Decimal, UUID, PurePath, Enum)  # all are immutable
 
 
 class _TooLarge(Exception):
@@ -50,7 +50,7 @@ def describe(function: partial[Any], captured: Mapping[str, Any]) -> str | None:
     inputs = {name: MARK if _CREDENTIAL.search(name) else value for name, value in inputs.items()}
     for chars, items in _SIZES if inputs else ():
         with suppress(Exception):  # it is too large, or another thread is changing it, or looking at it fails
-            text = msgspec.json.encode(_Shortener(chars, items).fields(inputs, 0)).decode()
+            text = msgspec.json.encode(_Shortener(chars, items).fields(inputs, 0), enc_hook=call).decode()
             if len(text) <= STEP_INPUT_CHARS_MAX:
                 return text
     return '"(too large to show)"' if inputs else None
@@ -80,7 +80,10 @@ def _first_difference(old: Any, new: Any, field: str = "") -> str | None:
 
 
 class _Shortener:
-    """Converts a value to plain JSON. It never calls `repr`, which could reveal a secret or run for long."""
+    """Converts a value to plain JSON. It never calls `repr`, which could reveal a secret or run for long.
+
+    A text becomes a function that returns it, because redaction is slow and wasted if the whole does not fit.
+    """
 
     def __init__(self, chars: int, items: int) -> None:
         self._chars, self._items, self._room = chars, items, STEP_INPUT_CHARS_MAX
@@ -97,14 +100,14 @@ class _Shortener:
         if type(name) is str and len(name) <= _VALUE_CHARS and name.isascii():
             self._room -= len(name)
             return _redacted_key(name)
-        return str(self._plain(name, _DEPTH_MAX))
+        return str(key() if callable(key := self._plain(name, _DEPTH_MAX)) else key)
 
     def _plain(self, value: Any, depth: int) -> Any:
         self._room -= 2 + (min(len(value), self._chars) if isinstance(value, str) else 0)
         if self._room < 0:
             raise _TooLarge
-        if isinstance(value, (str, *_AS_TEXT)):
-            return self._text(value if type(value) is str else str(value))
+        if isinstance(value, (str, *AS_TEXT)):
+            return partial(self._text, value if type(value) is str else str(value))
         if value is None or type(value) in (bool, int, float):
             return value
         if depth < _DEPTH_MAX and isinstance(value, list | tuple | set | frozenset):

@@ -17,6 +17,7 @@ from tessera.core.plain_json import fields_of
 
 SCALARS: Final = frozenset({str, int, float, bool, bytes, type(None)})
 GENERATED: Final = object()  # the default of a field whose factory may return a new value each time
+is_dataclass: Final = lru_cache(maxsize=1024)(dataclasses.is_dataclass)  # slow for a Pydantic class
 
 
 @lru_cache(maxsize=1024)
@@ -59,7 +60,7 @@ def members_of(value: Any) -> Any:
         return attributes_of(value)
     others = (
         attributes_of(value)
-        if dataclasses.is_dataclass(value)
+        if is_dataclass(value.__class__)
         else getattr(value, "__pydantic_private__", None)
     )
     return fields | (others or {})

@@ -22,10 +22,11 @@ from typing import Any, Final
 from tessera.durable import bytecode
 from tessera.durable.hints import cells_of
 from tessera.durable.inputs.comparison import Inputs
+from tessera.durable.inputs.growing_lists import GrowingLists
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.objects import is_own_module
 from tessera.durable.inputs.run_state import RunState
-from tessera.durable.inputs.snapshot import Snapshot, is_simple, name_of
+from tessera.durable.inputs.snapshot import Snapshot, is_simple, name_of, skimmer
 from tessera.durable.inputs.surroundings import Surroundings, Trace
 from tessera.durable.unwinding import stack
 
@@ -46,8 +47,36 @@ class InputReader:
         """Return True if an object outlives the run, so that other tasks may use it too."""
         return id(value) in self.run.lifetimes.older
 
-    def of_step(self, name: str, function: partial[Any]) -> Inputs:
-        """Return the inputs of a step. The code that calls the step must be on the stack."""
+    @cached_property
+    def _lists(self) -> GrowingLists:
+        return GrowingLists(self.run.lifetimes)
+
+    def of_step(self, name: str, function: partial[Any], expected: str = "") -> Inputs:
+        """Return the inputs of a step. The code that calls the step must be on the stack.
+
+        If they have the hash `expected`, their long lists are not copied. Only one thread may pass that.
+        """
+        inputs = (expected and self._confirm(function, expected)) or self._read(function)
+        if around := inputs.around:
+            items = around.repetition.items if around.is_numbered else ()
+            around.join(self._first_calls.setdefault((name, inputs.digest, *items), around.trace))
+        return inputs
+
+    def _confirm(self, function: partial[Any], expected: str) -> Inputs | None:
+        """Skim a step's inputs. Return None, and forget what was found, if a full reading might differ."""
+        oversized, token = self.run.lifetimes.oversized, skimmer.set(self._lists.read)
+        count = len(oversized)
+        try:
+            inputs = self._read(function)
+        finally:
+            skimmer.reset(token)
+        if not self._lists.is_used or (inputs.exact == expected and len(oversized) == count):
+            return inputs
+        while len(oversized) > count:
+            oversized.popitem()
+        return None
+
+    def _read(self, function: partial[Any]) -> Inputs:
         target, lifetimes = function.func, self.run.lifetimes
         arguments = {f"argument {number}": value for number, value in enumerate(function.args, 1)}
         for keyword in sorted(function.keywords):
@@ -70,10 +99,7 @@ class InputReader:
         around = Surroundings(
             self.run, call.watched, call.captured, call.objects, call.frames, has_data_arguments=has_data
         )
-        inputs = Inputs(arguments, call.watched, around, variables)
-        items = around.repetition.items if around.is_numbered else ()
-        around.join(self._first_calls.setdefault((name, inputs.digest, *items), around.trace))
-        return inputs
+        return Inputs(arguments, call.watched, around, variables)
 
 
 class _Call:

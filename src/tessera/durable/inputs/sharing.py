@@ -93,7 +93,8 @@ class Sharing:
         use.overlaps = use.steps > 0
         use.is_shared = use.overlaps or (use.is_common and function == use.function)
         use.is_observed |= not use.is_shared
-        use.latest, use.branch, use.function, use.steps = snapshot, branch, function, use.steps + 1
+        use.latest = snapshot.with_copies() if use.is_shared else snapshot
+        use.branch, use.function, use.steps = branch, function, use.steps + 1
         if use.is_shared and not in_thread:
             self._shared[use] = None
         return use

@@ -11,10 +11,11 @@ import re
 from collections import ChainMap, UserDict, deque
 from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
+from contextvars import ContextVar
 from copy import copy
 from enum import Enum
 from fractions import Fraction
-from functools import partial
+from functools import lru_cache, partial
 from types import CellType, MappingProxyType
 from typing import Any, Final
 
@@ -22,13 +23,23 @@ from msgspec import Raw, msgpack
 
 from tessera.core.plain_json import InvalidValue, fields_of, plain_json
 from tessera.durable.inputs.lifetimes import Lifetimes
-from tessera.durable.inputs.objects import GENERATED, SCALARS, defaults_of, is_array, is_own_class, members_of
+from tessera.durable.inputs.objects import (
+    GENERATED,
+    SCALARS,
+    defaults_of,
+    is_array,
+    is_dataclass,
+    is_own_class,
+    members_of,
+)
 from tessera.durable.stored.objects import flat_fields
 
 # Data in explicit arguments is always read completely. This bounds everything else.
 READ_VALUES_MAX: Final = 5_000
 HASH_CHARS: Final = 16
-_BYTES_PER_VALUE: Final = 500  # bulk data that takes as long to hash as one value takes to visit
+SKIMMED_ITEMS_MIN: Final = 16
+REMEMBERED_HASHES_MAX: Final = 32_768  # about 400 bytes each
+BYTES_PER_VALUE: Final = 500  # bulk data that takes as long to hash as one value takes to visit
 _PLAIN: Final = SCALARS | {dict, list, tuple}
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _encode: Final = msgpack.Encoder(order="deterministic").encode
@@ -47,9 +58,60 @@ class Node:
         self.name, self.fields, self.defaulted = name, fields, defaulted
 
 
-def hash_of(outline: Any, view: Callable[[Node], Any] = lambda node: [node.name, node.fields]) -> str:
-    """Return a 128-bit hash of an outline. `view` selects what counts of each object."""
-    return hashlib.sha256(msgpack.encode(outline, enc_hook=view, order="deterministic")).hexdigest()[:32]
+View = Callable[[Node], Any]  # selects what counts of each object
+
+
+class ListOutline:
+    """A long list in an outline, which is encoded only if its hash is not known.
+
+    Attributes:
+        token: A hash of its contents that, unlike the stored one, can be extended as the list grows.
+        classes: See `Snapshot`.
+        cost: At least what reading it in full takes of `READ_VALUES_MAX`.
+        encode: Returns its encoding in a view.
+    """
+
+    def __init__(
+        self, token: bytes, classes: set[tuple[str, ...]], cost: float, encode: Callable[[View], Raw]
+    ) -> None:
+        self.token, self.classes, self.cost, self.encode = token, classes, cost, encode
+
+
+# While this is set, snapshots get the outlines of long lists from it, and do not copy those lists.
+skimmer: ContextVar[Callable[[list[Any], bool], ListOutline | None] | None] = ContextVar(
+    "tessera_skimmer", default=None
+)
+
+
+def encode(outline: Any, view: Callable[[Any], Any]) -> bytes:
+    """Return the bytes of an outline that are hashed."""
+    return msgpack.encode(outline, enc_hook=view, order="deterministic")
+
+
+def hash_of(outline: Any, view: View = lambda node: [node.name, node.fields]) -> str:
+    """Return a 128-bit hash of an outline."""
+    has_tokens = False
+
+    def abridged(part: Node | ListOutline) -> Any:
+        nonlocal has_tokens
+        if isinstance(part, Node):
+            return view(part)
+        has_tokens = True
+        return msgpack.Ext(0, part.token)
+
+    hashed = hashlib.sha256(encode(outline, abridged)).hexdigest()[:32]
+    if not has_tokens:
+        return hashed
+    if not (known := _full_hash(hashed, view)):
+        encoded = encode(outline, lambda part: view(part) if isinstance(part, Node) else part.encode(view))
+        known.append(hash_of(Raw(encoded)))
+    return known[0]
+
+
+@lru_cache(maxsize=REMEMBERED_HASHES_MAX)
+def _full_hash(abridged_hash: str, view: View) -> list[str]:
+    """Return the list that holds an outline's hash once it is known. Only the contents determine the key."""
+    return []
 
 
 def name_of(function: object) -> str:
@@ -76,26 +138,41 @@ class Snapshot:
         classes: The name and the field names of each dataclass, struct or model in the value.
         objects: Whatever in the value is not data, such as functions and clients.
         unread: The objects of this run whose changes `before` and `plain` would not show.
+        budget: What is left of `READ_VALUES_MAX`.
         is_complete: False if the value was too large to read.
+        is_skimmed: True if `before` and `plain` lack a list that the `skimmer` has read.
     """
 
-    def __init__(self, value: Any, lifetimes: Lifetimes | None = None, *, is_explicit: bool = True) -> None:
-        self.value = value
+    def __init__(
+        self,
+        value: Any,
+        lifetimes: Lifetimes | None = None,
+        *,
+        is_explicit: bool = True,
+        may_skim: bool = True,
+    ) -> None:
+        self.value, self.is_skimmed, self._is_explicit = value, False, is_explicit
         self.before: dict[int, Any] = {}
         self.plain: dict[int, tuple[list[Any], list[Any]]] = {}
         self.classes: set[tuple[str, ...]] = set()
         self.objects: list[Any] = []
         self.unread: list[Any] = []
-        self._lifetimes = lifetimes
+        self._lifetimes, self._skim = lifetimes, skimmer.get() if may_skim else None
         self._outer: set[int] = set()
-        self._budget = 1 if lifetimes and id(value) in lifetimes.oversized else READ_VALUES_MAX
+        self.budget = 1 if lifetimes and id(value) in lifetimes.oversized else READ_VALUES_MAX
         self.outline = self._read(value, is_explicit)
-        self.is_complete = self._budget >= 0
+        self.is_complete = self.budget >= 0
 
     @property
     def is_mutable(self) -> bool:
         """True if the value has a container or an object that was read."""
-        return bool(self.before or self.plain)
+        return bool(self.before or self.plain or self.is_skimmed)
+
+    def with_copies(self) -> Snapshot:
+        """Return a snapshot in which changes can be found: this one, or a new one if this one is skimmed."""
+        return (
+            Snapshot(self.value, self._lifetimes, is_explicit=self._is_explicit) if self.is_skimmed else self
+        )
 
     def _read(self, value: Any, is_explicit: bool) -> Any:
         if is_simple(value):
@@ -114,17 +191,22 @@ class Snapshot:
         return self._opaque(value)
 
     def _spend(self, values: int, is_explicit: bool) -> bool:
-        self._budget -= 0 if is_explicit else values
-        return is_explicit or self._budget >= 0
+        self.budget -= 0 if is_explicit else values
+        return is_explicit or self.budget >= 0
 
     def _outline(self, value: Any, is_explicit: bool, is_older: bool) -> Any:
         kind: Any = type(value)
+        is_long = kind is list and len(value) >= SKIMMED_ITEMS_MIN and self.budget > 0
+        if is_long and self._skim and (skimmed := self._skim(value, is_explicit)):
+            self.is_skimmed, self.classes = True, self.classes | skimmed.classes
+            self.budget -= math.ceil(skimmed.cost)
+            return skimmed
         if (flat := flat_fields(value)) is not None:
             self.before[id(value)] = flat = dict(flat)
             return self._node(value, flat, flat)
         read = partial(self._read, is_explicit=is_explicit)
-        if kind in _PLAIN and (is_explicit or self._budget) and (encoded := self._read_plain(value)):
-            self._spend(len(encoded) // _BYTES_PER_VALUE, is_explicit)
+        if kind in _PLAIN and (is_explicit or self.budget) and (encoded := self._read_plain(value)):
+            self._spend(len(encoded) // BYTES_PER_VALUE, is_explicit)
             return Raw(encoded)
         if isinstance(value, Enum):
             return read(value.value)
@@ -143,8 +225,8 @@ class Snapshot:
             return self._read_record(value, fields, is_explicit)
         if isinstance(value, list | tuple | deque | bytearray | set | dict):
             value = self.before.setdefault(id(value), members_of(value))
-            if not is_explicit and self._budget <= 0:  # changes to the container itself are still found
-                self._budget = -1
+            if not is_explicit and self.budget <= 0:  # changes to the container itself are still found
+                self.budget = -1
                 return None
         if isinstance(value, list):
             return list(map(read, value))
@@ -190,7 +272,7 @@ class Snapshot:
         compared = len(self.objects)
         for name in members.keys() - fields.keys():  # other attributes can be changed, but are not compared
             self._read(members[name], False)
-        if dataclasses.is_dataclass(value):
+        if is_dataclass(value.__class__):
             del self.objects[compared:]
         return self._node(
             value, fields, {name: self._read(item, is_explicit) for name, item in fields.items()}
@@ -210,7 +292,7 @@ class Snapshot:
         return Node(type(value).__name__, {name: self._read(item, False) for name, item in members.items()})
 
     def _read_array(self, value: Any, is_explicit: bool) -> Any:
-        if not self._spend(math.prod(value.shape) * 8 // _BYTES_PER_VALUE, is_explicit):
+        if not self._spend(math.prod(value.shape) * 8 // BYTES_PER_VALUE, is_explicit):
             return self._opaque(value)
         is_mixed = type(value).__name__ == "DataFrame" and len(set(value.dtypes)) > 1
         if is_mixed and hasattr(value, "astype"):  # a common numeric type would round large integers
@@ -224,7 +306,7 @@ class Snapshot:
 
     def _opaque(self, value: Any) -> Any:
         self.objects.append(value)
-        if self._lifetimes and id(value) not in self._lifetimes.older and self._budget >= 0:
+        if self._lifetimes and id(value) not in self._lifetimes.older and self.budget >= 0:
             self.unread.append(value)
         with suppress(Exception):  # a proxy can raise anything
             if inspect.isroutine(value):

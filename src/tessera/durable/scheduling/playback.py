@@ -36,9 +36,9 @@ class Playback:
         """Return True if nothing in the history comes before a call's outcome, or before its start."""
         if self._recorded or self._held:
             return False
-        if call.end is None:
+        if (end := call.end) is None:
             return not self._replay.unclaimed and self._replay.first_missing() == math.inf
-        return call.end.index < self._replay.first_missing() and not call.end.blobs
+        return end.index < self._replay.first_missing() and not end.blobs
 
     def add(self, call: Call) -> None:
         """Queue a call for its recorded outcome, or for its start."""

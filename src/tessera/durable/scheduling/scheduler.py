@@ -50,7 +50,7 @@ class Scheduler:
         """Start observing the running loop. `main` is the task of an async task function."""
         self._execution, self._waits, self._open_history, self.main = execution, waits, open_history, main
         self._turns = turns = Turns(execution, self._advance)
-        self._live = Live(execution, waits, turns)
+        self._live, self.loop = Live(execution, waits, turns), turns.loop
         self._playback: Playback | None = None
         self._early: deque[Timer] = deque(maxlen=RECORDED_TICKS_MAX)  # fired before the history was open
         self._is_winding_down = False  # only clean-up may start

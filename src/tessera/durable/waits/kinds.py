@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from tessera import models
@@ -19,6 +19,7 @@ from tessera.durable.inputs import Inputs, display
 from tessera.library import Tessera
 
 REJECTED: Final = "\n\nThe previous answer was not accepted: "
+_mailbox_inputs: Final = lru_cache(maxsize=256)(Inputs.of_data)
 
 
 class Wait(Call):
@@ -112,7 +113,7 @@ class Receive(Wait):
     """A call of `context.receive`."""
 
     def __init__(self, mailbox: str, hint: Any, timeout: float | None) -> None:
-        super().__init__("message", "receive", Inputs.of_data(mailbox))
+        super().__init__("message", "receive", _mailbox_inputs(mailbox))
         self.mailbox, self.hint, self.seconds = mailbox, hint, timeout
 
     def offer(self, message: models.WaitMessage) -> bool:
