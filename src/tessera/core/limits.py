@@ -158,7 +158,7 @@ OPTIMISTIC_PAUSE_TRANSACTIONS: Final = 32  # that read first, after the server h
 POSTGRES_BATCH_MAX: Final = 128  # operations per transaction on PostgreSQL
 POSTGRES_BACKLOG_THRESHOLD: Final = 24  # start a second writer thread when this many operations are waiting
 LATE_SECONDS: Final = 0.004  # or when operations have waited this long
-LARGE_BATCH_MIN: Final = 4  # a batch of this many results runs beside another, instead of in its transaction
+LARGE_BATCH_MIN: Final = 8  # a batch of this many results runs beside another, instead of in its transaction
 # delays before a claim retries tasks that were locked by other transactions
 CLAIM_RETRY_DELAYS_SECONDS: Final = (0.01, 0.03, 0.1)
 POOL_THREADS_MAX: Final = 3  # threads, and therefore connections, in each of the three pools
