@@ -17,7 +17,11 @@ SPAWN = multiprocessing.get_context("spawn")
 
 
 class Link(Structure):
-    """The proxy's delay, which may change at any time, and its counters. Statements include `commit`."""
+    """The proxy's delay, which may change at any time, and its counters. Statements include `commit`.
+
+    A round trip begins when a client sends after receiving. Without a delay, an early response to statements
+    that were sent ahead can therefore count as one more.
+    """
 
     _fields_ = (("delay_seconds", c_double), ("round_trips", c_int64), ("statements", c_int64))
 
@@ -27,6 +31,7 @@ class _Responses(asyncio.Protocol):
         self._client, self._link = client, link
         self._delayed: deque[bytes] = deque()
         self._call_later = asyncio.get_running_loop().call_later
+        self.has_responded = False  # since the client last sent something
 
     def data_received(self, data: bytes) -> None:
         self._delayed.append(data)
@@ -38,12 +43,12 @@ class _Responses(asyncio.Protocol):
     def _deliver(self) -> None:
         if not self._client.is_closing():
             self._client.write(self._delayed.popleft())
+            self.has_responded = True
 
 
 def _count(messages: bytearray, link: Link) -> None:
     """Count and remove the complete messages. Each has a type byte, followed by its length."""
     while len(messages) >= 5 and len(messages) > (length := int.from_bytes(messages[1:5])):
-        link.round_trips += messages[0] in b"SQ"  # Sync or Query
         link.statements += messages[0] in b"EQ"  # Execute or Query
         del messages[: length + 1]
 
@@ -51,10 +56,14 @@ def _count(messages: bytearray, link: Link) -> None:
 def _serve(listening: socket.socket, path: str, link: Link) -> None:
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         loop = asyncio.get_running_loop()
-        server, _ = await loop.create_unix_connection(lambda: _Responses(writer.transport, link), path)
+        server, responses = await loop.create_unix_connection(
+            lambda: _Responses(writer.transport, link), path
+        )
         messages = bytearray(1)  # the startup message has no type byte
         try:
             while (data := await reader.read(1 << 16)) and not server.is_closing():
+                link.round_trips += responses.has_responded
+                responses.has_responded = False
                 messages += data
                 _count(messages, link)
                 server.write(data)

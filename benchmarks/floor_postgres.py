@@ -137,13 +137,17 @@ def measure(dsn: str, template: str, workload: Workload) -> tuple[int, list[floa
         everything, writes = (Replayer(stack.enter_context(connect(Dsn(copy))[0])) for copy in copies)
         calls = workload(stack.enter_context(tessera.open(own)))
         rates = []
-        for _ in range(TURNS):
+        for turn in range(TURNS):
             with recording() as trips:
                 start, sizes = time.perf_counter(), [next(calls)]
                 while sum(sizes) < TASKS_PER_TURN_MIN:
                     sizes.append(next(calls))
                 seconds = time.perf_counter() - start
-            durations = seconds, everything.seconds(trips), writes.seconds(only_writes(trips))
+            replays = [(everything, trips), (writes, only_writes(trips))]
+            if turn % 2:  # the first replay of a turn tends to be slower
+                replays.reverse()
+            took = {replayer: replayer.seconds(sent) for replayer, sent in replays}
+            durations = seconds, took[everything], took[writes]
             rates.append([sum(sizes) / duration for duration in durations])
     return sum(map(len, trips)) // len(sizes), [median(column) for column in zip(*rates, strict=True)]
 

@@ -31,7 +31,8 @@ FLEETS = ((1, 1), (8, 1), (1, 16), (2, 16), (4, 16), (8, 16))  # workers, and wo
 STEPS_MAX = 100_000  # per workflow; the workers are killed long before
 START_SECONDS_MAX = 120
 SETTLE_SECONDS = 0.5
-OPERATIONS = 500
+OPERATIONS = 100
+COUNTING_DELAY_SECONDS = 0.005  # longer than a client takes to send one round trip's statements
 
 
 def run_tessera(url: str, flows: range, steps: MutableSequence[int]) -> None:
@@ -143,6 +144,7 @@ def print_traffic(server: str) -> None:
         def work(_: int) -> None:
             app.worker(parallel=1, listener=Quiet()).run(drain=True)
 
+        link.delay_seconds = COUNTING_DELAY_SECONDS
         print("| Operation | Round trips | Statements |\n|---|--:|--:|")
         print(f"| enqueue | {traffic(link, work, partial(enqueue, 0))} |")
         print(f"| step | {traffic(link, flow.enqueue, work)} |")

@@ -1,7 +1,7 @@
 """Batches a transaction's statements into round trips.
 
-Writes are queued and sent along with the next read or the commit. Reads are checked for rows that the
-transaction has not locked. If there are any, the operation must be rerun with those rows locked.
+Writes never wait for a response: their results arrive with the next read or the commit. Reads are checked for
+rows that the transaction has not locked. If there are any, the operation is rerun with those rows locked.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ A transaction first locks the tasks named in its requests. It reads the clock af
 timestamp follows any earlier change to those tasks. If an operation needs other rows, the writer locks those
 too and reruns the operation.
 
-Writes are buffered and sent along with a later read or the commit. A write that changes no row has conflicted
-with another transaction, and causes a rollback.
+Writes share the round trip of a later read or the commit. A write that changes no row has conflicted with
+another transaction, and causes a rollback.
 
 Task counts, events and a row that records the commit are sent with the commit, so that no shared row stays
 locked for a round trip.
