@@ -34,6 +34,7 @@ def _add_locks(locks: Locks, operation: str, request: object) -> None:
 
 POSTGRES = Hints(
     locks=(_add_locks,),
+    run_last=frozenset({"record_steps", "record_costs"}),  # they lock the budgets that they charge
     locked_rows=(Relative,),
     pools=_POOLS,
     prefetch=(_reads,),

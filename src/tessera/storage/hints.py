@@ -85,6 +85,8 @@ class Hints(Struct, frozen=True):
     locks: tuple[Callable[[Locks, str, Any], None], ...] = ()
     # PostgreSQL: by statement, a function that returns True if its lock must precede the locks on tasks.
     first_locks: Mapping[str, Callable[[Planner, str, Any], bool]] = {}
+    # PostgreSQL: operations that run last in a shared transaction, because no lock may follow their writes.
+    run_last: frozenset[str] = frozenset()
     # PostgreSQL: by operation name, a function that returns the number of entries in a request.
     sizes: Mapping[str, Callable[[Any], int]] = {}
     # PostgreSQL: row types that may be used only while the task with their `serial` is locked.

@@ -160,7 +160,8 @@ class Writer(Batching):
     def _execute(self, jobs: list[Job]) -> None:
         """Begin a transaction and run the jobs in it, without committing."""
         self._begin(jobs)
-        run_grouped(jobs, self._run_operation)
+        last = self.database.hints.run_last
+        run_grouped(sorted(jobs, key=lambda job: name_of(job.verb) in last), self._run_operation)
 
     def _has_written(self) -> bool:
         return self.wrote or bool(self.pending.events)
