@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
-from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, LARGE_BATCH_MIN, SECOND_US
+from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.trace_context import carrying, current
 from tessera.library import Tessera
@@ -32,7 +32,7 @@ from tessera.worker.held_lease import HeldLease, Link
 from tessera.worker.lease_clock import StoreClock
 from tessera.worker.reports import Listener, Log, Report, log
 from tessera.worker.shared_timer import SharedTimer
-from tessera.worker.store_access import OwnLoopTransport, task_ready
+from tessera.worker.store_access import splits_batches, task_ready
 from tessera.worker.watchdog import Watchdog
 
 RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_after`
@@ -120,8 +120,7 @@ class WorkerRun:
         """Process up to `slots` tasks at a time, until the run ends. Return the last attempt's report."""
         sizes = [1] if self._is_single else [slots] if self._may_claim is None else [1] * slots
         self._dispatched = [Slots(size) for size in sizes]
-        # A store in another thread or process works on one half while the worker handles the other.
-        if slots >= 2 * LARGE_BATCH_MIN and not isinstance(self._async_store.door, OwnLoopTransport):
+        if splits_batches(self._async_store, slots):
             self._link.results.entries_max = min(self._link.results.entries_max, (slots + 1) // 2)
         self._spawn(self._begin())
         with self.watchdog.watching(), closing(self._timer):

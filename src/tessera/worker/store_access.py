@@ -20,6 +20,7 @@ from tessera.client import AsyncTessera
 from tessera.client.asynchronous import async_transport
 from tessera.client.synchronous import HttpTransport
 from tessera.core.errors import Unauthorized
+from tessera.core.limits import LARGE_BATCH_MIN
 from tessera.library import Door, Tessera
 from tessera.queue import waitable
 from tessera.queue.models import Empty, SubmitAndClaim
@@ -28,6 +29,7 @@ from tessera.storage.port import FileLoopWrites, LoopWrites, Verb
 from tessera.surface import SURFACE
 
 THREADS: Final = 4  # for reads and disk syncs; a store has no more read connections than this
+SERVICE_BATCH_MIN: Final = 4  # from this size, a service gains from working on one batch beside the worker
 CLAIMS: Final = frozenset({"claim", "claim_batch"})
 # Commits may keep waking a worker that has nothing to claim. The interval between such wake-ups doubles.
 WAKE_SECONDS_MIN: Final = 0.0005
@@ -149,6 +151,12 @@ async def task_ready(store: AsyncTessera, queues: Collection[str]) -> None:
         await store.door.task_ready(queues)
     else:
         await asyncio.Event().wait()
+
+
+def splits_batches(store: AsyncTessera, slots: int) -> bool:
+    """Return True if a worker should handle one half of its slots while the store works on the other."""
+    half_min = LARGE_BATCH_MIN if isinstance(store.door, LoopTransport) else SERVICE_BATCH_MIN
+    return slots >= 2 * half_min and not isinstance(store.door, OwnLoopTransport)
 
 
 def async_view(store: Tessera, count_running: Callable[[], int] | None = None) -> tuple[AsyncTessera, bool]:
