@@ -17,9 +17,9 @@ from typing import Any
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tessera.queue import briefs
+from tessera.features.queue import briefs
+from tessera.features.upkeep import figures
 from tessera.storage.sqlite.writer import Writer
-from tessera.upkeep import figures
 
 BASE, ROUNDS = 10_000, 15
 BRIEF = '{"goal":"x"}'

@@ -16,11 +16,11 @@ from collections.abc import Callable
 
 from benchmarks.lite_claims import claiming
 from tessera.core.timestamps import rfc3339
-from tessera.lite.claim_message import Commitments, claim_message
-from tessera.lite.message_chain import Chain
-from tessera.lite.models import TopicMessage
-from tessera.lite.running_hash import GENESIS, entity, running_hash, timestamp
-from tessera.lite.winner import winners
+from tessera.features.lite.claim_message import Commitments, claim_message
+from tessera.features.lite.message_chain import Chain
+from tessera.features.lite.models import TopicMessage
+from tessera.features.lite.running_hash import GENESIS, entity, running_hash, timestamp
+from tessera.features.lite.winner import winners
 
 TOPIC, PAYER = "0.0.4711", "0.0.1002"
 BEGIN_US = 1_800_000_000_000_000

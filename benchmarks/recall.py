@@ -25,7 +25,7 @@ import apsw
 import tessera
 from tessera.core.limits import WRITES_PER_BATCH_MAX
 from tessera.core.names import REFLEXES
-from tessera.recall import index
+from tessera.features.data.recall import index
 
 RECORDS = 100_000
 ROUNDS = 400

@@ -44,7 +44,7 @@ with tessera.open(sys.argv[1]) as store:
 # Under valgrind the timer would count a few tasks at a time, not thousands, so a signal replaces it.
 ROLL_UP_ON_SIGNAL = """
 import asyncio, signal
-from tessera.access.grants import OWNER
+from tessera.features.access.grants import OWNER
 from tessera.core.models import Nothing
 from tessera.service import lifecycle
 from tessera.surface import SURFACE

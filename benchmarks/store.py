@@ -23,11 +23,11 @@ from statistics import median
 
 import tessera
 from benchmarks import plain
-from tessera.access.grants import OWNER
 from tessera.core.runtime import real_runtime
+from tessera.features.access.grants import OWNER
+from tessera.features.data.records.models import PutRecord, RecordVersion
+from tessera.features.data.records.records import put_record
 from tessera.models import Raw
-from tessera.records.models import PutRecord, RecordVersion
-from tessera.records.records import put_record
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.writer import Job, Writer
 from tessera.surface import SURFACE

@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 
 from conformance.bench import Bench
-from tessera.files.models import ObjectMeta
-from tessera.queue.models import Event
+from tessera.features.data.files.models import ObjectMeta
+from tessera.features.queue.models import Event
 
 MIB = 1 << 20
 _PAGE = 1_000

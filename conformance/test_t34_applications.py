@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from conformance.bench import Bench, together
-from tessera.queue.models import Lease
+from tessera.features.queue.models import Lease
 
 INBOX = [{"name": "default"}]
 

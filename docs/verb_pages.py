@@ -13,8 +13,8 @@ from docs.docstrings import parse, sections, signature
 from docs.writing import NOTE, table
 from tessera import models
 from tessera.core import names
+from tessera.features.queue.define_queue import DEFAULTS, define_queue
 from tessera.library import Tessera
-from tessera.queue.define_queue import DEFAULTS, define_queue
 from tessera.service.openapi.field_texts import FIELDS, text_of
 from tessera.surface import SURFACE, Row
 

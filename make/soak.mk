@@ -18,7 +18,7 @@ SOAK.simulation := tests/system/simulation/%
 SOAK.sizes := tests/system/sizes/% tests/system/durable/test_%
 SOAK.swarm := tests/swarm/%
 SOAK.workflows := tests/system/agents/test_workflows.py
-SOAK.year := tests/upkeep/test_year.py
+SOAK.year := tests/features/upkeep/test_year.py
 SOAK_PARTS := agents api crash forges histories kills landing machines model powercut production races replay simulation sizes swarm workflows year
 # The files that have a long form: by their own code, through Hypothesis, or through their directory's helpers.
 HAS_LONG_FORM = $(sort $(shell grep -rlE --include 'test_*.py' 'TESSERA_LONG|long_runs|@given' tests) \

@@ -17,19 +17,20 @@ IN_PARALLEL = --numprocesses $(TEST_PROCESSES) --dist loadfile --no-loadscope-re
 NOT_SLOW := -m 'not slow' -p no:schemathesis
 
 # The tests that `make quick` runs.
-QUICK := $(addprefix tests/,core access queue limits/operations lineage schedules handover transcripts steps waits records files recall triage workflows statistics \
-	retention mcp cli/test_front_page.py cli/test_help.py system/test_import_cycles.py)
+QUICK_FEATURES := access data handover lineage retention schedules statistics steps transcripts triage workflows queue/limits/operations queue/waits
+QUICK := $(addprefix tests/features/,$(QUICK_FEATURES)) $(sort $(wildcard tests/features/queue/test_*.py)) \
+	$(addprefix tests/,core mcp cli/test_front_page.py cli/test_help.py system/test_import_cycles.py)
 
 # The parts of `make test`, which run concurrently. `test-parallel` runs whatever no other part does.
 
 CHECKED := tests/system/repository/test_source_rules.py tests/system/repository/test_docs.py
 # Thousands of short tests, and those that import the slow MCP and Hedera SDKs. Every parallel process would collect
 # them, so each of these groups runs in one process instead. They must finish before the parallel tests.
-SERIAL_operations := $(addprefix tests/,access core files forges handover library limits lineage lite plans queue recall records \
-	retention schedules statistics steps transcripts triage waits workflows system/cases/test_claims_log.py system/documents system/operations)
+SERIAL_operations := $(addprefix tests/features/,access data handover lineage lite queue retention schedules statistics steps transcripts triage workflows) \
+	$(addprefix tests/,core library forges plans system/cases/test_claims_log.py system/documents system/operations)
 SERIAL_commands := $(addprefix tests/,cli client mcp service/pages)
 SERIAL_service := tests/service/openapi $(sort $(wildcard tests/service/test_*.py))
-SERIAL_storage := $(addprefix tests/,storage/test_postgres_statements.py upkeep $(addprefix system/,crash model powercut race sizes))
+SERIAL_storage := $(addprefix tests/,storage/test_postgres_statements.py features/upkeep $(addprefix system/,crash model powercut race sizes))
 SERIAL := $(SERIAL_operations) $(SERIAL_commands) $(SERIAL_service) $(SERIAL_storage)
 SERIAL_TARGETS := test-operations test-commands test-service test-storage
 # The largest conformance workloads. `make test` runs them in-process, and `make test-slow` on further backends.

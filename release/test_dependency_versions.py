@@ -17,13 +17,13 @@ TOOLS = ("hypothesis", "pytest", "pytest-timeout", "trustme")
 # separately, because they narrow the ranges of pydantic and cryptography.
 TESTS = {
     "postgres,otel,alerts": (
-        "alerts/test_people_channels.py",  # apprise
+        "features/alerts/test_people_channels.py",  # apprise
         "cli/test_completion.py",  # click
         "client/test_proxies.py",  # httpx
         "durable/test_budgets.py",  # genai-prices
         "durable/test_unwinding.py",  # Python's bytecode
-        "plans/test_markdown.py",  # markdown-it-py
-        "queue/test_input_schema.py",  # jsonschema-rs
+        "swarm/plans/test_markdown.py",  # markdown-it-py
+        "features/queue/test_input_schema.py",  # jsonschema-rs
         "service/pages/test_headers.py",  # jinja2
         "service/test_blob_routes.py",  # uvloop
         "service/test_metrics.py",  # prometheus-client
@@ -35,7 +35,7 @@ TESTS = {
         "swarm/test_permissions.py",  # tree-sitter
         "swarm/test_turn_usage.py",  # the ACP SDK
     ),
-    "postgres,pydantic-ai,hedera": ("frameworks/test_pydantic_ai.py", "lite/test_hedera.py"),
+    "postgres,pydantic-ai,hedera": ("frameworks/test_pydantic_ai.py", "features/lite/test_hedera.py"),
 }
 
 

@@ -15,10 +15,6 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from msgspec import structs
 
 from tessera import models
-from tessera.access import sign_in_links
-from tessera.access.grants import OWNER, Caller
-from tessera.access.key_lookup import digest
-from tessera.access.keys import caller_for
 from tessera.core import key_files, trace_context
 from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized, Unavailable
 from tessera.core.install_hints import HOW_TO_GET_POSTGRES
@@ -37,9 +33,13 @@ from tessera.core.store_urls import (
 )
 from tessera.core.user_name import user_name
 from tessera.core.worktree_owner import is_agents_process
+from tessera.features.access import sign_in_links
+from tessera.features.access.grants import OWNER, Caller
+from tessera.features.access.key_lookup import digest
+from tessera.features.access.keys import caller_for
+from tessera.features.lite.configured_log import lazy_log, open_local_log, open_log
+from tessera.features.queue import task_traces, waitable
 from tessera.library import Tessera
-from tessera.lite.configured_log import lazy_log, open_local_log, open_log
-from tessera.queue import task_traces, waitable
 from tessera.storage.port import LoopCapable
 from tessera.surface import SURFACE
 
@@ -48,8 +48,8 @@ if TYPE_CHECKING:
     from concurrent.futures import Executor
 
     from tessera.core.models import Model
+    from tessera.features.lite.ordered_log import OrderedLog
     from tessera.library.upkeep import Keeper
-    from tessera.lite.ordered_log import OrderedLog
     from tessera.storage.port import AsyncEngine, Engine, LoopWrites, Verb
     from tessera.storage.transfer_tables import Source, Target
 
@@ -128,8 +128,8 @@ def serve(
     open_engine = _loop_engine_factory(settings.store, real)
     notifier = None
     if settings.alerts:
-        from tessera.alerts.notifier import Notifier  # imported only if alert rules are configured
-        from tessera.alerts.rules_file import read_rules
+        from tessera.features.alerts.notifier import Notifier  # imported only if alert rules are configured
+        from tessera.features.alerts.rules_file import read_rules
 
         notifier = Notifier(read_rules(settings.alerts), real)
     lifecycle.serve(
@@ -180,14 +180,14 @@ def restore(
     """
     url, runtime = resolve_store_url(url), runtime or real_runtime()
     if is_d1(url):
-        from tessera.upkeep import d1
+        from tessera.features.upkeep import d1
 
         if force:
             raise InvalidRequest(
                 "`force` cannot overwrite a store on D1; restore into an empty database, without `force`"
             )
         return d1.restore(os.fsdecode(file), url, runtime, unsound=unsound, on_progress=tell)
-    from tessera.upkeep import backup
+    from tessera.features.upkeep import backup
 
     path = file_of(url)
     return backup.restore(path, os.fsdecode(file), runtime, force=force, unsound=unsound, on_progress=tell)
@@ -261,8 +261,8 @@ def migrate_store(
         InvalidRequest: The target already contains data.
         Unavailable: A store is in use, or verification fails and `unsound` is not set.
     """
+    from tessera.features.upkeep import migrate_store as transfer
     from tessera.storage.sqlite.backup_copy import refusals
-    from tessera.upkeep import migrate_store as transfer
 
     runtime = runtime or real_runtime()
     with refusals(), ExitStack() as stack:
@@ -286,14 +286,14 @@ def doctor(url: Where | None = None, *, runtime: Runtime | None = None) -> model
     url, runtime = resolve_store_url(url), runtime or real_runtime()
     if is_database(url):
         _require_psycopg()
-        from tessera.upkeep import doctor_postgres
+        from tessera.features.upkeep import doctor_postgres
 
         return doctor_postgres.doctor(url, runtime)
     if is_d1(url):
-        from tessera.upkeep import d1
+        from tessera.features.upkeep import d1
 
         return d1.doctor(url, runtime)
-    from tessera.upkeep.doctor import doctor as diagnosed
+    from tessera.features.upkeep.doctor import doctor as diagnosed
 
     return diagnosed(file_of(url), runtime)
 
@@ -346,7 +346,7 @@ class LocalTransport:
         caller = self.caller()
         run, request = decode_operation(verb, ask)
         if row.body == "bytes" or row.takes_steps:
-            from tessera.files.upload_bodies import chunk_reader, hash_of
+            from tessera.features.data.files.upload_bodies import chunk_reader, hash_of
             from tessera.storage.operations import run_steps
 
             if row.body == "bytes":
@@ -477,7 +477,7 @@ def _sqlite_transport(url: str, runtime: Runtime) -> LocalTransport:
 
     def keeper() -> Keeper:
         # imported lazily: task operations do not need it
-        from tessera.upkeep.backup import Keeper as FileKeeper
+        from tessera.features.upkeep.backup import Keeper as FileKeeper
 
         return FileKeeper(path, engine, runtime, log)
 
@@ -486,16 +486,16 @@ def _sqlite_transport(url: str, runtime: Runtime) -> LocalTransport:
 
 def _postgres_transport(url: str, runtime: Runtime) -> LocalTransport:
     _require_psycopg()
+    from tessera.features.upkeep.backup import DatabaseKeeper
     from tessera.storage.postgres.engine import PostgresEngine
-    from tessera.upkeep.backup import DatabaseKeeper
 
     engine, log = PostgresEngine(url, runtime), lazy_log(runtime)
     return LocalTransport(engine, runtime, lambda: DatabaseKeeper(engine, log), log=log)
 
 
 def _d1_transport(url: str, runtime: Runtime) -> LocalTransport:
+    from tessera.features.upkeep.d1 import D1Keeper
     from tessera.storage.d1.engine import D1Engine  # imported lazily, because it loads httpx
-    from tessera.upkeep.d1 import D1Keeper
 
     engine, log = D1Engine(url, runtime), lazy_log(runtime)
     return LocalTransport(

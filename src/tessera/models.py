@@ -15,8 +15,6 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from msgspec import Raw
 
-    from tessera.access.models import Approval, ApprovalBody, IssuedKey, IssueKeyBody, KeyGrant, KeyRef, Keys
-    from tessera.alerts.models import Alert, AlertRef, Alerts, AlertSent, ListAlerts
     from tessera.core.models import (
         NULL,
         Answer,
@@ -28,7 +26,17 @@ if TYPE_CHECKING:
         convert,
         decode,
     )
-    from tessera.files.models import (
+    from tessera.features.access.models import (
+        Approval,
+        ApprovalBody,
+        IssuedKey,
+        IssueKeyBody,
+        KeyGrant,
+        KeyRef,
+        Keys,
+    )
+    from tessera.features.alerts.models import Alert, AlertRef, Alerts, AlertSent, ListAlerts
+    from tessera.features.data.files.models import (
         OCTETS,
         Blob,
         BlobRef,
@@ -47,7 +55,40 @@ if TYPE_CHECKING:
         PutObject,
         Versions,
     )
-    from tessera.handover.models import (
+    from tessera.features.data.recall.models import (
+        DeadEnd,
+        MatchReflex,
+        Noun,
+        NounRef,
+        Nouns,
+        NounScent,
+        NounText,
+        NounVersion,
+        ReadNoun,
+        Recalled,
+        ReflexMatch,
+        SearchNouns,
+    )
+    from tessera.features.data.records.models import (
+        FeedHead,
+        FeedItem,
+        FeedPage,
+        Feeds,
+        History,
+        ListRecords,
+        PollFeed,
+        Published,
+        PublishFeed,
+        PutRecord,
+        PutRecords,
+        RecordRef,
+        Records,
+        RecordVersion,
+        RecordVersions,
+        Stores,
+        Written,
+    )
+    from tessera.features.handover.models import (
         AddNote,
         AnswerQuestion,
         AskInstructions,
@@ -63,16 +104,7 @@ if TYPE_CHECKING:
         SetInstructions,
         TaskLine,
     )
-    from tessera.limits.models import (
-        AskBudgets,
-        Budget,
-        BudgetRule,
-        Budgets,
-        CheckBudget,
-        DefineBudget,
-        LabelBudget,
-    )
-    from tessera.lite.models import (
+    from tessera.features.lite.models import (
         Agent,
         AppendMessage,
         AssignQueue,
@@ -109,7 +141,16 @@ if TYPE_CHECKING:
         WorkspaceSecret,
         WorkspaceView,
     )
-    from tessera.queue.models import (
+    from tessera.features.queue.limits.models import (
+        AskBudgets,
+        Budget,
+        BudgetRule,
+        Budgets,
+        CheckBudget,
+        DefineBudget,
+        LabelBudget,
+    )
+    from tessera.features.queue.models import (
         Announced,
         AnnounceWorker,
         AskBacklog,
@@ -203,40 +244,22 @@ if TYPE_CHECKING:
         TaskView,
         UpdateJob,
     )
-    from tessera.recall.models import (
-        DeadEnd,
-        MatchReflex,
-        Noun,
-        NounRef,
-        Nouns,
-        NounScent,
-        NounText,
-        NounVersion,
-        ReadNoun,
-        Recalled,
-        ReflexMatch,
-        SearchNouns,
+    from tessera.features.queue.waits.models import (
+        GroupChild,
+        ListTaskMessages,
+        MessageSent,
+        SendMessage,
+        TaskMessage,
+        TaskMessages,
+        UpdateWaits,
+        WaitAnswer,
+        WaitGroup,
+        WaitMailbox,
+        WaitMessage,
+        WaitQuestion,
+        Waits,
     )
-    from tessera.records.models import (
-        FeedHead,
-        FeedItem,
-        FeedPage,
-        Feeds,
-        History,
-        ListRecords,
-        PollFeed,
-        Published,
-        PublishFeed,
-        PutRecord,
-        PutRecords,
-        RecordRef,
-        Records,
-        RecordVersion,
-        RecordVersions,
-        Stores,
-        Written,
-    )
-    from tessera.retention.models import (
+    from tessera.features.retention.models import (
         AskExpired,
         Expired,
         KeptReceipt,
@@ -247,9 +270,15 @@ if TYPE_CHECKING:
         SetRetention,
         Term,
     )
-    from tessera.schedules.models import DefineSchedule, Schedule, ScheduleRef, Schedules
-    from tessera.statistics.models import AskStatistics, Series, Statistics, StatisticsUpdated, Totals
-    from tessera.steps.models import (
+    from tessera.features.schedules.models import DefineSchedule, Schedule, ScheduleRef, Schedules
+    from tessera.features.statistics.models import (
+        AskStatistics,
+        Series,
+        Statistics,
+        StatisticsUpdated,
+        Totals,
+    )
+    from tessera.features.steps.models import (
         GroupResult,
         GroupResults,
         ListGroupResults,
@@ -267,7 +296,7 @@ if TYPE_CHECKING:
         Steps,
         StepsRecorded,
     )
-    from tessera.transcripts.models import (
+    from tessera.features.transcripts.models import (
         AppendStreams,
         AppendTranscript,
         NewTranscriptEntry,
@@ -286,7 +315,7 @@ if TYPE_CHECKING:
         TranscriptAppended,
         TranscriptEntry,
     )
-    from tessera.triage.models import (
+    from tessera.features.triage.models import (
         AskChange,
         AskCosts,
         AskFailures,
@@ -317,7 +346,7 @@ if TYPE_CHECKING:
         WorkflowCost,
         WorkflowRef,
     )
-    from tessera.upkeep.models import (
+    from tessera.features.upkeep.models import (
         Advice,
         BackedUp,
         Check,
@@ -334,21 +363,6 @@ if TYPE_CHECKING:
         Restored,
         TimeFigures,
         Verified,
-    )
-    from tessera.waits.models import (
-        GroupChild,
-        ListTaskMessages,
-        MessageSent,
-        SendMessage,
-        TaskMessage,
-        TaskMessages,
-        UpdateWaits,
-        WaitAnswer,
-        WaitGroup,
-        WaitMailbox,
-        WaitMessage,
-        WaitQuestion,
-        Waits,
     )
 
 __all__ = [
@@ -398,29 +412,29 @@ __all__ = [
     "WorkspaceSecret", "WorkspaceView", "Workspaces", "Written", "convert", "decode",
 ]  # fmt: skip
 _NAMES = {
-    "access": [
+    "features.access": [
         "Approval", "ApprovalBody", "IssueKeyBody", "IssuedKey", "KeyGrant", "KeyRef", "Keys",
     ],
-    "alerts": [
+    "features.alerts": [
         "Alert", "AlertRef", "AlertSent", "Alerts", "ListAlerts",
     ],
     "core": [
         "Answer", "AnyModel", "EffectClass", "ListNames", "Model", "NULL", "Nothing", "convert", "decode",
     ],
-    "files": [
+    "features.data.files": [
         "Blob", "BlobRef", "BucketConfig", "BucketInfo", "Buckets", "Content", "GetBlob", "GetObject",
         "ListObjects", "OCTETS", "ObjectMeta", "ObjectRef", "ObjectVersions", "Objects", "PutBlob",
         "PutObject", "Versions",
     ],
-    "handover": [
+    "features.handover": [
         "AddNote", "AnswerQuestion", "AskInstructions", "AskQuestion", "ListNotes", "ListOverview",
         "ListQuestions", "Notes", "Overview", "QuestionRef", "Questions", "QueueInstructions",
         "SetInstructions", "TaskLine",
     ],
-    "limits": [
+    "features.queue.limits": [
         "AskBudgets", "Budget", "BudgetRule", "Budgets", "CheckBudget", "DefineBudget", "LabelBudget",
     ],
-    "lite": [
+    "features.lite": [
         "Agent", "AppendMessage", "AssignQueue", "ChunkInfo", "ClaimAnswer", "ClaimNext", "ClaimTask",
         "ClaimView", "Claimed", "Claims", "DefineAgent", "DefineRole", "DefineWorkspace",
         "InitialTransaction", "ListClaims", "LiteTaskSpec", "MadeTopic", "Missed", "NoTasks", "Proof",
@@ -428,7 +442,7 @@ _NAMES = {
         "TopicVerified", "TopicsVerified", "Workspace", "WorkspaceQueue", "WorkspaceRef", "WorkspaceSecret",
         "WorkspaceView", "Workspaces",
     ],
-    "queue": [
+    "features.queue": [
         "AnnounceWorker", "Announced", "AskBacklog", "AskCounts", "AskLimits", "AskSharedLimits", "AskTask",
         "Backlog", "Cancel", "Child", "ChildResult", "ChildResults", "Children", "Claim", "ClaimBatch",
         "ClaimableTask", "ClaimableTasks", "Counts", "DefineLimit", "DefineQueue", "DefineSharedLimit",
@@ -443,47 +457,47 @@ _NAMES = {
         "SubmitBatch", "Submitted", "SubmittedAndClaimed", "Successor", "TaskBatch", "TaskRef", "TaskSpec",
         "TaskView", "Tasks", "UpdateJob",
     ],
-    "recall": [
+    "features.data.recall": [
         "DeadEnd", "MatchReflex", "Noun", "NounRef", "NounScent", "NounText", "NounVersion", "Nouns",
         "ReadNoun", "Recalled", "ReflexMatch", "SearchNouns",
     ],
-    "records": [
+    "features.data.records": [
         "FeedHead", "FeedItem", "FeedPage", "Feeds", "History", "ListRecords", "PollFeed", "PublishFeed",
         "Published", "PutRecord", "PutRecords", "RecordRef", "RecordVersion", "RecordVersions", "Records",
         "Stores", "Written",
     ],
-    "retention": [
+    "features.retention": [
         "AskExpired", "Expired", "KeptReceipt", "Removed", "RemovedRef", "RemovedTaskView", "Retention",
         "SetRetention", "Term",
     ],
-    "schedules": [
+    "features.schedules": [
         "DefineSchedule", "Schedule", "ScheduleRef", "Schedules",
     ],
-    "statistics": [
+    "features.statistics": [
         "AskStatistics", "Series", "Statistics", "StatisticsUpdated", "Totals",
     ],
-    "steps": [
+    "features.steps": [
         "GroupResult", "GroupResults", "ListGroupResults", "NewStep", "PutStepBlob", "ReadStepBlob",
         "ReadSteps", "RecordCosts", "RecordSteps", "Rerun", "StartStep", "Step", "StepAdmission", "StepCost",
         "Steps", "StepsRecorded",
     ],
-    "transcripts": [
+    "features.transcripts": [
         "AppendStreams", "AppendTranscript", "NewTranscriptEntry", "ReadStream", "ReadStreams",
         "ReadTranscript", "StreamAppend", "StreamCursor", "StreamEnd", "StreamEvent", "StreamPage",
         "StreamPages", "StreamPart", "StreamsAppended", "Transcript", "TranscriptAppended",
         "TranscriptEntry",
     ],
-    "triage": [
+    "features.triage": [
         "AskChange", "AskCosts", "AskFailures", "AskWorkers", "CancelTasks", "CancelledTasks", "Change",
         "Cost", "Costs", "CountTasks", "DismissTasks", "Dismissed", "EditTasks", "Edited", "FailureGroup",
         "FailureGroups", "FindTasks", "FoundTask", "FoundTasks", "HeldTask", "RequeueTasks", "Requeued",
         "TaskCount", "TaskFilter", "Undone", "WorkerView", "Workers", "WorkflowCost", "WorkflowRef",
     ],
-    "upkeep": [
+    "features.upkeep": [
         "Advice", "BackedUp", "Check", "Diagnosis", "Epoch", "ExportEntries", "Exported", "FileFigures",
         "Finding", "ImportEntries", "Imported", "LateQueue", "Moved", "Restored", "TimeFigures", "Verified",
     ],
-    "waits": [
+    "features.queue.waits": [
         "GroupChild", "ListTaskMessages", "MessageSent", "SendMessage", "TaskMessage", "TaskMessages",
         "UpdateWaits", "WaitAnswer", "WaitGroup", "WaitMailbox", "WaitMessage", "WaitQuestion", "Waits",
     ],

@@ -16,8 +16,8 @@ from msgspec import Struct
 from tessera import models
 
 if TYPE_CHECKING:
-    from tessera.access.guard import Guarded
     from tessera.core.models import Answer, Model
+    from tessera.features.access.guard import Guarded
     from tessera.storage.port import Verb
 
 Tool = Literal["core", "wide"] | None
@@ -81,7 +81,7 @@ class Row(Struct, frozen=True, dict=True):
 
     def run(self) -> Guarded:
         """Return the operation's function, wrapped so that the caller's API key is checked first."""
-        from tessera.access.guard import Guarded  # imported lazily: clients do not need it
+        from tessera.features.access.guard import Guarded  # imported lazily: clients do not need it
 
         many = None if self.many is None else _import_function(self.many)
         return Guarded(
@@ -93,7 +93,7 @@ def _import_function(verb: Verb | str) -> Any:
     if not isinstance(verb, str):
         return verb
     module, _, name = verb.rpartition(".")
-    return getattr(import_module(f"tessera.{module}"), name)
+    return getattr(import_module(f"tessera.features.{module}"), name)
 
 
 def _model(model: type[Model] | str) -> Any:
@@ -132,25 +132,27 @@ _ROWS: tuple[Row, ...] = (
         "queue.queries.backlog", "AskBacklog", "Backlog", "/v1/queues/{name}/backlog", _QUEUE,
         "queues backlog", "GET",
     ),
-    Row("limits.queue_limits.limits", "AskLimits", "Limits", "/v1/limits", _QUEUE, "limits show", "GET"),
     Row(
-        "limits.queue_limits.define_limit", "DefineLimit", "QueueLimit", "/v1/limits/define", "admin",
+        "queue.limits.queue_limits.limits", "AskLimits", "Limits", "/v1/limits", _QUEUE, "limits show", "GET",
+    ),
+    Row(
+        "queue.limits.queue_limits.define_limit", "DefineLimit", "QueueLimit", "/v1/limits/define", "admin",
         "limits define", idempotent=True,
     ),
     Row(
-        "limits.shared_limits.define_shared_limit", "DefineSharedLimit", "SharedLimit",
+        "queue.limits.shared_limits.define_shared_limit", "DefineSharedLimit", "SharedLimit",
         "/v1/limits/shared/define", "admin for all queues", "limits define --all-queues",
     ),
     Row(
-        "limits.shared_limits.remove_shared_limit", "SharedLimitRef", "RemovedSharedLimit",
+        "queue.limits.shared_limits.remove_shared_limit", "SharedLimitRef", "RemovedSharedLimit",
         "/v1/limits/shared/remove", "admin for all queues", "limits unshare",
     ),
     Row(
-        "limits.shared_limits.shared_limits", "AskSharedLimits", "SharedLimits", "/v1/limits/shared",
+        "queue.limits.shared_limits.shared_limits", "AskSharedLimits", "SharedLimits", "/v1/limits/shared",
         "admin for all queues; any key with `resource`", "limits show --all-queues", "GET",
     ),
     Row(
-        "limits.queue_limits.pause_starts", "PauseStarts", "PausedStarts", "/v1/limits/pause",
+        "queue.limits.queue_limits.pause_starts", "PauseStarts", "PausedStarts", "/v1/limits/pause",
         "key for the queue and the kind; admin for over an hour, or to end a pause", "limits pause",
     ),
     Row(
@@ -222,7 +224,7 @@ _ROWS: tuple[Row, ...] = (
         "child's queue", "tasks children", "GET",
     ),
     Row(
-        "waits.update_waits.update_waits", "UpdateWaits", "Waits", "/v1/leases/waits",
+        "queue.waits.update_waits.update_waits", "UpdateWaits", "Waits", "/v1/leases/waits",
         "the key that claimed, holding each child's effect class", "work", idempotent=True,
     ),
     Row(
@@ -342,13 +344,13 @@ _ROWS: tuple[Row, ...] = (
         is_query=True,
     ),
     Row(
-        "waits.mailboxes.send_message", "SendMessage", "MessageSent", "/v1/tasks/{task_id}/messages",
+        "queue.waits.mailboxes.send_message", "SendMessage", "MessageSent", "/v1/tasks/{task_id}/messages",
         "key for the queue and the effect class (admin for write-repo and public)", "tasks send",
         idempotent_with="key",
     ),
     Row(
-        "waits.mailboxes.task_messages", "ListTaskMessages", "TaskMessages", "/v1/tasks/{task_id}/messages",
-        _QUEUE, "tasks show", "GET",
+        "queue.waits.mailboxes.task_messages", "ListTaskMessages", "TaskMessages",
+        "/v1/tasks/{task_id}/messages", _QUEUE, "tasks show", "GET",
     ),
     Row(
         "steps.admission.start_step", "StartStep", "StepAdmission", "/v1/steps/start", _HOLDER, "work",
@@ -359,15 +361,15 @@ _ROWS: tuple[Row, ...] = (
         idempotent=True,
     ),
     Row(
-        "limits.named_budgets.check_budget", "CheckBudget", "Budget", "/v1/budgets/check", _QUEUE, "work",
-        idempotent=True,
+        "queue.limits.named_budgets.check_budget", "CheckBudget", "Budget", "/v1/budgets/check", _QUEUE,
+        "work", idempotent=True,
     ),
     Row(
-        "limits.label_budgets.define_budget", "DefineBudget", "BudgetRule", "/v1/budgets/define",
+        "queue.limits.label_budgets.define_budget", "DefineBudget", "BudgetRule", "/v1/budgets/define",
         "admin for all queues", "limits budget", idempotent=True,
     ),
     Row(
-        "limits.label_budgets.budgets", "AskBudgets", "Budgets", "/v1/budgets",
+        "queue.limits.label_budgets.budgets", "AskBudgets", "Budgets", "/v1/budgets",
         "admin for all queues; any key with `label`", "limits budgets", "GET",
     ),
     Row(
@@ -468,86 +470,89 @@ _ROWS: tuple[Row, ...] = (
         "alerts dismiss",
     ),
     Row(
-        "records.records.put_record", "PutRecord", "RecordVersion", _RECORD, _STORE, "records put",
-        many="records.records.puts", tool="wide",
+        "data.records.records.put_record", "PutRecord", "RecordVersion", _RECORD, _STORE, "records put",
+        many="data.records.records.puts", tool="wide",
     ),
     Row(
-        "records.records.put_records", "PutRecords", "Written", "/v1/stores/batch", _STORE,
-        "records put-batch", many="records.records.puts",
+        "data.records.records.put_records", "PutRecords", "Written", "/v1/stores/batch", _STORE,
+        "records put-batch", many="data.records.records.puts",
     ),
     Row(
-        "records.records.get_record", "RecordRef", "RecordVersion", _RECORD, _STORE, "records get", "GET",
+        "data.records.records.get_record", "RecordRef", "RecordVersion", _RECORD, _STORE, "records get",
+        "GET", tool="wide",
+    ),
+    Row(
+        "data.records.records.record_history", "RecordVersions", "History", f"{_RECORD}/history", _STORE,
+        "records history", "GET", tool="wide",
+    ),
+    Row("data.records.records.stores", "ListNames", "Stores", "/v1/stores", _STORE, "records stores", "GET"),
+    Row(
+        "data.records.records.list_records", "ListRecords", "Records", "/v1/stores/{store}/records", _STORE,
+        "records list", "GET", tool="wide",
+    ),
+    Row(
+        "data.records.feeds.feeds", "ListNames", "Feeds", "/v1/feeds", _STORE, "feeds list", "GET",
         tool="wide",
     ),
     Row(
-        "records.records.record_history", "RecordVersions", "History", f"{_RECORD}/history", _STORE,
-        "records history", "GET", tool="wide",
-    ),
-    Row("records.records.stores", "ListNames", "Stores", "/v1/stores", _STORE, "records stores", "GET"),
-    Row(
-        "records.records.list_records", "ListRecords", "Records", "/v1/stores/{store}/records", _STORE,
-        "records list", "GET", tool="wide",
-    ),
-    Row("records.feeds.feeds", "ListNames", "Feeds", "/v1/feeds", _STORE, "feeds list", "GET", tool="wide"),
-    Row(
-        "records.feeds.publish_feed", "PublishFeed", "Published", "/v1/feeds/{feed}", _STORE, "feeds publish",
-        status=201, tool="wide",
+        "data.records.feeds.publish_feed", "PublishFeed", "Published", "/v1/feeds/{feed}", _STORE,
+        "feeds publish", status=201, tool="wide",
     ),
     Row(
-        "records.feeds.poll_feed", "PollFeed", "FeedPage", "/v1/feeds/{feed}", _STORE, "feeds poll", "GET",
-        waits=True, tool="wide",
+        "data.records.feeds.poll_feed", "PollFeed", "FeedPage", "/v1/feeds/{feed}", _STORE, "feeds poll",
+        "GET", waits=True, tool="wide",
     ),
     Row(
-        "files.put.put_blob", "PutBlob", "Blob", "/v1/blobs", _STORE, "blobs put", status=201, body="bytes",
-        idempotent=True,
+        "data.files.put.put_blob", "PutBlob", "Blob", "/v1/blobs", _STORE, "blobs put", status=201,
+        body="bytes", idempotent=True,
     ),
     Row(
-        "files.blobs.get_blob", "GetBlob", "Content", "/v1/blobs/{sha256}", _STORE, "blobs get", "GET",
+        "data.files.blobs.get_blob", "GetBlob", "Content", "/v1/blobs/{sha256}", _STORE, "blobs get", "GET",
         header="range", answer_body="bytes",
     ),
     Row(
-        "files.blobs.blob_meta", "BlobRef", "Blob", "/v1/blobs/{sha256}", _STORE, "blobs show", "GET",
+        "data.files.blobs.blob_meta", "BlobRef", "Blob", "/v1/blobs/{sha256}", _STORE, "blobs show", "GET",
         flag="meta",
     ),
     Row(
-        "files.objects.define_bucket", "BucketConfig", "BucketInfo", "/v1/buckets/define", _STORE,
+        "data.files.objects.define_bucket", "BucketConfig", "BucketInfo", "/v1/buckets/define", _STORE,
         "buckets define", idempotent=True,
     ),
-    Row("files.objects.buckets", "ListNames", "Buckets", "/v1/buckets", _STORE, "buckets list", "GET"),
+    Row("data.files.objects.buckets", "ListNames", "Buckets", "/v1/buckets", _STORE, "buckets list", "GET"),
     Row(
-        "files.put.put_object", "PutObject", "ObjectMeta", _OBJECT, _STORE, "objects put", status=201,
+        "data.files.put.put_object", "PutObject", "ObjectMeta", _OBJECT, _STORE, "objects put", status=201,
         header="content_type", body="bytes",
     ),
     Row(
-        "files.objects.get_object", "GetObject", "Content", _OBJECT, _STORE, "objects get", "GET",
+        "data.files.objects.get_object", "GetObject", "Content", _OBJECT, _STORE, "objects get", "GET",
         header="range", answer_body="bytes",
     ),
     Row(
-        "files.objects.object_meta", "ObjectRef", "ObjectMeta", _OBJECT, _STORE, "objects show", "GET",
+        "data.files.objects.object_meta", "ObjectRef", "ObjectMeta", _OBJECT, _STORE, "objects show", "GET",
         flag="meta",
     ),
     Row(
-        "files.objects.list_objects", "ListObjects", "Objects", "/v1/buckets/{bucket}/objects", _STORE,
+        "data.files.objects.list_objects", "ListObjects", "Objects", "/v1/buckets/{bucket}/objects", _STORE,
         "objects list", "GET",
     ),
     Row(
-        "files.objects.object_history", "ObjectVersions", "Versions", _OBJECT, _STORE, "objects history",
+        "data.files.objects.object_history", "ObjectVersions", "Versions", _OBJECT, _STORE, "objects history",
         "GET", flag="history",
     ),
     Row(
-        "recall.search.search_nouns", "SearchNouns", "Nouns", "/v1/nouns", _STORE, "documents search", "GET",
-        tool="wide",
+        "data.recall.search.search_nouns", "SearchNouns", "Nouns", "/v1/nouns", _STORE, "documents search",
+        "GET", tool="wide",
     ),
     Row(
-        "recall.search.noun", "NounRef", "Noun", "/v1/nouns/{place}/{key}", _STORE, "documents show", "GET",
-        tool="wide",
+        "data.recall.search.noun", "NounRef", "Noun", "/v1/nouns/{place}/{key}", _STORE, "documents show",
+        "GET", tool="wide",
     ),
     Row(
-        "recall.search.read_noun", "ReadNoun", "NounText", "/v1/nouns/{place}/{key}/text", _STORE,
+        "data.recall.search.read_noun", "ReadNoun", "NounText", "/v1/nouns/{place}/{key}/text", _STORE,
         "documents read", "GET", tool="wide",
     ),
     Row(
-        "recall.search.match_reflex", "MatchReflex", "Recalled", "/v1/reflexes", _STORE, "reflex match",
+        "data.recall.search.match_reflex", "MatchReflex", "Recalled", "/v1/reflexes", _STORE, "reflex match",
         "GET", tool="wide",
     ),
     Row(

@@ -12,7 +12,7 @@ from tessera.bridge.events import EventWakes
 from tessera.bridge.loop import Bridge
 from tessera.bridge.rules import load_rules
 from tessera.core.runtime import real_runtime
-from tessera.queue.models import Event
+from tessera.features.queue.models import Event
 from tessera.wake.client import Client
 from tessera.wake.errors import InvalidRequest
 from tests.wake.conftest import Daemon

@@ -7,7 +7,7 @@ from typing import get_args
 import pytest
 
 from tessera.cli.leases import jobs
-from tessera.queue.models import JobStatus
+from tessera.features.queue.models import JobStatus
 
 
 @pytest.fixture

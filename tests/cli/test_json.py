@@ -11,9 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from tessera.cli.main import main
-from tessera.files.models import Content
-from tessera.lite.models import ClaimAnswer, Claimed
-from tessera.queue.models import Extended, Lease, Receipt, Submitted, SubmittedAndClaimed
+from tessera.features.data.files.models import Content
+from tessera.features.lite.models import ClaimAnswer, Claimed
+from tessera.features.queue.models import Extended, Lease, Receipt, Submitted, SubmittedAndClaimed
 from tessera.surface import SURFACE
 
 SHA256 = "9834876dcfb05cb167a5c24953eba58c4ac89b1adf57f28f2f9d09af107ee8f0"  # of b"aaa"

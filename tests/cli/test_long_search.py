@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.triage import filters
+from tessera.features.triage import filters
 
 
 @pytest.fixture(autouse=True)

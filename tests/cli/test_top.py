@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 
 from tessera.cli.monitoring.dashboard import ROWS_MAX
+from tessera.features.queue.models import Lease
 from tessera.library import Tessera
-from tessera.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.wake.terminal_screen import Display
 from tessera.worker import Context, Release, Worker

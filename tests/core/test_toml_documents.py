@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tessera.alerts.rules_file import read_rules
 from tessera.bridge.rules import load_rules
 from tessera.core.errors import InvalidRequest
+from tessera.features.alerts.rules_file import read_rules
 from tessera.swarm import config as swarm_file
 from tessera.wake import errors
 

@@ -8,8 +8,8 @@ import pytest
 import tessera
 from tessera.durable import InvalidMessage, MessageTimeout
 from tessera.errors import IdempotencyConflict, InvalidRequest, InvalidState
+from tessera.features.queue.waits import mailboxes
 from tessera.testing import run_task
-from tessera.waits import mailboxes
 
 
 @dataclass

@@ -34,7 +34,7 @@ from tessera.durable.values import (
     round_trip,
     schema_of,
 )
-from tessera.queue.input_schema import validate_input, validate_schema
+from tessera.features.queue.input_schema import validate_input, validate_schema
 
 T = TypeVar("T")
 UserId = NewType("UserId", int)

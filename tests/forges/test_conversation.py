@@ -6,9 +6,9 @@ from contextlib import ExitStack
 
 import pytest
 
+from tessera.features.user_tasks import acceptance
 from tessera.swarm.permissions.rules import ANSWER_SCHEMA
 from tessera.swarm.poller import Mirror
-from tessera.user_tasks import acceptance
 from tests.forges.test_issues import LABEL, QUEUE, Source
 
 

@@ -12,6 +12,7 @@ import pytest
 import tessera
 from tessera.core.errors import Forbidden
 from tessera.core.runtime import real_runtime
+from tessera.features.user_tasks import acceptance
 from tessera.swarm import blockers, config, poller
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.forges.connect import open_forge
@@ -25,7 +26,6 @@ from tessera.swarm.pull_requests import texts
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import reported, summary
 from tessera.swarm.supervisor.advice import Advice
-from tessera.user_tasks import acceptance
 from tests.forges.proxy import LossyProxy
 from tests.forges.team import TOKEN_VARIABLE
 from tests.system.agents.waiting import until

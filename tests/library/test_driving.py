@@ -11,17 +11,17 @@ from typing import Any
 
 import pytest
 
-from tessera.access.grants import OWNER
 from tessera.core.errors import TesseraError
 from tessera.core.models import Nothing
-from tessera.files.blobs import blob_meta, get_blob
-from tessera.files.models import BlobRef, GetBlob, PutBlob, PutObject
-from tessera.files.put import put_blob, put_object
+from tessera.features.access.grants import OWNER
+from tessera.features.data.files.blobs import blob_meta, get_blob
+from tessera.features.data.files.models import BlobRef, GetBlob, PutBlob, PutObject
+from tessera.features.data.files.put import put_blob, put_object
+from tessera.features.upkeep.reap import reap
 from tessera.storage.operations import ReadStep, TakeBytes, VerbStep, Work
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.testing import World
-from tessera.upkeep.reap import reap
 
 MIB = 1 << 20
 

@@ -9,9 +9,9 @@ import jsonschema_rs
 import pytest
 
 from tessera.core.errors import REGISTRY, InvalidRequest, StaleLease, TesseraError
+from tessera.features.queue.models import Empty
 from tessera.mcp import tool_server, tool_texts
 from tessera.mcp.tool_catalog import catalog, problem
-from tessera.queue.models import Empty
 from tessera.surface import SURFACE
 
 CORE_TOOLS = ["queues", "claim", "heartbeat", "submit", "split", "park", "resume"]

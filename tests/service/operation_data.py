@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.surface import SURFACE, Row
-from tests.alerts.rules import poll_once
+from tests.features.alerts.rules import poll_once
 from tests.service.running import Reply, RunningService
 from tests.support.example_requests import REQUESTS
 

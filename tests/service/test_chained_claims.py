@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.access.grants import OWNER
 from tessera.core.limits import CONCURRENT_CLAIMS
 from tessera.core.runtime import real_runtime
 from tessera.core.settings import Settings
-from tessera.lite.local_log import LOCAL
-from tessera.queue.models import ClaimBatch, Submit, SubmitAndClaim
+from tessera.features.access.grants import OWNER
+from tessera.features.lite.local_log import LOCAL
+from tessera.features.queue.models import ClaimBatch, Submit, SubmitAndClaim
 from tessera.service.exchange import ClientDisconnected
 from tessera.service.metrics import Metrics
 from tessera.service.notifier import Notifier

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.access.grants import OWNER
-from tessera.queue.models import Claim
+from tessera.features.access.grants import OWNER
+from tessera.features.queue.models import Claim
 from tessera.service.claim_withdrawal import OpenClaims, WithdrawnError
 from tests.service.running import BackgroundCall, RunningService, serving
 from tests.support.long_runs import cases

@@ -18,7 +18,7 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.core.settings import Settings
-from tessera.queue.models import Submit
+from tessera.features.queue.models import Submit
 from tessera.service.cors import Cors
 from tessera.service.edge_secret import Edge
 from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX, FastPath

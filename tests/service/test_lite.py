@@ -9,9 +9,9 @@ import pytest
 
 import tessera
 from tessera.client import Client
-from tessera.lite.models import Claimed
+from tessera.features.lite.models import Claimed
 from tessera.testing import World
-from tests.lite.workspace_helpers import SECRETS, Steps, next_of, put, set_up_workspace
+from tests.features.lite.workspace_helpers import SECRETS, Steps, next_of, put, set_up_workspace
 from tests.service import tools
 from tests.service.pages.ui_client import UiClient
 from tests.service.running import Reply, RunningService, serving

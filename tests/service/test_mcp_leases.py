@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tests.lite.workspace_helpers import fresh, put, set_up_workspace
+from tests.features.lite.workspace_helpers import fresh, put, set_up_workspace
 from tests.service.running import serving
 from tests.service.tools import of, talk
 from tests.support.waiting import until

@@ -22,8 +22,8 @@ import tessera
 from tessera import testing
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
-from tessera.upkeep.models import Diagnosis, FileFigures, LateQueue, TimeFigures
-from tests.lite.workspace_helpers import set_up_workspace
+from tessera.features.upkeep.models import Diagnosis, FileFigures, LateQueue, TimeFigures
+from tests.features.lite.workspace_helpers import set_up_workspace
 from tests.service.running import RunningService, read_reply, serving
 
 Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from tessera.access.grants import OWNER
-from tessera.queue.models import Claim, Empty
+from tessera.features.access.grants import OWNER
+from tessera.features.queue.models import Claim, Empty
 from tessera.service.waiting_claims import WaitingClaims
 from tessera.storage.port import CommitSummary
 

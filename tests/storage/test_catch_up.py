@@ -11,7 +11,7 @@ import tessera
 from tessera.core.limits import NOUNS_PER_CATCH_UP
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
-from tests.lite.workspace_helpers import put, set_up_workspace, won
+from tests.features.lite.workspace_helpers import put, set_up_workspace, won
 from tests.support.raw_sql import open_sqlite
 
 MIGRATION = next(text for _, name, text in migrate.migrations() if name == "recall")

@@ -12,16 +12,16 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.access.grants import OWNER
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import CLAIMS_PER_TURN_MAX
 from tessera.core.runtime import real_runtime
+from tessera.features.access.grants import OWNER
+from tessera.features.queue import queries
+from tessera.features.queue.define_queue import define_queue
+from tessera.features.queue.enqueue import enqueue
+from tessera.features.queue.models import AskCounts, Claim, DefineQueue, TaskSpec
+from tessera.features.schedules.claim import claim
 from tessera.models import Raw
-from tessera.queue import queries
-from tessera.queue.define_queue import define_queue
-from tessera.queue.enqueue import enqueue
-from tessera.queue.models import AskCounts, Claim, DefineQueue, TaskSpec
-from tessera.schedules.claim import claim
 from tessera.storage.port import CommitSummary
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import GATHER_VERBS_MAX, SPLIT_VERBS_MIN, LoopEngine
@@ -132,8 +132,8 @@ from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import SPLIT_VERBS_MIN, LoopEngine
 from tessera.core.runtime import real_runtime
 from tessera.models import DefineQueue
-from tessera.access.grants import OWNER
-from tessera.queue.define_queue import define_queue
+from tessera.features.access.grants import OWNER
+from tessera.features.queue.define_queue import define_queue
 def fails(fd): raise OSError(5, "input/output error")
 async def main():
     engine = LoopEngine({str(tmp_path / "s.db")!r}, real_runtime(), asyncio.get_running_loop())

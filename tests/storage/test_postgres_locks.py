@@ -10,10 +10,10 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.access.grants import OWNER
 from tessera.core.runtime import real_runtime
-from tessera.queue.models import Claim, Empty, Lease
-from tessera.schedules.claim import claim
+from tessera.features.access.grants import OWNER
+from tessera.features.queue.models import Claim, Empty, Lease
+from tessera.features.schedules.claim import claim
 from tessera.storage.jobs import Job
 from tessera.storage.postgres.connection import SESSION, connect
 from tessera.storage.postgres.database import Database

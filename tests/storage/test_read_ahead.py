@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+from tessera.features.workflows.details import AskDetails
+from tessera.features.workflows.members import Member
 from tessera.storage.d1.read_ahead import ReadAhead
 from tessera.storage.hints import Read
-from tessera.workflows.details import AskDetails
-from tessera.workflows.members import Member
 
 
 def test_a_request_may_have_cycles_and_long_chains() -> None:

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from tessera.access.grants import OWNER
 from tessera.core.errors import NotFound, StaleLease
+from tessera.features.access.grants import OWNER
+from tessera.features.queue.enqueue import enqueue
+from tessera.features.queue.models import Claim, Heartbeat, Submit
+from tessera.features.schedules.claim import claim
 from tessera.models import Raw
-from tessera.queue.enqueue import enqueue
-from tessera.queue.models import Claim, Heartbeat, Submit
-from tessera.schedules.claim import claim
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import (
     CLAIMS_BESIDE_HEARTBEATS_MAX,

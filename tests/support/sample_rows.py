@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tessera.core.states import LEASED, READY, WAITING
-from tessera.queue.rows import QueueRow, TaskRow
+from tessera.features.queue.rows import QueueRow, TaskRow
 
 SECOND = 1_000_000
 NOW = 1_800_000_000 * SECOND

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.queue.models import Question
+from tessera.features.queue.models import Question
 from tessera.swarm.blockers import NEEDS_ANSWER
 from tessera.swarm.config import Agents, Budget
 from tessera.swarm.runners import acp

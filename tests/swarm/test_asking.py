@@ -6,7 +6,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tessera.queue.models import Question
+from tessera.features.queue.models import Question
 from tessera.swarm.config import Agents, Sandbox
 from tessera.swarm.permissions.rules import Request
 from tessera.swarm.supervisor.progress import OpenQuestions

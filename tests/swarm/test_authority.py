@@ -14,7 +14,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import Forbidden, NotFound
-from tessera.queue.models import Lease
+from tessera.features.queue.models import Lease
 from tessera.swarm import config
 from tessera.swarm.config import Agents
 from tessera.swarm.permissions.rules import ANSWER_SCHEMA, Request

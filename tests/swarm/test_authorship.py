@@ -2,11 +2,11 @@
 
 import pytest
 
+from tessera.features.user_tasks import steering
+from tessera.features.user_tasks.names import RETURNED
 from tessera.swarm.attestation.verification import verify
 from tessera.swarm.runners import authorship
 from tessera.swarm.runners.commit_message import without_ci_markers
-from tessera.user_tasks import steering
-from tessera.user_tasks.names import RETURNED
 from tests.forges.fixtures import make_team  # noqa: F401 - a fixture
 from tests.swarm.forge_swarm import ForgeSwarm
 

@@ -14,23 +14,23 @@ from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
 from tessera.durable import prices
 from tessera.errors import InvalidState
-from tessera.reviews.verdicts import review_in
+from tessera.features.user_tasks import cards, steering
+from tessera.features.user_tasks.calls import CALL_KIND
+from tessera.features.user_tasks.reviews.verdicts import review_in
+from tessera.features.user_tasks.stages import Stage
 from tessera.swarm.config import Landing
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.runners.task_costs import ModelJob
 from tessera.testing import World
-from tessera.user_tasks import cards, steering
-from tessera.user_tasks.calls import CALL_KIND
-from tessera.user_tasks.stages import Stage
 from tessera.worker.agent_runs import AgentRun
+from tests.features.user_tasks.test_board import read
 from tests.forges.fixtures import make_team  # noqa: F401 - a fixture
 from tests.support.streams import events_of
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.project import AGENT
 from tests.system.agents.waiting import until
-from tests.user_tasks.test_board import read
 
 WORKFLOWS = Path(__file__).with_name("workflows.py")
 

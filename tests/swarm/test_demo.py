@@ -24,7 +24,7 @@ from tessera.cli.review import lookup
 from tessera.cli.workers.demo_console import Console
 from tessera.core.runtime import real_runtime
 from tessera.demo import scratch
-from tessera.reviews.verdicts import REQUEST_CHANGES, Verdict
+from tessera.features.user_tasks.reviews.verdicts import REQUEST_CHANGES, Verdict
 from tessera.swarm import config
 from tessera.swarm.supervisor.processes import Signals
 from tests.support.platforms import simulating

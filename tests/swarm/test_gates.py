@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from tessera.reviews.verdicts import review_in
+from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.swarm.gates.findings import Rule
 from tessera.swarm.lifecycle.outcomes import NeedsApproval
 from tests.forges.fixtures import *  # noqa: F403

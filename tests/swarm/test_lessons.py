@@ -12,8 +12,8 @@ import pytest
 import tessera
 from tessera.core.errors import Forbidden
 from tessera.core.names import REFLEXES
+from tessera.features.queue.models import Lease
 from tessera.library import Tessera
-from tessera.queue.models import Lease
 from tessera.swarm.runners import lessons
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.runners.tools import ToolSocket

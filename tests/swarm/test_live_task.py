@@ -6,7 +6,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from tessera.queue.models import Lease
+from tessera.features.queue.models import Lease
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.ending import Ending

@@ -12,7 +12,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import Forbidden, InvalidRequest
-from tessera.reviews.verdicts import Review, review_in
+from tessera.features.user_tasks.reviews.verdicts import Review, review_in
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.review import stage
 from tessera.swarm.supervisor import summary

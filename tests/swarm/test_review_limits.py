@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from tessera.reviews import diffs
-from tessera.reviews.verdicts import Review, Revision
+from tessera.features.user_tasks.reviews import diffs
+from tessera.features.user_tasks.reviews.verdicts import Review, Revision
 from tessera.swarm.review import history, prompt
 from tessera.swarm.review.history import CONTENT_CHARS_MAX
 

@@ -11,9 +11,9 @@ import pytest
 
 from tessera.core.errors import InvalidState
 from tessera.core.user_name import user_name
+from tessera.features.user_tasks import steering
 from tessera.swarm.config import Agents
 from tessera.swarm.runners import mailbox, results, watchdog
-from tessera.user_tasks import steering
 from tests.support.long_runs import cases
 from tests.swarm.in_process import draining, invoke, worker_for
 from tests.swarm.project import AGENT

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tessera.limits.models import Budget
+from tessera.features.queue.limits.models import Budget
 from tessera.swarm.runners.acp_sdk import acp
 from tessera.swarm.runners.programs import Program
 from tessera.swarm.runners.spending import request_for_more

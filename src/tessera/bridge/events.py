@@ -20,8 +20,8 @@ from tessera.bridge.recipients import recipients, reports_busy
 from tessera.bridge.rules import SENDER, Rule
 from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import NotFound
+from tessera.features.queue.models import Event
 from tessera.library import Tessera
-from tessera.queue.models import Event
 from tessera.wake.client import Client
 from tessera.wake.errors import (
     AmbiguousEndpoint,

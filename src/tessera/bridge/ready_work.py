@@ -17,8 +17,8 @@ from tessera.bridge.recipients import Endpoint, recipients, reports_busy
 from tessera.bridge.rules import READY, SENDER, Rule
 from tessera.core.limits import CLAIMS_PER_BATCH_MAX
 from tessera.core.runtime import Runtime
+from tessera.features.queue.models import ClaimableTask
 from tessera.library import Tessera
-from tessera.queue.models import ClaimableTask
 from tessera.wake import states
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError

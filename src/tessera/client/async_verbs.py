@@ -3278,7 +3278,7 @@ class AsyncVerbs:
         while part.next is not None:
             part = await self._call("failures", queue=queue, beyond=part.next)
             groups += part.failures
-        from tessera.triage.causes import merged
+        from tessera.features.triage.causes import merged
 
         return merged(groups)
 
@@ -3308,7 +3308,7 @@ class AsyncVerbs:
             `passed_over` gives the reason for each skipped task. `warnings` reports tasks that are still
             missing the result of a child or dependency.
         """
-        from tessera.triage.bulk_requeue import BulkRequeue
+        from tessera.features.triage.bulk_requeue import BulkRequeue
 
         bulk = BulkRequeue(_listed_ids(task_ids), change_id, downstream=downstream, from_scratch=from_scratch)
         while (request := bulk.next_request()) is not None:

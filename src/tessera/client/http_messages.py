@@ -171,7 +171,7 @@ class Wire:
             )
         fields = _without_nulls(row, _decode_members(document))
         if (answer := fields.get(_ANSWERS.get(operation, ""))) and b'"decision"' in bytes(answer):
-            from tessera.queue import review_authors  # deferred: only a verdict on a review needs it
+            from tessera.features.queue import review_authors  # deferred: only a verdict on a review needs it
 
             review_authors.refuse_in_client(msgspec.json.decode(answer))
         waits = sum([_seconds(fields[name]) for name in _WAITS if name in fields])

@@ -24,9 +24,9 @@ from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.options import CallOptions
 from tessera.durable.stored import results
 from tessera.durable.usage import idempotency_key
+from tessera.features.queue import titles
+from tessera.features.triage.full_pages import full_page
 from tessera.library import Tessera
-from tessera.queue import titles
-from tessera.triage.full_pages import full_page
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)

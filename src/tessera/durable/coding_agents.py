@@ -22,9 +22,23 @@ from tessera.durable import values
 from tessera.durable.await_guard import GuardedCall
 from tessera.durable.context import TaskContext, current_context
 from tessera.durable.interception import interceptor
-from tessera.user_tasks import stored
-from tessera.user_tasks.calls import CALL, CALL_KIND, CHECK_KIND, CORRECTION, JSON_BLOCK, Call, call_in
-from tessera.user_tasks.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, derived_id
+from tessera.features.user_tasks import stored
+from tessera.features.user_tasks.calls import (
+    CALL,
+    CALL_KIND,
+    CHECK_KIND,
+    CORRECTION,
+    JSON_BLOCK,
+    Call,
+    call_in,
+)
+from tessera.features.user_tasks.names import (
+    LANDING_KIND,
+    LANDING_QUEUE_SUFFIX,
+    RETURNED,
+    WORK_FIELDS,
+    derived_id,
+)
 from tessera.worker.outcomes import Failed
 
 T = TypeVar("T")

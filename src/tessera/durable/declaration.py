@@ -120,7 +120,7 @@ class Declaration:
 
     def _check_times(self, times: dict[str, Any]) -> None:
         from tessera.core.cron_syntax import reject_oversized_steps
-        from tessera.schedules.slots import Times, checked  # imported lazily: only schedules need it
+        from tessera.features.schedules.slots import Times, checked  # imported lazily: only schedules need it
 
         try:
             checked(Times(**times))

@@ -20,7 +20,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
 from tessera.durable.connection import Connection
-from tessera.queue.input_schema import template
+from tessera.features.queue.input_schema import template
 from tessera.worker.reports import PARKED, Log, Report, announce
 
 LISTED_MAX: Final = 5  # open questions of a queue, when a worker starts

@@ -37,7 +37,7 @@ from tessera.durable.step_options import StepOptions
 from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
 from tessera.durable.usage import Reply, RunningStep, passed_on, running_step
-from tessera.triage.causes import truncate_error
+from tessera.features.triage.causes import truncate_error
 from tessera.worker import activity, reports
 from tessera.worker.attempt import is_async
 from tessera.worker.outcomes import Failed, Stopped

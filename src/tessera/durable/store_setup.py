@@ -26,8 +26,8 @@ from tessera.durable.targets import (
     Settings,
     command,
 )
+from tessera.features.queue.define_queue import DEFAULTS
 from tessera.library import Tessera
-from tessera.queue.define_queue import DEFAULTS
 
 log = logging.getLogger("tessera")
 

@@ -281,7 +281,7 @@ class BlobMethods:
 
 
 def _range(start: int | None, stop: int | None) -> str | None:
-    from tessera.files import byte_ranges  # imported lazily: most programs never read bytes
+    from tessera.features.data.files import byte_ranges  # imported lazily: most programs never read bytes
 
     try:
         return byte_ranges.header_for(start, stop)

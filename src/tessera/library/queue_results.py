@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from tessera.handover.models import TaskLine
-from tessera.queue.models import Result, TaskView
+from tessera.features.handover.models import TaskLine
+from tessera.features.queue.models import Result, TaskView
 
 
 class TaskResult(Struct, frozen=True):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from tessera.core.errors import TesseraError
-from tessera.queue.models import Lease, Receipt
+from tessera.features.queue.models import Lease, Receipt
 
 
 class ReceiptsAndLeases(Struct, frozen=True):

@@ -21,6 +21,7 @@ from tessera.core.model_documents import encode_with_models
 from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES
+from tessera.features.queue import stored_results
 from tessera.library.applications import ApplicationMethods
 from tessera.library.blobs import BlobMethods
 from tessera.library.export import ExportMethods
@@ -41,7 +42,6 @@ from tessera.library.transcripts import TranscriptMethods
 from tessera.library.triage import TriageMethods
 from tessera.library.typed_arguments import QueueSettings, TaskFields
 from tessera.library.upkeep import MaintenanceMethods
-from tessera.queue import stored_results
 
 
 class Door(Protocol):

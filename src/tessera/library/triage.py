@@ -102,7 +102,7 @@ class TriageMethods:
         while part.next is not None:
             part = self._call("failures", queue=queue, beyond=part.next)
             groups += part.failures
-        from tessera.triage.causes import merged  # imported lazily: few programs need it
+        from tessera.features.triage.causes import merged  # imported lazily: few programs need it
 
         return merged(groups)
 
@@ -132,7 +132,7 @@ class TriageMethods:
             `passed_over` gives the reason for each skipped task. `warnings` reports tasks that are still
             missing the result of a child or dependency.
         """
-        from tessera.triage.bulk_requeue import BulkRequeue  # imported lazily: few programs need it
+        from tessera.features.triage.bulk_requeue import BulkRequeue  # imported lazily: few programs need it
 
         bulk = BulkRequeue(_listed_ids(task_ids), change_id, downstream=downstream, from_scratch=from_scratch)
         while (request := bulk.next_request()) is not None:

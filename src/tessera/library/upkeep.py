@@ -118,7 +118,7 @@ class MaintenanceMethods:
         Raises:
             NotFound: A queue does not exist.
         """
-        from tessera.upkeep.export_lines import exported
+        from tessera.features.upkeep.export_lines import exported
 
         is_whole = queues is None
         return exported(
@@ -146,7 +146,7 @@ class MaintenanceMethods:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.
             `passed_over` gives the reason for each entry that could not be imported, and should be empty.
         """
-        from tessera.upkeep.import_lines import imported
+        from tessera.features.upkeep.import_lines import imported
 
         return imported(self, lines, tell)
 

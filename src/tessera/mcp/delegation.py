@@ -15,10 +15,10 @@ from tessera.core import lenient
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.safe_text import shortened
 from tessera.core.user_name import user_name
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks import acceptance, calls, chains, steering, stored
+from tessera.features.user_tasks.related_tasks import Lookups
 from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Request, Status, Tell
-from tessera.queue.models import TaskView
-from tessera.user_tasks import acceptance, calls, chains, steering, stored
-from tessera.user_tasks.related_tasks import Lookups
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -7,9 +7,9 @@ from functools import partial
 from typing import Any, Final
 
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
+from tessera.features.queue.models import Lease
 from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import Execute, Tool, internal
-from tessera.queue.models import Lease
 
 RETRY_SECONDS_MAX: Final = 5
 

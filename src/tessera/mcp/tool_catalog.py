@@ -18,12 +18,12 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.models import Model, decode
 from tessera.core.purposes import RESERVED_FIELDS
-from tessera.lite.models import ClaimAnswer
+from tessera.features.lite.models import ClaimAnswer
+from tessera.features.queue import waitable
+from tessera.features.queue.models import NEWER, Claim, Empty, Lease, Queues, TaskView
 from tessera.mcp import tool_results, tool_texts
 from tessera.mcp.protocol import Result
 from tessera.mcp.tool_schemas import Schema, input_schema, output_schema, tagged_output_schema
-from tessera.queue import waitable
-from tessera.queue.models import NEWER, Claim, Empty, Lease, Queues, TaskView
 from tessera.surface import SURFACE, Row
 
 _REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent

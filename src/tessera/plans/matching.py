@@ -15,12 +15,12 @@ from typing import Any, Final
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
+from tessera.features.queue.models import TaskView
+from tessera.features.queue.removed_tasks import was_removed
 from tessera.library import Tessera
 from tessera.plans import identity, legacy_ids, namesakes
 from tessera.plans.identity import Source
 from tessera.plans.model import Item, Plan
-from tessera.queue.models import TaskView
-from tessera.queue.removed_tasks import was_removed
 
 _OWN_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
 _GENERATED_PREFIX: Final = "t_"

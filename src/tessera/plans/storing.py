@@ -14,14 +14,14 @@ from itertools import groupby
 from typing import Final
 
 from tessera.core.states import ENDED_STATES
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.acceptance import REPORT
+from tessera.features.user_tasks.names import CLOSED_IN_PLAN, LEFT_PLAN, REPLACED
 from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
 from tessera.plans import JOIN_KIND, identity, matching
 from tessera.plans.model import Item, Plan
 from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
-from tessera.queue.models import TaskView
-from tessera.user_tasks.acceptance import REPORT
-from tessera.user_tasks.names import CLOSED_IN_PLAN, LEFT_PLAN, REPLACED
 
 _UNSTARTED: Final = ("ready", "waiting")
 _FINAL_RESULT: Final = ("finished", "answer")  # fields of the checkpoint that a swarm's agent saves

@@ -10,11 +10,11 @@ import msgspec
 from tessera.core import decoding_errors
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX, PRIORITY_MAX
+from tessera.features.queue.models import TaskSpec
+from tessera.features.queue.titles import TITLE_CHARS
+from tessera.features.user_tasks.acceptance import REPORT
 from tessera.plans import JOIN_KIND, graph, identity, references
 from tessera.plans.model import Item, Plan, Remark
-from tessera.queue.models import TaskSpec
-from tessera.queue.titles import TITLE_CHARS
-from tessera.user_tasks.acceptance import REPORT
 
 JOIN_PREFIX: Final = "join-"
 CONTEXT_CHARS_MAX: Final = 4_000  # of the parents' bodies, which are copied into the brief of each part

@@ -12,11 +12,12 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from tessera import models
-from tessera.access.grants import Caller
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BLOB_BYTES_MAX, BYTES_SECONDS_MAX, PIECE_SECONDS_MAX
 from tessera.core.models import Model
-from tessera.files.models import Content, GetBlob, GetObject
+from tessera.features.access.grants import Caller
+from tessera.features.data.files.models import Content, GetBlob, GetObject
+from tessera.features.steps.models import ReadStepBlob
 from tessera.service.exchange import Exchange, Pairs
 from tessera.service.request import Request
 from tessera.service.request_parsing import (
@@ -26,7 +27,6 @@ from tessera.service.request_parsing import (
 )
 from tessera.service.responses import NOSNIFF, Response, from_result
 from tessera.service.routes import Route, RoutedOperation
-from tessera.steps.models import ReadStepBlob
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine
 

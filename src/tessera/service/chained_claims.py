@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from msgspec import Struct, structs
 
-from tessera.access.grants import Caller
-from tessera.queue.models import SubmitAndClaim, SubmittedAndClaimed
-from tessera.queue.submit_and_claim import BehindWaitingClaims, without_claim
+from tessera.features.access.grants import Caller
+from tessera.features.queue.models import SubmitAndClaim, SubmittedAndClaimed
+from tessera.features.queue.submit_and_claim import BehindWaitingClaims, without_claim
 from tessera.service.admission import AdmissionQueue, Permit
 
 # Further requests leave the fast path and run a few at a time, so that they cannot stall the event loop.

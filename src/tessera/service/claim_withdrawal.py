@@ -15,8 +15,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 from weakref import WeakValueDictionary
 
-from tessera.access.grants import Caller
-from tessera.queue.models import Claim
+from tessera.features.access.grants import Caller
+from tessera.features.queue.models import Claim
 
 
 class WithdrawnError(Exception):

@@ -5,9 +5,11 @@ from __future__ import annotations
 import logging
 from typing import Any
 
-from tessera.access.grants import Caller
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import STREAMS_MAX
+from tessera.features.access.grants import Caller
+from tessera.features.transcripts.models import StreamPage
+from tessera.features.transcripts.server_sent import is_exhausted
 from tessera.service.event_stream import Followed, Stream, apply_last_event_id
 from tessera.service.exchange import ClientDisconnected, Pairs
 from tessera.service.notifier import LOG, Notifier
@@ -16,8 +18,6 @@ from tessera.service.responses import NO_STORE, Response
 from tessera.service.routes import RoutedOperation
 from tessera.service.waiting import until_disconnect
 from tessera.storage.port import AsyncEngine
-from tessera.transcripts.models import StreamPage
-from tessera.transcripts.server_sent import is_exhausted
 
 log = logging.getLogger("tessera.service")
 

@@ -18,13 +18,13 @@ from tessera.core.limits import (
     STREAM_POLL_SECONDS,
     WRITE_SECONDS_MAX,
 )
-from tessera.queue.models import Event, Events, ListEvents
+from tessera.features.queue.models import Event, Events, ListEvents
+from tessera.features.transcripts import server_sent
+from tessera.features.transcripts.models import ReadStream, StreamPage
 from tessera.service.exchange import Pairs
 from tessera.service.notifier import until_changed
 from tessera.service.request import Request
 from tessera.service.request_parsing import Headers
-from tessera.transcripts import server_sent
-from tessera.transcripts.models import ReadStream, StreamPage
 
 _HEADERS: Final = [(name.encode(), value.encode()) for name, value in server_sent.HEADERS.items()]
 _SEQ: Final = re.compile(rb"[0-9]{1,16}")

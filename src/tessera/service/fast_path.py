@@ -18,8 +18,8 @@ from typing import Any, Final
 from tessera.core.errors import TesseraError
 from tessera.core.models import Model
 from tessera.core.runtime import Runtime
-from tessera.queue.models import Claim, ClaimBatch, Empty, SubmitAndClaim
-from tessera.queue.task_traces import of_tasks
+from tessera.features.queue.models import Claim, ClaimBatch, Empty, SubmitAndClaim
+from tessera.features.queue.task_traces import of_tasks
 from tessera.service import responses, tracing
 from tessera.service.admission import Permit
 from tessera.service.chained_claims import Chained

@@ -8,12 +8,12 @@ Why: docs/decisions/keys.md#revocation-is-immediate
 
 from __future__ import annotations
 
-from tessera.access.grants import Caller
-from tessera.access.key_lookup import digest
-from tessera.access.keys import caller_for
 from tessera.core.errors import RateLimited, Unauthorized
 from tessera.core.limits import KEYS_CACHED_MAX, WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
 from tessera.core.runtime import Runtime
+from tessera.features.access.grants import Caller
+from tessera.features.access.key_lookup import digest
+from tessera.features.access.keys import caller_for
 from tessera.service.request_parsing import Headers
 from tessera.service.token_buckets import Buckets
 from tessera.storage.port import AsyncEngine

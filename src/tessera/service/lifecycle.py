@@ -17,8 +17,6 @@ from typing import TYPE_CHECKING, Any, Final
 import uvloop
 from msgspec import Struct, field
 
-from tessera.access import sign_in_links
-from tessera.access.grants import OWNER
 from tessera.core import service_address
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import (
@@ -32,8 +30,10 @@ from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.core.store_urls import is_d1
 from tessera.core.worktree_owner import is_agents_process
-from tessera.lite.local_log import LOCAL
-from tessera.lite.ordered_log import OrderedLog
+from tessera.features.access import sign_in_links
+from tessera.features.access.grants import OWNER
+from tessera.features.lite.local_log import LOCAL
+from tessera.features.lite.ordered_log import OrderedLog
 from tessera.service.prometheus import GaugeSource, LocalMetricsApp
 from tessera.service.request_log import RequestLog, set_up
 from tessera.service.rollup_timer import run_rollup_timer
@@ -46,7 +46,7 @@ from tessera.storage.port import AsyncEngine, StoreStarting
 from tessera.surface import SURFACE
 
 if TYPE_CHECKING:
-    from tessera.alerts.notifier import Notifier
+    from tessera.features.alerts.notifier import Notifier
 
 log = logging.getLogger("tessera.service")
 LOOPBACK: Final = ("localhost", "127.", "::1")

@@ -12,9 +12,9 @@ from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 
-from tessera.access.grants import Caller
 from tessera.core.errors import Forbidden, InvalidRequest, MethodNotAllowed, NotFound, TesseraError
 from tessera.core.settings import Settings
+from tessera.features.access.grants import Caller
 from tessera.mcp import protocol, tool_server
 from tessera.mcp.protocol import Fault, Message
 from tessera.service import mcp_headers

@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from tessera.access.grants import Caller
 from tessera.core.errors import TesseraError, Unauthorized
 from tessera.core.models import Model
 from tessera.core.trace_context import well_formed
+from tessera.features.access.grants import Caller
+from tessera.features.queue.models import Claim, Empty
+from tessera.features.queue.task_traces import of_tasks
 from tessera.mcp.protocol import Message
-from tessera.queue.models import Claim, Empty
-from tessera.queue.task_traces import of_tasks
 from tessera.service import tracing
 from tessera.service.exchange import ClientDisconnected, WaitForDisconnect
 from tessera.service.metrics import GONE, outcome_of

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from tessera.core.histogram import Histogram
 from tessera.core.limits import SECOND_US
-from tessera.queue.models import Empty
+from tessera.features.queue.models import Empty
 
 OK, EMPTY, GONE = "ok", "empty", "gone"  # outcomes other than error codes
 VERB_BOUNDS_US: Final = tuple(

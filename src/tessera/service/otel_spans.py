@@ -19,7 +19,7 @@ from tessera.core.limits import LAST_SPANS_SECONDS
 from tessera.core.models import Model
 from tessera.core.names import VERSION
 from tessera.core.trace_context import of_span
-from tessera.queue.models import Lease, Leases, SubmittedAndClaimed
+from tessera.features.queue.models import Lease, Leases, SubmittedAndClaimed
 
 _W3C: Final = TraceContextTextMapPropagator()
 _FAILED: Final = ("internal", "unavailable")  # outcomes that count as server errors

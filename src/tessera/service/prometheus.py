@@ -17,16 +17,18 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from tessera.access.grants import Caller
-from tessera.access.guard import Guarded
 from tessera.core.errors import MethodNotAllowed, NotFound, TesseraError
 from tessera.core.histogram import Histogram
 from tessera.core.limits import SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
-from tessera.queue.dashboard_queries import every_queue
-from tessera.queue.models import Health, QueueConfig
+from tessera.features.access.grants import Caller
+from tessera.features.access.guard import Guarded
+from tessera.features.queue.dashboard_queries import every_queue
+from tessera.features.queue.models import Health, QueueConfig
+from tessera.features.upkeep import figures
+from tessera.features.upkeep.models import FileFigures, TimeFigures
 from tessera.service import responses
 from tessera.service.admission import AdmissionQueue
 from tessera.service.builtin_routes import METRICS
@@ -36,8 +38,6 @@ from tessera.service.request import Request
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.port import AsyncEngine
 from tessera.surface import SURFACE
-from tessera.upkeep import figures
-from tessera.upkeep.models import FileFigures, TimeFigures
 
 log = logging.getLogger("tessera.service")
 LOOPBACK_NAMES: Final = ("127.0.0.1", "localhost")

@@ -18,11 +18,11 @@ from typing import Any, Final
 import msgspec
 from msgspec import structs
 
-from tessera.access.key_lookup import digest
 from tessera.core.models import Model
 from tessera.core.trace_context import well_formed
-from tessera.queue.models import SubmitAndClaim
-from tessera.queue.task_traces import of_tasks
+from tessera.features.access.key_lookup import digest
+from tessera.features.queue.models import SubmitAndClaim
+from tessera.features.queue.task_traces import of_tasks
 from tessera.service.claim_withdrawal import is_wait_or_withdrawal
 from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX, FastPath, FastRequest
 from tessera.service.key_cache import bearer_token

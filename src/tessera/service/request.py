@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tessera.access.grants import Caller
+from tessera.features.access.grants import Caller
 from tessera.service.exchange import Exchange
 from tessera.service.request_parsing import Headers
 

@@ -6,9 +6,9 @@ import asyncio
 import logging
 from typing import Final
 
-from tessera.access.grants import OWNER
 from tessera.core.errors import TesseraError
 from tessera.core.models import Nothing
+from tessera.features.access.grants import OWNER
 from tessera.storage.port import AsyncEngine
 from tessera.surface import SURFACE
 

@@ -8,10 +8,10 @@ from urllib.parse import unquote_to_bytes
 
 from msgspec import Struct
 
-from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest
-from tessera.queue.models import SubmitBatch, TaskBatch
-from tessera.records.models import PutRecords
+from tessera.features.access.guard import Guarded
+from tessera.features.data.records.models import PutRecords
+from tessera.features.queue.models import SubmitBatch, TaskBatch
 from tessera.surface import Row
 
 _HEAD = {"GET": "HEAD"}

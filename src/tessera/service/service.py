@@ -14,18 +14,18 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 from tessera import models
-from tessera.access import grants
-from tessera.access.grants import Caller
 from tessera.core.errors import MethodNotAllowed, NotFound
 from tessera.core.limits import CONCURRENT_BATCHES
 from tessera.core.models import Model
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
-from tessera.lite.local_log import LOCAL
-from tessera.lite.ordered_log import OrderedLog
-from tessera.queue import waitable
-from tessera.queue.models import Claim, SubmitAndClaim
-from tessera.queue.task_traces import of_tasks
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.lite.local_log import LOCAL
+from tessera.features.lite.ordered_log import OrderedLog
+from tessera.features.queue import waitable
+from tessera.features.queue.models import Claim, SubmitAndClaim
+from tessera.features.queue.task_traces import of_tasks
 from tessera.service import responses, tracing
 from tessera.service.blob_routes import BlobRoutes
 from tessera.service.body_limits import check_container_count
@@ -63,7 +63,7 @@ from tessera.storage.port import AsyncEngine, CommitSummary
 from tessera.surface import SURFACE
 
 if TYPE_CHECKING:
-    from tessera.alerts.notifier import Notifier as AlertNotifier
+    from tessera.features.alerts.notifier import Notifier as AlertNotifier
 
 
 class Service:

@@ -11,13 +11,13 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Final
 
-from tessera.access.grants import OWNER
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
-from tessera.schedules import slot_clock
-from tessera.schedules.rows import SlotClock
+from tessera.features.access.grants import OWNER
+from tessera.features.schedules import slot_clock
+from tessera.features.schedules.rows import SlotClock
 from tessera.storage.port import AsyncEngine
 from tessera.surface import SURFACE
 

@@ -11,7 +11,7 @@ from tessera.core.install_hints import HOW_TO_GET_OTEL
 from tessera.core.models import Model
 from tessera.core.settings import Settings
 from tessera.core.trace_context import well_formed
-from tessera.queue import briefs
+from tessera.features.queue import briefs
 from tessera.service.builtin_routes import GUIDE, HEALTHZ, METRICS, OPENAPI
 from tessera.service.request_parsing import Headers
 from tessera.service.routes import RoutedOperation

@@ -13,7 +13,6 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
-from tessera.access.grants import Caller
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import (
     CONCURRENT_LITE_CLAIMS,
@@ -25,10 +24,12 @@ from tessera.core.models import Model
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.core.store_urls import is_d1
-from tessera.lite.models import ClaimNext, ClaimTask, Rejected
-from tessera.lite.ordered_log import OrderedLog
-from tessera.queue import waitable
-from tessera.queue.models import (
+from tessera.features.access.grants import Caller
+from tessera.features.data.records.models import PollFeed
+from tessera.features.lite.models import ClaimNext, ClaimTask, Rejected
+from tessera.features.lite.ordered_log import OrderedLog
+from tessera.features.queue import waitable
+from tessera.features.queue.models import (
     AskTask,
     Claim,
     ClaimBatch,
@@ -39,7 +40,6 @@ from tessera.queue.models import (
     SubmitAndClaim,
     SubmittedAndClaimed,
 )
-from tessera.records.models import PollFeed
 from tessera.service.admission import AdmissionQueue
 from tessera.service.chained_claims import ChainedClaims
 from tessera.service.claim_withdrawal import OpenClaim, OpenClaims, WithdrawnError

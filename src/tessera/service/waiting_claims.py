@@ -15,11 +15,11 @@ from typing import Any
 
 from msgspec import Struct
 
-from tessera.access import grants
-from tessera.access.grants import Caller
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import ATTEMPTS_PER_WAITER_GROUP_MAX, WAITER_GROUPS_PER_TICK, WAITERS_TICK_SECONDS
-from tessera.queue.models import Claim, Empty
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.queue.models import Claim, Empty
 from tessera.storage.port import CommitSummary
 
 AttemptClaim = Callable[[], Awaitable[Any]]

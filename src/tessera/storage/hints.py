@@ -70,8 +70,8 @@ Calls = Sequence[tuple[Any, Any]]  # the (caller, request) pairs of one operatio
 class Hints(Struct, frozen=True):
     """Rules for which rows to lock and prefetch for an operation, on PostgreSQL or Cloudflare D1.
 
-    Subpackages such as `tessera.queue` each declare the rules for their own operations. A wrong prefetch
-    wastes a read but never changes a result.
+    Subpackages such as `tessera.features.queue` each declare the rules for their own operations. A wrong
+    prefetch wastes a read but never changes a result.
     """
 
     # Functions that predict an operation's reads from its name and calls.
@@ -147,7 +147,8 @@ def load(engine: str) -> Hints:
     for feature in FEATURES:
         for module in ("locking", "prefetch"):
             if (PACKAGE / feature / f"{module}.py").exists():
-                declared = getattr(import_module(f"tessera.{feature}.{module}"), engine, Hints())
+                name = f"tessera.{feature.replace('/', '.')}.{module}"
+                declared = getattr(import_module(name), engine, Hints())
                 pairs = zip(merged, astuple(declared), strict=True)
                 merged = tuple(old + new if isinstance(old, tuple) else old | new for old, new in pairs)
     return Hints(*merged)

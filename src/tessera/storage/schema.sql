@@ -94,7 +94,7 @@ create table tasks (
   requirement integer references requirements,
   cancel_at integer,
   uses text, -- a JSON array of resources, each prefixed with a mode mark (see queue/resources.py), or null
-  -- The task's last expired lease and its number of crashes, as JSON (see queue/lapses.py).
+  -- The task's last expired lease and its number of crashes, as JSON (see features/queue/lapses.py).
   lapse text,
   budget text
 ) strict;
@@ -882,13 +882,13 @@ create index limit_states_of_resource on limit_states (resource) where resource 
 -- The queues that wait for their turn on a shared resource.
 create table shared_turns (
   resource text not null primary key,
-  waiting text not null -- a JSON array of `Turn` (see limits/shared_usage.py)
+  waiting text not null -- a JSON array of `Turn` (see features/queue/limits/shared_usage.py)
 ) strict, without rowid;
 
 -- Totals per bucket of time. `span` is the bucket's length in seconds, and `start` is in seconds since the Unix epoch.
 -- `detail` says what a row is broken down by besides its queue: 1 for worker, 2 for model, 3 for both. `opened` is the
 -- change in the number of unfinished tasks, `names` the number of rows by worker under this one, and `waits` and `runs`
--- are histograms (see statistics/histograms.py).
+-- are histograms (see features/statistics/histograms.py).
 create table statistics (
   span integer not null,
   detail integer not null,
@@ -957,7 +957,7 @@ create table task_waits (
   serial integer primary key references tasks,
   suspended_attempt integer,
   needs_cleanup integer not null,
-  -- What a suspended task waits for, if that is a mailbox or its budget, as JSON (see waits/suspensions.py).
+  -- What a suspended task waits for, if that is a mailbox or its budget, as JSON (see features/queue/waits/suspensions.py).
   awaited text
 ) strict;
 

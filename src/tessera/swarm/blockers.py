@@ -15,12 +15,12 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.paging import all_pages
 from tessera.core.timestamps import instant_us
+from tessera.features.queue.models import Question
+from tessera.features.user_tasks import problems
+from tessera.features.user_tasks.problems import Kind as Kind
+from tessera.features.user_tasks.problems import kind_of as kind_of
 from tessera.library import Tessera
-from tessera.queue.models import Question
 from tessera.swarm.transcript import recording
-from tessera.user_tasks import problems
-from tessera.user_tasks.problems import Kind as Kind
-from tessera.user_tasks.problems import kind_of as kind_of
 from tessera.worker import Context, Release
 
 RETRY_SECONDS: Final = 5.0

@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidState
+from tessera.features.user_tasks.names import Cause
+from tessera.features.user_tasks.rounds import UNKNOWN_COMMIT, Round
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.lifecycle.work import work_in
 from tessera.swarm.runners import checkpoint, earlier_work
-from tessera.user_tasks.names import Cause
-from tessera.user_tasks.rounds import UNKNOWN_COMMIT, Round
 
 BRANCH_PREFIX: Final = "tessera-takeover/"  # outside the prefixes of task branches, which clean-up deletes
 STOP_SECONDS: Final = 30  # after which the agent's worker is taken to be gone

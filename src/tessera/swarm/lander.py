@@ -13,8 +13,9 @@ from typing import Any, Final
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.features.queue.models import Lease
+from tessera.features.user_tasks.calls import CHECK_KIND
 from tessera.library import Tessera
-from tessera.queue.models import Lease
 from tessera.swarm.attestation.attester import Attester
 from tessera.swarm.forges.model import Forge
 from tessera.swarm.git.command import GitError, GitKilled
@@ -32,7 +33,6 @@ from tessera.swarm.review.loader import review_stage
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.user_tasks.calls import CHECK_KIND
 from tessera.worker import Context, Worker
 from tessera.worker.reports import Listener
 

@@ -24,8 +24,10 @@ from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, TesseraErro
 from tessera.core.limits import SECOND_US
 from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import Runtime
+from tessera.features.queue.models import Counts, Lease
+from tessera.features.user_tasks import problems
+from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.library import Tessera
-from tessera.queue.models import Counts, Lease
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Kind
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable
@@ -36,8 +38,6 @@ from tessera.swarm.processes import known_secrets
 from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
-from tessera.user_tasks import problems
-from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.worker import Context, Stopped, Worker
 
 KIND: Final = "poll"

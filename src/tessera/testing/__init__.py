@@ -30,10 +30,10 @@ from typing import TYPE_CHECKING, Any
 from tessera.app import LocalTransport, open
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
+from tessera.features.upkeep.backup import Keeper
 from tessera.library import Tessera
 from tessera.storage.port import Verb
 from tessera.storage.sqlite.loop_engine import LoopEngine
-from tessera.upkeep.backup import Keeper
 
 if TYPE_CHECKING:
     from tessera.testing.answers import TIMEOUT

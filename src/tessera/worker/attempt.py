@@ -17,8 +17,8 @@ from tessera.core.canonical_json import canonical, receipt_hash
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.model_documents import encode_with_models
 from tessera.core.runtime import Runtime
-from tessera.queue.models import Lease, Receipt
-from tessera.triage.causes import truncate_error
+from tessera.features.queue.models import Lease, Receipt
+from tessera.features.triage.causes import truncate_error
 from tessera.worker import activity, children, guarded_tasks, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context

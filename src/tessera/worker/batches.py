@@ -25,8 +25,8 @@ from tessera.client import AsyncTessera
 from tessera.core import errors, trace_context
 from tessera.core.limits import SUBMITS_PER_BATCH_MAX
 from tessera.core.model_documents import encode_with_models
+from tessera.features.queue.models import Lease
 from tessera.library.json_to_python import with_values
-from tessera.queue.models import Lease
 from tessera.worker.free_slots import Slot
 
 ENTRIES_MAX: Final = SUBMITS_PER_BATCH_MAX

@@ -18,8 +18,8 @@ from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidRequest, StaleLease, TesseraError
 from tessera.core.safe_text import shortened
 from tessera.core.temporary_directories import sweep
+from tessera.features.queue.models import Lease
 from tessera.library import Tessera
-from tessera.queue.models import Lease
 from tessera.worker import reports
 from tessera.worker.agent_runs import AgentRun, record_job
 from tessera.worker.circuit_breaker import PAUSE_SECONDS, CircuitBreaker

@@ -10,7 +10,7 @@ from opentelemetry.trace import Span, SpanKind, StatusCode
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from tessera.core.names import VERSION
-from tessera.queue.models import Lease
+from tessera.features.queue.models import Lease
 from tessera.worker.reports import FAILED, LOST
 
 

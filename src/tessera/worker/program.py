@@ -18,7 +18,7 @@ from tessera.core.limits import OUTPUT_BYTES_MAX
 from tessera.core.safe_text import json_value, shortened
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.core.text_decoding import NotText, decoded, encoding_of
-from tessera.triage.causes import ANALYZED_BYTES_MAX, truncate_error
+from tessera.features.triage.causes import ANALYZED_BYTES_MAX, truncate_error
 from tessera.worker.agent_runs import AgentRun, parse_run
 
 SCRATCH_PREFIX: Final = "tessera-work."  # name prefix of the temporary directories

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from tessera.core.errors import TesseraError
-from tessera.queue.models import Lease, Receipt
+from tessera.features.queue.models import Lease, Receipt
 
 log = logging.getLogger("tessera.worker")
 

@@ -21,8 +21,8 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.trace_context import carrying, current
+from tessera.features.queue.models import Empty, Lease, Leases, QueueCounts
 from tessera.library import Tessera
-from tessera.queue.models import Empty, Lease, Leases, QueueCounts
 from tessera.worker.activity import has_too_many_threads
 from tessera.worker.attempt import Attempt, Handler, is_async
 from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, ResultBatcher

@@ -14,17 +14,17 @@ from typing import Any, BinaryIO, Final
 
 from msgspec import structs
 
-from tessera.access.grants import Caller
 from tessera.app import LocalTransport, decode_operation
 from tessera.client import AsyncTessera
 from tessera.client.asynchronous import async_transport
 from tessera.client.synchronous import HttpTransport
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import LARGE_BATCH_MIN
+from tessera.features.access.grants import Caller
+from tessera.features.queue import waitable
+from tessera.features.queue.models import Empty, SubmitAndClaim
+from tessera.features.queue.submit_and_claim import BehindWaitingClaims
 from tessera.library import Door, Tessera
-from tessera.queue import waitable
-from tessera.queue.models import Empty, SubmitAndClaim
-from tessera.queue.submit_and_claim import BehindWaitingClaims
 from tessera.storage.port import FileLoopWrites, LoopWrites, Verb
 from tessera.surface import SURFACE
 

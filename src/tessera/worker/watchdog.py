@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.features.triage.causes import truncate_error
 from tessera.library import Tessera
-from tessera.triage.causes import truncate_error
 from tessera.worker import activity
 from tessera.worker.attempt import SHUTDOWN_SECONDS, TIMED_OUT, Attempt
 from tessera.worker.batches import HeartbeatBatcher

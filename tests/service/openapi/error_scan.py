@@ -15,8 +15,8 @@ from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from tessera.access.guard import Guarded
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
+from tessera.features.access.guard import Guarded
 from tessera.models import (
     CancelledTasks,
     Dismissed,

@@ -18,7 +18,7 @@ import pytest
 import tessera.service
 from tessera import models
 from tessera.core.errors import KINDS, RateLimited, UnsupportedMedia
-from tessera.queue.models import Claim
+from tessera.features.queue.models import Claim
 from tessera.service.builtin_routes import BUILTIN_ROUTES
 from tessera.service.openapi.document import document
 from tessera.service.openapi.errors import http_errors

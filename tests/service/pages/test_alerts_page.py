@@ -6,8 +6,8 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from tests.alerts.receiver import SECRET, Receiver
-from tests.alerts.rules import written
+from tests.features.alerts.receiver import SECRET, Receiver
+from tests.features.alerts.rules import written
 from tests.service.pages.ui_client import UiClient, parked
 from tests.service.running import RunningService, serving
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from tessera.core.limits import SAMPLES_MAX
+from tessera.features.triage.queue_stats import RecentThroughput
+from tessera.features.triage.rows import DoneInMinute
 from tessera.service.pages.activity import MINUTE_US, Activity
 from tessera.service.pages.charts import CHART_HEIGHT, CHART_WIDTH, bars
 from tessera.service.pages.templates_rendering import document, duration, text
-from tessera.triage.queue_stats import RecentThroughput
-from tessera.triage.rows import DoneInMinute
 
 
 def throughput(minute: int, *done: tuple[str, int, int], since: int | None = None) -> RecentThroughput:

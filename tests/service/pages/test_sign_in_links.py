@@ -13,12 +13,12 @@ import pytest
 from click.testing import CliRunner, Result
 
 import tessera
-from tessera.access import sign_in_links
-from tessera.access.sign_in_links import Recipient, Redemption
 from tessera.cli.access.sign_in import sign_in
 from tessera.core import service_address
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
 from tessera.core.limits import SIGN_IN_LINK_SECONDS
+from tessera.features.access import sign_in_links
+from tessera.features.access.sign_in_links import Recipient, Redemption
 from tessera.service.pages import local_peers
 from tessera.testing import World
 from tests.service.pages.ui_client import UiClient, parked

@@ -10,10 +10,10 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.cli.main import main
+from tessera.features.user_tasks import problems
+from tessera.features.user_tasks.stored import Publication, Record
 from tessera.service.pages.templates_rendering import path_of
 from tessera.swarm.lifecycle.pull_request_state import Awaited
-from tessera.user_tasks import problems
-from tessera.user_tasks.stored import Publication, Record
 from tests.service.pages.ui_client import Page, UiClient
 from tests.service.running import RunningService
 from tests.support.swarm_store import SampleSwarm, fill

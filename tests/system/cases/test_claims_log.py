@@ -11,15 +11,15 @@ import pytest
 
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import INTEGER_MAX, TOPIC_MESSAGE_BYTES_MAX
+from tessera.features.lite.claim_message import decode
+from tessera.features.lite.models import ChunkInfo
+from tessera.features.lite.winner import winners
 from tessera.library import Tessera
-from tessera.lite.claim_message import decode
-from tessera.lite.models import ChunkInfo
-from tessera.lite.winner import winners
 from tessera.testing import World
-from tests.lite.hedera_stand_in import Network, running
-from tests.lite.log_helpers import message, rows
-from tests.lite.on_network import store_on, topic_of
-from tests.lite.workspace_helpers import ROLE, claims, fresh, messages, put, set_up_workspace, won
+from tests.features.lite.hedera_stand_in import Network, running
+from tests.features.lite.log_helpers import message, rows
+from tests.features.lite.on_network import store_on, topic_of
+from tests.features.lite.workspace_helpers import ROLE, claims, fresh, messages, put, set_up_workspace, won
 
 
 @pytest.fixture

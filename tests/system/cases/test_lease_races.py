@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 import tessera
-from tessera.queue.models import Lease
+from tessera.features.queue.models import Lease
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump
 from tests.system.cases.crashable_store import crash_snapshot

@@ -9,11 +9,11 @@ import pytest
 
 import tessera
 from tessera.core.errors import NotFound
+from tessera.features.lite.models import Claimed, NoTasks, Rejected
+from tessera.features.lite.winner import winners
 from tessera.library import Tessera
-from tessera.lite.models import Claimed, NoTasks, Rejected
-from tessera.lite.winner import winners
 from tessera.testing import World
-from tests.lite.workspace_helpers import (
+from tests.features.lite.workspace_helpers import (
     ROLE,
     Steps,
     agents_key,

@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.access.grants import OWNER
 from tessera.core.errors import StaleLease, TesseraError, Unavailable
 from tessera.core.runtime import real_runtime
+from tessera.features.access.grants import OWNER
+from tessera.features.queue.models import AskCounts, Claim, DefineQueue, Submit, TaskSpec
 from tessera.models import Raw
-from tessera.queue.models import AskCounts, Claim, DefineQueue, Submit, TaskSpec
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.migrate import migrations
 from tessera.surface import SURFACE

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.statistics import rollup
-from tests.statistics.test_recount import check_moving_claimed_tasks, check_workload
+from tessera.features.statistics import rollup
+from tests.features.statistics.test_recount import check_moving_claimed_tasks, check_workload
 from tests.system.cloudflare.databases import SECRET, Databases
 
 pytestmark = pytest.mark.slow

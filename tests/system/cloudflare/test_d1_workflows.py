@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.features.workflows import details
 from tessera.testing import World
-from tessera.workflows import details
+from tests.features.workflows.test_workflows import read, workflow
 from tests.service.pages.every_page import check_lifetime
 from tests.support.harness import StoreHarness
 from tests.system.cloudflare.databases import SECRET, Databases
-from tests.workflows.test_workflows import read, workflow
 
 pytestmark = pytest.mark.slow
 

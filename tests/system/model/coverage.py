@@ -17,17 +17,23 @@ EXEMPT = {
     ),
     **dict.fromkeys(
         ("define_shared_limit", "remove_shared_limit"),
-        "the random workloads of tests/limits check them, including the turns that queues take",
+        "the random workloads of tests/features/queue/limits "
+        "check them, including the turns that queues take",
     ),
-    "reclaim": "tests/queue/test_reclaim.py checks it against limits, locks, edits and cancellations",
-    "claimable": "tests/queue/test_claimable.py compares it with claims, in random histories",
-    "announce_worker": "it changes no task, and tests/queue/test_crashes.py checks its effect on claims",
+    "reclaim": "tests/features/queue/test_reclaim.py "
+    "checks it against limits, locks, edits and cancellations",
+    "claimable": "tests/features/queue/test_claimable.py compares it with claims, in random histories",
+    "announce_worker": "it changes no task, and tests/features/queue/test_crashes.py "
+    "checks its effect on claims",
     "record_costs": "it changes no task, and charges as record_steps does",
-    "check_budget": "it changes no task, and tests/waits/test_budgets.py checks it on each engine",
-    "define_budget": "tests/waits/test_labels.py checks it, and the tasks that it wakes, on each engine",
+    "check_budget": "it changes no task, and tests/features/queue/waits/test_budgets.py "
+    "checks it on each engine",
+    "define_budget": "tests/features/queue/waits/test_labels.py "
+    "checks it, and the tasks that it wakes, on each engine",
     "rerun": "it enqueues an independent task, and conformance/test_t34_applications.py checks the copy",
     "append_transcript": "a transcript changes no task, and no other operation reads it",
-    "update_statistics": "it changes no task, and tests/statistics compares its totals with a recount",
+    "update_statistics": "it changes no task, and tests/features/statistics "
+    "compares its totals with a recount",
     "dismiss_alert": "only a running service with alert rules creates alerts, and dismissing changes no task",
     **dict.fromkeys(
         (

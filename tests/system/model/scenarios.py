@@ -31,7 +31,7 @@ class History(Generator):
                 yield Step(self.number, name, arguments)
 
     def _mixes_children_and_waits(self, name: str, arguments: dict[str, Any]) -> bool:
-        """Return True if a task would both split and suspend, which tests/waits/test_histories.py covers."""
+        """Return True if a task would both split and suspend, which test_histories.py covers."""
         if (task := self.find(arguments.get("task_id"))) is None:
             return False
         if name in ("split", "fan_out"):

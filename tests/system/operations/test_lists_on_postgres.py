@@ -9,10 +9,10 @@ import pytest
 
 import tessera
 from tessera.testing import World
-from tests.handover import test_handover as handover
+from tests.features.handover import test_handover as handover
+from tests.features.triage import test_triage as triage
+from tests.features.user_tasks import test_board as board
 from tests.support.harness import StoreHarness
-from tests.triage import test_triage as triage
-from tests.user_tasks import test_board as board
 
 test_finds_tasks_by_each_filter = triage.test_finds_tasks_by_each_filter
 test_a_list_is_sorted = triage.test_a_list_is_sorted

@@ -16,11 +16,11 @@ import apsw
 import pytest
 
 import tessera
-from tessera.access.grants import OWNER
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import real_runtime
+from tessera.features.access.grants import OWNER
+from tessera.features.queue.models import Claim, DefineQueue, Lease, Submit, TaskSpec
 from tessera.models import Raw
-from tessera.queue.models import Claim, DefineQueue, Lease, Submit, TaskSpec
 from tessera.storage.port import LoopWrites
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import LoopEngine

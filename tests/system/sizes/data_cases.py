@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
-from tessera.alerts import node_role, stored_alerts
-from tessera.alerts.detection import DetectorState, detect
-from tessera.alerts.rules_file import Channel, Rule, Rules
 from tessera.core import limits
+from tessera.features.alerts import node_role, stored_alerts
+from tessera.features.alerts.detection import DetectorState, detect
+from tessera.features.alerts.rules_file import Channel, Rule, Rules
+from tessera.features.lite.models import Claimed
 from tessera.library import Tessera
-from tessera.lite.models import Claimed
 from tessera.testing import temporary_store
-from tests.lite.workspace_helpers import ROLE, Steps, next_of, put, set_up_workspace
+from tests.features.lite.workspace_helpers import ROLE, Steps, next_of, put, set_up_workspace
 from tests.system.sizes.queue_fixture import QUEUE_SETTINGS, QueueFixture, chunks, nonzero
 from tests.system.sizes.table import case
 

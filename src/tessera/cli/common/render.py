@@ -65,10 +65,9 @@ def view(result: object) -> Renderable:
         package, _, module = kind.__module__.partition(".")
         if package != "tessera":
             continue
-        feature, _, rest = module.partition(".")
-        for views in (
-            _VIEW_MODULES.get(module, rest) if feature == "cli" else _VIEW_MODULES[feature]
-        ).split():
+        area, _, rest = module.partition(".")
+        feature = module.split(".")[-2]
+        for views in (_VIEW_MODULES.get(module, rest) if area == "cli" else _VIEW_MODULES[feature]).split():
             import_module(f"tessera.cli.{views}")  # registers the module's views
             if kind in text_layout.VIEWS:
                 return text_layout.VIEWS[kind](result)

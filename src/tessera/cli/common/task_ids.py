@@ -16,8 +16,8 @@ from tessera.core.errors import NotFound, TesseraError
 from tessera.core.safe_text import shortened, visible
 
 if TYPE_CHECKING:
+    from tessera.features.triage.models import FoundTask
     from tessera.library import Tessera
-    from tessera.triage.models import FoundTask
 
 _CANDIDATES_MAX: Final = 10
 _GENERATED: Final = re.compile("t_[0-9a-f]{32}")

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 import tessera
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.store_urls import DEFAULT_STORE
+from tessera.features.upkeep.models import Advice, Diagnosis
 from tessera.swarm import blockers, config
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.git import state_directory
@@ -21,7 +22,6 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.lifecycle.tasks import queue_for
 from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.sandbox import TURN_OFF, Sandbox, SandboxUnavailable
-from tessera.upkeep.models import Advice, Diagnosis
 
 _BLOCKAGES_MAX: Final = 5
 

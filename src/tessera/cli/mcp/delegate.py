@@ -77,8 +77,8 @@ class Session(ExitStack):
 
     def store(self) -> Tessera:
         """Return the store as the tools use it: with a valid key that covers only the swarm's queues."""
+        from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
         from tessera.swarm import config
-        from tessera.user_tasks.names import LANDING_QUEUE_SUFFIX
 
         queues = config.read(self._directory / config.FILE).queues
         with suppress(Unauthorized):

@@ -119,7 +119,7 @@ class _Local:
         Polling is needed because this process is not notified when another process changes the store.
         """
         from tessera.app import POLL_SECONDS
-        from tessera.queue import waitable
+        from tessera.features.queue import waitable
 
         clock = asyncio.get_running_loop().time
         until = clock() + waitable.seconds(tool.ask(arguments)[0])

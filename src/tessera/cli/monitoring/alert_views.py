@@ -13,8 +13,8 @@ from tessera.core.durations import format_duration
 from tessera.core.limits import SECOND_US
 
 if TYPE_CHECKING:  # importing these at run time would slow down every other command
-    from tessera.alerts.rules_file import Rules
-    from tessera.alerts.trial_messages import Trial
+    from tessera.features.alerts.rules_file import Rules
+    from tessera.features.alerts.trial_messages import Trial
 
 
 class RuleShown(Struct, frozen=True):
@@ -90,7 +90,7 @@ def alert(response: models.Alert) -> Renderable:
 @view
 def rules(response: RulesShown) -> Renderable:
     """Show a table of rules and a table of channels."""
-    from tessera.alerts.rules_file import NEVER
+    from tessera.features.alerts.rules_file import NEVER
 
     rows = (
         (

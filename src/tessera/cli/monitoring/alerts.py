@@ -82,8 +82,8 @@ def rules(emit: Any, file: str) -> None:
     Example:
       tessera alerts rules --alerts alerts.toml
     """
-    from tessera.alerts.rules_file import read_rules
     from tessera.cli.monitoring.alert_views import shown
+    from tessera.features.alerts.rules_file import read_rules
 
     emit(shown(read_rules(file)))
 
@@ -101,10 +101,10 @@ def test(emit: Any, file: str, channels: tuple[str, ...]) -> None:
     Example:
       tessera alerts test desk --alerts alerts.toml
     """
-    from tessera.alerts.rules_file import read_rules
-    from tessera.alerts.trial_messages import trials
     from tessera.cli.monitoring.alert_views import Trials
     from tessera.core.runtime import real_runtime
+    from tessera.features.alerts.rules_file import read_rules
+    from tessera.features.alerts.trial_messages import trials
 
     rules = read_rules(file)
     if unknown := [name for name in channels if name not in rules.channels]:

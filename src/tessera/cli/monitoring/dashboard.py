@@ -33,6 +33,9 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.money import total_text
 from tessera.core.safe_text import shortened, visible
 from tessera.core.timestamps import instant_us, rfc3339
+from tessera.features.user_tasks.names import helper_queues, with_landings
+from tessera.features.user_tasks.problems import idle_since
+from tessera.features.user_tasks.stored import waiting_text
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
@@ -44,9 +47,6 @@ from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import processes as supervisor
 from tessera.swarm.supervisor import reported
-from tessera.user_tasks.names import helper_queues, with_landings
-from tessera.user_tasks.problems import idle_since
-from tessera.user_tasks.stored import waiting_text
 
 if TYPE_CHECKING:
     from tessera import models

@@ -12,8 +12,8 @@ import click
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
+    from tessera.features.user_tasks.reviews.verdicts import Decision
     from tessera.library import Tessera
-    from tessera.reviews.verdicts import Decision
 
 _LINE_COMMENT: Final = re.compile(r"(.+?):(-?[1-9][0-9]{0,8}):\s*(\S.*)", re.DOTALL)
 _TASK = click.argument("task_id", metavar="TASK", type=options.TASK_ID)
@@ -157,7 +157,7 @@ def _decide(
     comments: Sequence[re.Match[str]],
 ) -> None:
     from tessera.cli.review import lookup
-    from tessera.reviews.verdicts import Comment, Verdict
+    from tessera.features.user_tasks.reviews.verdicts import Comment, Verdict
 
     pending = lookup.of_task(store, task_id)
     pending.require_commit(commit)
@@ -182,6 +182,6 @@ def accept(store: Tessera, emit: Any, task_id: str, refuse: bool) -> None:
       tessera accept fix-parser
     """
     from tessera.cli.review import lookup
-    from tessera.user_tasks.acceptance import ACCEPT, REFUSE
+    from tessera.features.user_tasks.acceptance import ACCEPT, REFUSE
 
     emit(store.answer(lookup.acceptance_of(store, task_id).question_id, REFUSE if refuse else ACCEPT))

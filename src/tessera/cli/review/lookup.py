@@ -14,15 +14,15 @@ from msgspec import Struct
 
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.purposes import Subject
-from tessera.reviews import questions
-from tessera.reviews.verdicts import Review, Verdict, review_in
+from tessera.features.user_tasks import acceptance
+from tessera.features.user_tasks.reviews import questions
+from tessera.features.user_tasks.reviews.verdicts import Review, Verdict, review_in
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.user_tasks import acceptance
 
 if TYPE_CHECKING:
+    from tessera.features.queue.models import Question
     from tessera.library import Tessera
-    from tessera.queue.models import Question
 
 COMMIT_CHARS_MIN: Final = 7
 

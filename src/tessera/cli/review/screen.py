@@ -16,8 +16,15 @@ from tessera.cli.monitoring.top_screen import Window
 from tessera.cli.review import views
 from tessera.core.errors import TesseraError
 from tessera.core.safe_text import visible
-from tessera.reviews import display
-from tessera.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Decision, Verdict
+from tessera.features.user_tasks.reviews import display
+from tessera.features.user_tasks.reviews.verdicts import (
+    APPROVE,
+    REJECT,
+    REQUEST_CHANGES,
+    Comment,
+    Decision,
+    Verdict,
+)
 
 if TYPE_CHECKING:
     from tessera.cli.review.lookup import Pending

@@ -9,9 +9,9 @@ from typing import Any, Final, NamedTuple
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.review.lookup import Decided, Entries, Pending
-from tessera.reviews import display, highlighting, questions
-from tessera.reviews.diffs import Diff, File
-from tessera.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review
+from tessera.features.user_tasks.reviews import display, highlighting, questions
+from tessera.features.user_tasks.reviews.diffs import Diff, File
+from tessera.features.user_tasks.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review
 
 _STYLES: Final = {"added": "green", "removed": "red", "hunk": "cyan", "note": "dim", "context": ""}
 _ESCAPE_STYLE: Final = "bold reverse"

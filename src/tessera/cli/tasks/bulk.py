@@ -286,7 +286,7 @@ def _confirmed_matches(
     store: Tessera, searches: list[dict[str, Any]], action: str, *, dry_run: bool, yes: bool
 ) -> list[str]:
     """Preview the matching tasks, ask for confirmation in a terminal, and return their ids."""
-    from tessera.triage.full_pages import full_page
+    from tessera.features.triage.full_pages import full_page
 
     now = store.counts().as_of  # the user does not confirm tasks that change after this
     searches = [{"until": now, **search} for search in searches]

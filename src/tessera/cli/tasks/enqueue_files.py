@@ -87,7 +87,7 @@ class Sender:
 
         Print a warning if a task already exists with a different brief (input).
         """
-        from tessera.queue.models import EnqueuedBatchElsewise
+        from tessera.features.queue.models import EnqueuedBatchElsewise
 
         body = b'{"tasks":[%s]}' % b",".join([entry.body for entry in batch])
         try:

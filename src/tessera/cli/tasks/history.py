@@ -17,7 +17,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.safe_text import shortened, visible
-from tessera.user_tasks.related_tasks import REQUEUES_MAX
+from tessera.features.user_tasks.related_tasks import REQUEUES_MAX
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
     """Return why tasks must not be retried, by id, if their issues have newer tasks."""
-    from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX
+    from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
 
     found = {}
     with suppress(TesseraError):  # the command reports its own result
@@ -30,7 +30,7 @@ def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
 
 def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
     """Suggest `tessera redo` for the first of some dead tasks that is a coding agent's."""
-    from tessera.user_tasks.steering import is_coding_task
+    from tessera.features.user_tasks.steering import is_coding_task
 
     if task_id := next((each for each in dead if is_coding_task(store, each)), None):
         options.hint(f'To tell the agent what to do differently: tessera redo {task_id} "COMMENT"')
@@ -41,10 +41,10 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
 
     Return None if there is nothing to suggest, or the task cannot be read.
     """
+    from tessera.features.user_tasks.names import LANDING_KIND
+    from tessera.features.user_tasks.steering import is_coding_task
     from tessera.swarm.lifecycle.pull_request_state import link_of
     from tessera.swarm.lifecycle.resolution import State, resolve
-    from tessera.user_tasks.names import LANDING_KIND
-    from tessera.user_tasks.steering import is_coding_task
 
     try:
         task = store.task(task_id, follow=True)

@@ -16,10 +16,10 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES, STATES
 
 if TYPE_CHECKING:
-    from tessera.handover.models import TaskLine
+    from tessera.features.handover.models import TaskLine
+    from tessera.features.queue.models import Result, TaskView
     from tessera.library import Tessera
     from tessera.library.queue_results import TaskResult
-    from tessera.queue.models import Result, TaskView
 
 CONCURRENT_REQUESTS: Final = 8
 FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}  # by file extension

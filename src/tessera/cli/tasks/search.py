@@ -75,7 +75,7 @@ def find(
       tessera search --state failed --error timeout --since 2h
       tessera tasks find --state ready --min-priority 5 --sort oldest
     """
-    from tessera.triage.full_pages import full_page
+    from tessera.features.triage.full_pages import full_page
 
     if words:
         filters["text"] = " ".join(filter(None, (*words, filters["text"])))

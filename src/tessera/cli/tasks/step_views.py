@@ -17,13 +17,13 @@ from tessera.core.money import total_text
 from tessera.core.safe_text import shortened, visible
 from tessera.core.step_endings import interruption
 from tessera.core.terminal_text import reveal_controls
-from tessera.steps.models import Step, Steps
-from tessera.triage.models import WorkflowCost
-from tessera.waits.models import MessageSent
+from tessera.features.queue.waits.models import MessageSent
+from tessera.features.steps.models import Step, Steps
+from tessera.features.triage.models import WorkflowCost
 
 if TYPE_CHECKING:
+    from tessera.features.transcripts.models import StreamEvent
     from tessera.library import Tessera
-    from tessera.transcripts.models import StreamEvent
 
 VALUE_CHARS: Final = 60  # of an input or output in a table
 

@@ -112,8 +112,8 @@ def rerun(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> Non
       tessera rerun t_0198c2
       tessera rerun t_0198c2 --from-step summarize
     """
+    from tessera.features.queue.models import Enqueued
     from tessera.library.steps import step_key
-    from tessera.queue.models import Enqueued
 
     key = None if from_step is None else step_key(store, task_id, from_step)
     emit(Enqueued(store.rerun(task_id, key)))

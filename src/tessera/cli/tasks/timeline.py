@@ -19,13 +19,13 @@ from tessera.cli.tasks.history import Entry, HistoryReader, TaskHistory, entry_t
 from tessera.core.errors import Forbidden, NotFound, Unavailable
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES
-from tessera.transcripts import display
-from tessera.transcripts.models import TranscriptEntry
-from tessera.user_tasks import related_tasks
+from tessera.features.transcripts import display
+from tessera.features.transcripts.models import TranscriptEntry
+from tessera.features.user_tasks import related_tasks
 
 if TYPE_CHECKING:
+    from tessera.features.queue.models import TaskView
     from tessera.library import Tessera
-    from tessera.queue.models import TaskView
 
 _INDENT: Final = "    "
 # A landing gives up its lease whenever it waits, and is edited to wake it.

@@ -55,7 +55,9 @@ def _child_results(answer: models.ChildResults) -> Renderable:
 
 @view
 def _tasks(answer: models.Tasks) -> Renderable:
-    from tessera.triage.causes import error_summary  # deferred: `claim` and `submit` also load this module
+    from tessera.features.triage.causes import (
+        error_summary,  # deferred: `claim` and `submit` also load this module
+    )
 
     titles = answer.titles if isinstance(answer, TitledTasks) else {}
     rows = (

@@ -17,7 +17,6 @@ from typing import Final, TextIO
 
 import click
 
-from tessera.access import sign_in_links
 from tessera.app import LocalTransport
 from tessera.cli.common import options, text_layout
 from tessera.cli.review import lookup, views
@@ -27,10 +26,11 @@ from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.demo import agent, scratch
 from tessera.demo.queue_scene import QueueScene
+from tessera.features.access import sign_in_links
+from tessera.features.queue.models import Question
+from tessera.features.user_tasks.reviews import questions
+from tessera.features.user_tasks.reviews.verdicts import APPROVE, REJECT, Verdict
 from tessera.library import Tessera
-from tessera.queue.models import Question
-from tessera.reviews import questions
-from tessera.reviews.verdicts import APPROVE, REJECT, Verdict
 from tessera.swarm import blockers
 from tessera.swarm.config import DEFAULT_QUEUE
 from tessera.swarm.dependencies import task_status

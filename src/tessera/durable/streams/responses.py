@@ -16,7 +16,7 @@ from tessera import models
 from tessera.core import limits
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.durable.streams.reader import Poller
-from tessera.transcripts import server_sent
+from tessera.features.transcripts import server_sent
 from tessera.worker.outages import Outage
 
 EXIT_POLL_SECONDS: Final = 0.5

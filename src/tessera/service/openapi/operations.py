@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from tessera.files.models import OCTETS
+from tessera.features.data.files.models import OCTETS
 from tessera.service.event_stream import Followed
 from tessera.service.openapi.examples import Examples
 from tessera.service.openapi.responses import JSON, Responses

@@ -9,14 +9,14 @@ from types import UnionType
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
 from tessera.core.errors import REGISTRY, RangeNotSatisfiable, TesseraError, Unauthorized, VersionConflict
-from tessera.files.models import OCTETS, Content, GetObject
-from tessera.queue.models import Claim, ListEvents
+from tessera.features.data.files.models import OCTETS, Content, GetObject
+from tessera.features.queue.models import Claim, ListEvents
+from tessera.features.transcripts.models import ReadStream
 from tessera.service.openapi.errors import ErrorClass, http_errors
 from tessera.service.openapi.examples import Examples
 from tessera.service.openapi.schemas import PROBLEM, Schema, Schemas, pointer, prose
 from tessera.service.responses import REPLAYED_RESULTS
 from tessera.surface import Row
-from tessera.transcripts.models import ReadStream
 
 JSON: Final = "application/json"
 PROBLEM_JSON: Final = "application/problem+json"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.core.limits import SAMPLES_MAX, SECOND_US
-from tessera.triage.queue_stats import RecentThroughput
+from tessera.features.triage.queue_stats import RecentThroughput
 
 MINUTE_US = 60 * SECOND_US
 

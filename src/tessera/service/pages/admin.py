@@ -8,19 +8,19 @@ from __future__ import annotations
 import re
 
 from tessera import models
-from tessera.access.models import KeyRef
 from tessera.core import old_markers
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidState
 from tessera.core.limits import KEYS_SHOWN_MAX
 from tessera.core.models import ListNames
-from tessera.queue.models import Cancel, QueueRef
+from tessera.features.access.models import KeyRef
+from tessera.features.queue.models import Cancel, QueueRef
+from tessera.features.user_tasks.steering import is_coding_task
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.page_store import with_store
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
-from tessera.user_tasks.steering import is_coding_task
 
 
 class Admin(Handlers):

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tessera.access import grants
-from tessera.alerts.models import AlertRef, Alerts, ListAlerts
 from tessera.core.errors import NotFound
 from tessera.core.models import convert
+from tessera.features.access import grants
+from tessera.features.alerts.models import AlertRef, Alerts, ListAlerts
 from tessera.service.pages.attention import AttentionCache
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
 
 if TYPE_CHECKING:
-    from tessera.alerts.notifier import Notifier
+    from tessera.features.alerts.notifier import Notifier
 
 
 class AlertPages:

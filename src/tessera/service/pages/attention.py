@@ -13,21 +13,21 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera import models
-from tessera.access import grants
-from tessera.access.guard import Guarded
 from tessera.core.decoding_errors import nearest
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import ATTENTION_CACHE_SECONDS, PARKED_SHOWN_MAX, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339
-from tessera.limits.stalled import STALLED_SECONDS
-from tessera.queue import dashboard_queries
+from tessera.features.access import grants
+from tessera.features.access.guard import Guarded
+from tessera.features.queue import dashboard_queries
+from tessera.features.queue.limits.stalled import STALLED_SECONDS
+from tessera.features.triage.queue_stats import resolved_dead
+from tessera.features.triage.root_causes import root_causes
+from tessera.features.user_tasks.names import with_landings
 from tessera.service.pages.page_request import PageActions, PageRequest, render
 from tessera.service.responses import Response
-from tessera.triage.queue_stats import resolved_dead
-from tessera.triage.root_causes import root_causes
-from tessera.user_tasks.names import with_landings
 
 CALLERS_MAX: Final = 1_000  # maximum number of cached summaries
 PARKED = Guarded(dashboard_queries.parked, None)

@@ -9,10 +9,11 @@ from typing import Any
 from msgspec import Struct
 
 from tessera import models
-from tessera.access.guard import Guarded
 from tessera.core.limits import BOARD_SECONDS, CHARTS_MAX, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.timestamps import rfc3339
+from tessera.features.access.guard import Guarded
+from tessera.features.triage.queue_stats import recent_throughput
 from tessera.service.key_cache import ANONYMOUS
 from tessera.service.pages.activity import Activity
 from tessera.service.pages.attention import QUEUES, SETTLED_DEAD, shown_counts, totals_by_state
@@ -26,7 +27,6 @@ from tessera.service.pages.page_request import (
 )
 from tessera.service.responses import Response
 from tessera.surface import SURFACE
-from tessera.triage.queue_stats import recent_throughput
 
 _DONE = Guarded(recent_throughput, None)
 

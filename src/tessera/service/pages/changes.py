@@ -18,8 +18,8 @@ from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError
 from tessera.core.limits import CHANGES_TRACKED_MAX, TASKS_PER_CHANGE_MAX
+from tessera.features.triage.bulk_requeue import BulkRequeue
 from tessera.service.pages.page_request import PageActions, PageRequest
-from tessera.triage.bulk_requeue import BulkRequeue
 
 log = logging.getLogger("tessera.service")
 UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, so they cannot start meanwhile

@@ -13,9 +13,9 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tessera.features.statistics.models import Series, Statistics
 from tessera.service.pages.periods import DAY, HOUR, MINUTE, Period, seconds_of, stamp
 from tessera.service.pages.templates_rendering import figure, plural
-from tessera.statistics.models import Series, Statistics
 
 LINES_MAX: Final = 4  # more lines cannot be told apart
 

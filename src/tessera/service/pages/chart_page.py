@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.features.statistics.models import Statistics
 from tessera.service.pages.chart_data import Chart, Link, Split, bucket_name, buckets, chart
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
@@ -15,7 +16,6 @@ from tessera.service.pages.palette import Palette
 from tessera.service.pages.periods import Period, read_statistics, requested, stamp
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
-from tessera.statistics.models import Statistics
 
 _VIEW: Final = ("by", "order", "queue", "worker", "model")
 

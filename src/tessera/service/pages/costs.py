@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from tessera import models
-from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import JOBS_SCANNED_MAX, SECOND_US
+from tessera.features.access.guard import Guarded
+from tessera.features.triage.costs import costliest_runs
 from tessera.service.pages.chart_data import Link, Split, buckets, chart
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
@@ -22,7 +23,6 @@ from tessera.service.pages.periods import (
 )
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
-from tessera.triage.costs import costliest_runs
 
 _RUNS: Final = Guarded(costliest_runs, None)
 _GROUPS_MAX: Final = 30

@@ -13,7 +13,7 @@ from msgspec import Raw
 from msgspec.json import encode
 
 from tessera.core.errors import InvalidRequest
-from tessera.queue.input_schema import validate_input
+from tessera.features.queue.input_schema import validate_input
 from tessera.service.pages.schema_form import TEXTS, Field
 
 Form = Mapping[str, list[str]]

@@ -16,14 +16,14 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
-from tessera.access import grants
-from tessera.access.grants import Caller
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.triage.recent_changes import Snapshot, snapshot
 from tessera.service.pages.page_request import SECURITY_HEADERS, PageActions, PageRequest, check_query
 from tessera.service.responses import NO_STORE, Response
 from tessera.service.waiting import until_disconnect
-from tessera.triage.recent_changes import Snapshot, snapshot
 
 WAIT_SECONDS: Final = 15  # a page also refreshes after this long, to update texts such as "5 min ago"
 WAITS_PER_BROWSER_MAX: Final = 3  # a browser opens at most six connections to a host

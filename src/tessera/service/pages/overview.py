@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
+from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX, helper_queues
 from tessera.service.pages import swarm
 from tessera.service.pages.attention import ROOT_CAUSES, totals_by_state
 from tessera.service.pages.chart_page import overview_charts
@@ -12,7 +13,6 @@ from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
 from tessera.service.pages.periods import DAY, read_statistics, requested, stamp
 from tessera.service.responses import Response
-from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX, helper_queues
 
 CAUSES_SHOWN_MAX: Final = 20
 

@@ -10,13 +10,13 @@ from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import parse_qsl
 
-from tessera.access.grants import Caller
-from tessera.access.guard import Guarded
-from tessera.access.key_lookup import digest
-from tessera.access.rows import KeyRow
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, UnsupportedMedia
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
+from tessera.features.access.grants import Caller
+from tessera.features.access.guard import Guarded
+from tessera.features.access.key_lookup import digest
+from tessera.features.access.rows import KeyRow
 from tessera.service.exchange import Pairs
 from tessera.service.key_cache import KeyCache
 from tessera.service.pages.sessions import Session, Sessions, split_prefix, tokens_equal

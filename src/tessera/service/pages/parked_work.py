@@ -14,11 +14,11 @@ from msgspec import Raw
 from msgspec.json import decode, encode
 
 from tessera import models
-from tessera.access.guard import Guarded
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import PARKED_SHOWN_MAX
-from tessera.queue import dashboard_queries, input_schema
-from tessera.queue.models import Resume, TaskRef
+from tessera.features.access.guard import Guarded
+from tessera.features.queue import dashboard_queries, input_schema
+from tessera.features.queue.models import Resume, TaskRef
 from tessera.service.pages import form_answers, question_list, reviews, schema_form
 from tessera.service.pages.attention import PARKED
 from tessera.service.pages.handlers import Handlers

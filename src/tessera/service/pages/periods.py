@@ -8,15 +8,15 @@ from typing import Final
 from msgspec import Struct
 
 from tessera import models
-from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, SECOND_US, STATISTICS_KEPT_SECONDS
 from tessera.core.timestamps import rfc3339
+from tessera.features.access.guard import Guarded
+from tessera.features.statistics import report
+from tessera.features.statistics.models import AskStatistics, Statistics
+from tessera.features.triage.filters import parse_time
 from tessera.service.pages.page_request import PageActions, PageRequest
 from tessera.service.pages.time_ranges import SPANS
-from tessera.statistics import report
-from tessera.statistics.models import AskStatistics, Statistics
-from tessera.triage.filters import parse_time
 
 MINUTE: Final = 60
 HOUR: Final = 3_600

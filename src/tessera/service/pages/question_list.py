@@ -7,8 +7,8 @@ from msgspec.json import decode, encode
 
 from tessera import models
 from tessera.core.timestamps import rfc3339
-from tessera.queue import input_schema
-from tessera.queue.dashboard_queries import ParkedTasks
+from tessera.features.queue import input_schema
+from tessera.features.queue.dashboard_queries import ParkedTasks
 from tessera.service.pages import reviews, schema_form
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.wording import yes_or_no

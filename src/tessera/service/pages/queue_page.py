@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from tessera import models
-from tessera.access.guard import Guarded
 from tessera.core.models import Nothing
-from tessera.handover.notes import notes_on_queue
+from tessera.features.access.guard import Guarded
+from tessera.features.handover.notes import notes_on_queue
 from tessera.service.pages.attention import QUEUES, ROOT_CAUSES
 from tessera.service.pages.chart_page import charts
 from tessera.service.pages.handlers import Handlers

@@ -16,8 +16,16 @@ import msgspec
 from tessera import models
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.reviews import questions
-from tessera.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review, Verdict, review_in
+from tessera.features.user_tasks.reviews import questions
+from tessera.features.user_tasks.reviews.verdicts import (
+    APPROVE,
+    REJECT,
+    REQUEST_CHANGES,
+    Comment,
+    Review,
+    Verdict,
+    review_in,
+)
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of

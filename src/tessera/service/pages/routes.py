@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from tessera.access import grants
 from tessera.core.errors import (
     MethodNotAllowed,
     NotFound,
@@ -20,6 +19,8 @@ from tessera.core.errors import (
 )
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
+from tessera.features.access import grants
+from tessera.features.user_tasks.acceptance import ACCEPT, REFUSE
 from tessera.service.exchange import Pairs
 from tessera.service.key_cache import KeyCache
 from tessera.service.pages import base_path
@@ -57,10 +58,9 @@ from tessera.service.request_parsing import BodyReader, check_no_key_in_query, q
 from tessera.service.responses import NOSNIFF, Response, no_content
 from tessera.service.routes import matched
 from tessera.storage.port import AsyncEngine
-from tessera.user_tasks.acceptance import ACCEPT, REFUSE
 
 if TYPE_CHECKING:
-    from tessera.alerts.notifier import Notifier
+    from tessera.features.alerts.notifier import Notifier
 
 Handler = Callable[[PageRequest], Awaitable[Response]]
 _AREAS: Final = ("/admin", "/board", "/docs", "/work")

@@ -9,7 +9,7 @@ from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SCHEDULES_SHOWN_MAX
-from tessera.schedules.slots import described
+from tessera.features.schedules.slots import described
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of

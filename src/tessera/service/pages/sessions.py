@@ -17,10 +17,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.access.grants import Caller
-from tessera.access.key_lookup import digest
 from tessera.core.limits import SECOND_US, SESSION_SECONDS, SESSIONS_MAX, SESSIONS_PER_KEY_MAX
 from tessera.core.runtime import Runtime
+from tessera.features.access.grants import Caller
+from tessera.features.access.key_lookup import digest
 
 _PREFIX: Final = re.compile(r"/~[0-9a-f]{20}(?=/)")
 _FORM: Final = b"sign-in form"

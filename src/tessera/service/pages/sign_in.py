@@ -6,12 +6,12 @@ import os
 from functools import partial
 from http import HTTPStatus
 
-from tessera.access import sign_in_links
-from tessera.access.grants import Caller
-from tessera.access.key_lookup import digest
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import SESSION_SECONDS
 from tessera.core.store_urls import DEFAULT_STORE, default_store_path
+from tessera.features.access import sign_in_links
+from tessera.features.access.grants import Caller
+from tessera.features.access.key_lookup import digest
 from tessera.service.exchange import Pairs
 from tessera.service.pages import local_peers
 from tessera.service.pages.page_request import PageActions, PageRequest, redirect, render

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.statistics.models import Series
+from tessera.features.statistics.models import Series
 
 _FACTOR: Final = 2
 _ATTEMPTS_MIN: Final = 5  # fewer attempts say more about the tasks than about the worker

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final, TypeVar
 
 from tessera.core.errors import InvalidRequest
-from tessera.statistics.models import Series
+from tessera.features.statistics.models import Series
 
 Item = TypeVar("Item")
 ROWS_MAX: Final = 100  # the number of workers or queues whose statistics a page reads

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tessera.statistics.models import Series
+from tessera.features.statistics.models import Series
 
 _HEIGHT: Final = 20
 

@@ -7,15 +7,15 @@ from typing import Final
 import msgspec
 
 from tessera import models
-from tessera.access.guard import Guarded
 from tessera.core.errors import NotFound
 from tessera.core.step_endings import interruption
+from tessera.features.access.guard import Guarded
+from tessera.features.workflows.details import AskHistory, History, history
 from tessera.service.pages import timeline
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, query_number
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
-from tessera.workflows.details import AskHistory, History, history
 
 HISTORY: Final = Guarded(history, None)
 LISTED_MAX: Final = 100

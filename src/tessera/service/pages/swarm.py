@@ -13,22 +13,22 @@ from typing import Final
 import msgspec
 
 from tessera import models
-from tessera.access import grants
-from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest, InvalidState
+from tessera.features.access import grants
+from tessera.features.access.guard import Guarded
+from tessera.features.queue.models import Cancel, QueueRef, TaskRef, TaskSpec
+from tessera.features.user_tasks import cards, details, problems, steering
+from tessera.features.user_tasks.cards import AskBoard, Board
+from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
+from tessera.features.user_tasks.stages import Stage
+from tessera.features.user_tasks.work import work_in
 from tessera.library import Tessera
-from tessera.queue.models import Cancel, QueueRef, TaskRef, TaskSpec
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.page_store import with_store
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.transcripts import RECENT, by_attempt
 from tessera.service.responses import Response
-from tessera.user_tasks import cards, details, problems, steering
-from tessera.user_tasks.cards import AskBoard, Board
-from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX
-from tessera.user_tasks.stages import Stage
-from tessera.user_tasks.work import work_in
 
 COLUMN_CARDS_MAX: Final = 10
 PAGE_CARDS_MAX: Final = 100  # on the page of one stage

@@ -8,12 +8,18 @@ from typing import Any
 from msgspec.json import decode
 
 from tessera import models
-from tessera.access.guard import Guarded
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
 from tessera.core.names import DEFAULT_MAILBOX, LITE, STOP_MAILBOX
-from tessera.queue import dashboard_queries
-from tessera.queue.models import TaskRef
+from tessera.features.access.guard import Guarded
+from tessera.features.queue import dashboard_queries
+from tessera.features.queue.models import TaskRef
+from tessera.features.triage.task_details import About, about
+from tessera.features.user_tasks.names import LANDING_KIND
+from tessera.features.user_tasks.recent import Recent
+from tessera.features.workflows.details import AskDetails, AskHistory, History
+from tessera.features.workflows.folding import group
+from tessera.features.workflows.members import Workflow, counts
 from tessera.service.pages import reviews, timeline
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, query_number
@@ -22,12 +28,6 @@ from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.transcripts import RECENT, by_attempt
 from tessera.service.pages.workflow import DETAILS, WORKFLOW, head_of
 from tessera.service.responses import Response
-from tessera.triage.task_details import About, about
-from tessera.user_tasks.names import LANDING_KIND
-from tessera.user_tasks.recent import Recent
-from tessera.workflows.details import AskDetails, AskHistory, History
-from tessera.workflows.folding import group
-from tessera.workflows.members import Workflow, counts
 
 _STORY = Guarded(dashboard_queries.story, None)
 _ABOUT = Guarded(about, None)

@@ -10,8 +10,6 @@ from urllib.parse import parse_qsl
 from msgspec.structs import replace
 
 from tessera import models
-from tessera.access import grants
-from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.exact_json import document
 from tessera.core.limits import TASKS_SHOWN_MAX
@@ -20,6 +18,14 @@ from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import STATES
 from tessera.core.time_parsing import seconds
 from tessera.core.timestamps import rfc3339
+from tessera.features.access import grants
+from tessera.features.access.guard import Guarded
+from tessera.features.triage.filters import parse_time
+from tessera.features.triage.full_pages import extended, is_short
+from tessera.features.triage.list_details import list_details, word_pattern
+from tessera.features.triage.root_causes import GROUPS_MAX
+from tessera.features.triage.search import find_top_level
+from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.service.pages.attention import totals_by_state
 from tessera.service.pages.changes import UNFINISHED, Progress
 from tessera.service.pages.handlers import Handlers
@@ -27,12 +33,6 @@ from tessera.service.pages.page_request import PageRequest, check_query, redirec
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.time_ranges import SPANS, since
 from tessera.service.responses import Response
-from tessera.triage.filters import parse_time
-from tessera.triage.full_pages import extended, is_short
-from tessera.triage.list_details import list_details, word_pattern
-from tessera.triage.root_causes import GROUPS_MAX
-from tessera.triage.search import find_top_level
-from tessera.user_tasks.names import LANDING_QUEUE_SUFFIX, original_id
 
 _DETAILS = Guarded(list_details, None)
 _TOP_LEVEL = Guarded(find_top_level, None)

@@ -19,12 +19,12 @@ from tessera.core.money import total_text
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.timestamps import instant_us, rfc3339
-from tessera.reviews import display, highlighting
+from tessera.features.triage.causes import error_summary
+from tessera.features.user_tasks.reviews import display, highlighting
+from tessera.features.user_tasks.work import work_in
 from tessera.service.pages.sparklines import sparkline
 from tessera.service.pages.time_axis import span
 from tessera.service.pages.wording import readable_error, readable_title, state_name, yes_or_no
-from tessera.triage.causes import error_summary
-from tessera.user_tasks.work import work_in
 
 HERE: Final = Path(__file__).parent
 _CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")

@@ -12,14 +12,14 @@ from msgspec import Struct
 
 from tessera.core.limits import SECOND_US
 from tessera.core.step_endings import interruption
+from tessera.features.triage.causes import error_summary
+from tessera.features.workflows.details import Details, History
+from tessera.features.workflows.folding import Node
+from tessera.features.workflows.members import FINISHED, Member
+from tessera.features.workflows.phases import Phase
+from tessera.features.workflows.rows import LeaseCostRow, StepOutline
 from tessera.service.pages.templates_rendering import path_of, plural
 from tessera.service.pages.time_axis import TimeAxis, span
-from tessera.triage.causes import error_summary
-from tessera.workflows.details import Details, History
-from tessera.workflows.folding import Node
-from tessera.workflows.members import FINISHED, Member
-from tessera.workflows.phases import Phase
-from tessera.workflows.rows import LeaseCostRow, StepOutline
 
 PHASES_MAX: Final = 30  # if a task has more, each kind of phase gets one row
 STEP_ROWS_MAX: Final = 12  # for each attempt

@@ -6,13 +6,13 @@ from collections.abc import Iterable
 from itertools import groupby
 
 from tessera import models
-from tessera.access.guard import Guarded
 from tessera.core.limits import PAGE_MAX
+from tessera.features.access.guard import Guarded
+from tessera.features.transcripts.display import Block, Layout, is_shown
+from tessera.features.user_tasks import recent
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
 from tessera.service.responses import Response
-from tessera.transcripts.display import Block, Layout, is_shown
-from tessera.user_tasks import recent
 
 RECENT = Guarded(recent.recent, None)
 

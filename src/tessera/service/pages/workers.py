@@ -8,13 +8,13 @@ from msgspec import Struct
 
 from tessera import models
 from tessera.core.timestamps import rfc3339
+from tessera.features.statistics.models import Series
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
 from tessera.service.pages.periods import HOUR, Period, read_table, requested
 from tessera.service.pages.slow_workers import SlowWorker, high_failure_rate, slow_workers
 from tessera.service.pages.sorting import ROWS_MAX, Sorting
 from tessera.service.responses import Response
-from tessera.statistics.models import Series
 
 QUEUES_COMPARED_MAX: Final = 20
 WORKERS_COMPARED_MAX: Final = 1_000  # per queue

@@ -9,20 +9,20 @@ from functools import partial
 from typing import Any, Final
 
 from tessera import models
-from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import SECOND_US, TASKS_PER_CHANGE_MAX
-from tessera.queue.models import TaskRef
+from tessera.features.access.guard import Guarded
+from tessera.features.queue.models import TaskRef
+from tessera.features.triage.causes import error_summary
+from tessera.features.workflows.details import AskDetails, Details, details
+from tessera.features.workflows.folding import Node, fold
+from tessera.features.workflows.members import URGENCY, Member, Workflow, by_urgency, counts, workflow
 from tessera.service.pages import timeline
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, query_number, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.workflow_graph import draw
 from tessera.service.responses import Response
-from tessera.triage.causes import error_summary
-from tessera.workflows.details import AskDetails, Details, details
-from tessera.workflows.folding import Node, fold
-from tessera.workflows.members import URGENCY, Member, Workflow, by_urgency, counts, workflow
 
 WORKFLOW: Final = Guarded(workflow, None)
 DETAILS: Final = Guarded(details, None)

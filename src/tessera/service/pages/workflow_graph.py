@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.workflows.folding import Node, levels
+from tessera.features.workflows.folding import Node, levels
 
 WIDTH: Final = 244
 COLUMNS_MAX: Final = 4  # that fit on a page

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from tessera.features.queue.models import TaskView
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
 from tessera.swarm.attestation import contributors, statement
 from tessera.swarm.attestation.statement import Approval, Method, Predicate, Receipt, Run, Statement, Task
 from tessera.swarm.git.command import Git

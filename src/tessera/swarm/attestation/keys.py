@@ -13,7 +13,7 @@ from typing import Final
 from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
 from tessera.core.file_lock import locked
-from tessera.retention.signed_roots import new_secret
+from tessera.features.retention.signed_roots import new_secret
 from tessera.swarm.attestation import dsse
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.command import Git

@@ -14,9 +14,9 @@ from typing import Final
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.features.queue.models import Question, QueueCounts
 from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
-from tessera.queue.models import Question, QueueCounts
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.listing import read_title, tasks_in

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.features.queue.models import TaskView
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
 from tessera.swarm.git import provenance
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import Git

@@ -10,6 +10,11 @@ from typing import Final
 from msgspec import UNSET
 
 from tessera.core import lenient
+from tessera.features.triage.models import FoundTask
+from tessera.features.user_tasks import stored
+from tessera.features.user_tasks.chains import Chain, Snapshot
+from tessera.features.user_tasks.chains import Status as Status
+from tessera.features.user_tasks.names import LEFT_PLAN
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
@@ -17,11 +22,6 @@ from tessera.swarm.lifecycle import pull_request_state as pull_requests
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import find_all, tasks_in
 from tessera.swarm.lifecycle.work import stored_output
-from tessera.triage.models import FoundTask
-from tessera.user_tasks import stored
-from tessera.user_tasks.chains import Chain, Snapshot
-from tessera.user_tasks.chains import Status as Status
-from tessera.user_tasks.names import LEFT_PLAN
 
 UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
 

@@ -14,13 +14,13 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
+from tessera.features.user_tasks.stored import BRANCH_PREFIX
 from tessera.swarm import config
 from tessera.swarm.forges import documents, github_rules, token_types
 from tessera.swarm.forges.client import GITHUB_VERSION, Client, Missing, Rejected
 from tessera.swarm.forges.gitea_access import Access
 from tessera.swarm.forges.model import Forge
 from tessera.swarm.forges.token_types import TokenType
-from tessera.user_tasks.stored import BRANCH_PREFIX
 
 PROBE_BRANCH: Final = f"{BRANCH_PREFIX}access-check"  # never created
 

@@ -17,8 +17,8 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.safe_text import shortened
 from tessera.core.timestamps import instant_us
+from tessera.features.queue.models import TaskView
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.dependencies.task_status import UNFINISHED, UserTask
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable, Issue

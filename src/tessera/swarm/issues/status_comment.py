@@ -12,6 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from tessera.features.user_tasks import acceptance, problems
+from tessera.features.user_tasks.stored import waiting_text
 from tessera.library import Tessera
 from tessera.swarm.dependencies.task_status import Status, UserTask
 from tessera.swarm.forges.model import Comment, Forge, ForgeNotFound
@@ -21,8 +23,6 @@ from tessera.swarm.lifecycle.origin import origin_in
 from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.pull_requests import texts
-from tessera.user_tasks import acceptance, problems
-from tessera.user_tasks.stored import waiting_text
 
 RESTART: Final = "To start over, remove the label, wait for this comment to change, and add the label again."
 EDIT_IGNORED: Final = f"\n\nThe issue was edited, but its task keeps the earlier text. {RESTART}"

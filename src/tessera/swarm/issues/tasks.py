@@ -11,6 +11,7 @@ import msgspec
 from tessera.core import old_markers
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.purposes import NoteKind
+from tessera.features.user_tasks.names import WITHDRAWN
 from tessera.library import Tessera
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.task_status import UNFINISHED, UserTask
@@ -20,7 +21,6 @@ from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import ORIGIN, Origin, generation_of, withdrawn_at
 from tessera.swarm.lifecycle.resolution import State
-from tessera.user_tasks.names import WITHDRAWN
 
 
 class IssueTasks:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.core.safe_text import shortened
-from tessera.queue.titles import TITLE_CHARS
+from tessera.features.queue.titles import TITLE_CHARS
 from tessera.swarm.forges.model import Comment, Forge, Issue
 from tessera.swarm.forges.quotations import without_untrusted
 from tessera.swarm.lifecycle.work import fitted

@@ -15,16 +15,16 @@ from typing import Any, Final
 
 import msgspec
 
+from tessera.features.queue.models import Question
+from tessera.features.triage.models import FoundTask
+from tessera.features.user_tasks import steering
 from tessera.library import Tessera
-from tessera.queue.models import Question
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Kind
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.addressing import PREFIX, RETRY, has_prefix, without_prefix, word_in
-from tessera.triage.models import FoundTask
-from tessera.user_tasks import steering
 
 QUESTION_CHARS_MAX: Final = 4_000
 _APPROVAL: Final = "This task needs an approval that can only be given in Tessera: `tessera status` shows it."

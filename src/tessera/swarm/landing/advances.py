@@ -12,8 +12,8 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import StaleLease
+from tessera.features.user_tasks.stored import Advance as Advance
 from tessera.swarm.lifecycle import checkpoint
-from tessera.user_tasks.stored import Advance as Advance
 from tessera.worker import Context
 
 _KEY: Final = "advance"

@@ -10,6 +10,7 @@ from typing import Final
 
 from tessera.core.file_lock import locked
 from tessera.core.safe_text import shortened
+from tessera.features.triage.causes import cause_of
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import submodules
 from tessera.swarm.git.command import GitError
@@ -20,7 +21,6 @@ from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
-from tessera.triage.causes import cause_of
 from tessera.worker import Failed
 from tessera.worker.program import CANNOT_RUN
 

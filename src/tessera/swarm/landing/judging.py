@@ -10,7 +10,7 @@ from typing import Final
 
 from tessera.core.errors import NotFound
 from tessera.core.safe_text import shortened
-from tessera.queue.models import TaskView
+from tessera.features.queue.models import TaskView
 from tessera.swarm.gates import verdicts
 from tessera.swarm.gates.experiments import Experiments
 from tessera.swarm.gates.findings import Rule, fingerprint, places

@@ -12,7 +12,10 @@ import msgspec
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.money import total_text
-from tessera.queue.models import Lease, TaskView
+from tessera.features.queue.models import Lease, TaskView
+from tessera.features.triage.causes import error_summary
+from tessera.features.user_tasks.calls import CALL_KIND
+from tessera.features.user_tasks.names import RETURNED, derived_id
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
@@ -37,9 +40,6 @@ from tessera.swarm.permissions.rules import ANSWER_SCHEMA
 from tessera.swarm.runners.commit_message import summary_of
 from tessera.swarm.runners.earlier_work import starting_point
 from tessera.swarm.transcript import recording
-from tessera.triage.causes import error_summary
-from tessera.user_tasks.calls import CALL_KIND
-from tessera.user_tasks.names import RETURNED, derived_id
 from tessera.worker import Context, Failed, Park, Release
 
 SENT_BACK_MAX: Final = 5  # after this many times the landing fails; requeueing it allows one more

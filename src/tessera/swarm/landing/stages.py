@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from tessera.core.purposes import Subject
 from tessera.core.safe_text import shortened, visible
-from tessera.queue.models import Question
+from tessera.features.queue.models import Question
 from tessera.swarm import config
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.dependencies import dropped

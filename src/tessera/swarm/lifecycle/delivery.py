@@ -8,13 +8,13 @@ from __future__ import annotations
 from typing import Any, Final
 
 from tessera.core.safe_text import shortened
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks import acceptance
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
 from tessera.swarm.lifecycle import resolution, tasks
 from tessera.swarm.lifecycle.outcomes import Accepted, NeedsApproval, Refused
 from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.lifecycle.work import split_brief
-from tessera.user_tasks import acceptance
 from tessera.worker import Context
 
 MESSAGE_CHARS_MAX: Final = 1_200

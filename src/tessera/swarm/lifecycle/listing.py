@@ -11,11 +11,11 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.names import CALL_KIND
 from tessera.core.paging import all_pages
 from tessera.core.safe_text import shortened
+from tessera.features.queue.models import Lease, TaskView
+from tessera.features.triage.models import FoundTask
 from tessera.library import Tessera
-from tessera.queue.models import Lease, TaskView
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import title_of
-from tessera.triage.models import FoundTask
 
 TITLE_CHARS: Final = 100
 ID_CHARS: Final = 10

@@ -16,11 +16,11 @@ from msgspec import Struct
 from tessera.core import lenient
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
+from tessera.features.queue.removed_tasks import was_removed
+from tessera.features.user_tasks.names import original_id
+from tessera.features.user_tasks.related_tasks import steps_of
 from tessera.library import Tessera
-from tessera.queue.removed_tasks import was_removed
 from tessera.swarm.forges.model import Issue
-from tessera.user_tasks.names import original_id
-from tessera.user_tasks.related_tasks import steps_of
 
 ORIGIN: Final = "forge_issue"  # the key of `Origin` in a brief
 _ISSUE_TASK: Final = re.compile(r"(.+-issue-\d+)(?:\.(\d+))?")

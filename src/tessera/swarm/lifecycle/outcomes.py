@@ -7,13 +7,13 @@ from typing import Any
 from msgspec import Struct
 
 from tessera.core.purposes import Purpose, Subject
+from tessera.features.user_tasks.stored import Accepted as Accepted
+from tessera.features.user_tasks.stored import Checked as Checked
+from tessera.features.user_tasks.stored import Landed as Landed
+from tessera.features.user_tasks.stored import Record
+from tessera.features.user_tasks.stored import Refused as Refused
+from tessera.features.user_tasks.stored import SentBack as SentBack
 from tessera.swarm.lifecycle.work import Cause
-from tessera.user_tasks.stored import Accepted as Accepted
-from tessera.user_tasks.stored import Checked as Checked
-from tessera.user_tasks.stored import Landed as Landed
-from tessera.user_tasks.stored import Record
-from tessera.user_tasks.stored import Refused as Refused
-from tessera.user_tasks.stored import SentBack as SentBack
 
 
 class NeedsChanges(Struct, frozen=True):

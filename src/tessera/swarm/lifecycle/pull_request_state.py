@@ -14,13 +14,13 @@ from msgspec import Struct
 
 from tessera.core import lenient
 from tessera.core.errors import NotFound
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.stored import Awaited as Awaited
+from tessera.features.user_tasks.stored import Publication, Record, waiting_text
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
 from tessera.swarm.lifecycle import checkpoint, resolution, tasks
 from tessera.swarm.lifecycle.listing import tasks_in
 from tessera.swarm.lifecycle.work import split_brief
-from tessera.user_tasks.stored import Awaited as Awaited
-from tessera.user_tasks.stored import Publication, Record, waiting_text
 from tessera.worker import Context
 
 KEY: Final = "pull_request"  # in the checkpoint, which other stages share

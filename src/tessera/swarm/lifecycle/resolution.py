@@ -1,6 +1,6 @@
 """Find out whether a task that another task depends on is unfinished, failed or merged.
 
-This reduces the status from `tessera.user_tasks.chains` to what a dependent task needs to know.
+This reduces the status from `tessera.features.user_tasks.chains` to what a dependent task needs to know.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
+from tessera.features.queue.models import Lease, Outcome, TaskView
+from tessera.features.user_tasks import stored
+from tessera.features.user_tasks.calls import CALL_KIND
+from tessera.features.user_tasks.chains import Status
 from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
-from tessera.queue.models import Lease, Outcome, TaskView
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import stored_output
-from tessera.user_tasks import stored
-from tessera.user_tasks.calls import CALL_KIND
-from tessera.user_tasks.chains import Status
 
 UNLANDED: Final = "unlanded"  # in a join's output: the ids of the dependencies whose work had not landed
 

@@ -15,13 +15,13 @@ from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us, rfc3339
+from tessera.features.user_tasks.calls import CALL_KIND
+from tessera.features.user_tasks.stored import Accepted
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import other_clones, resolution, tasks, unlanded
 from tessera.swarm.lifecycle.resolution import State
-from tessera.user_tasks.calls import CALL_KIND
-from tessera.user_tasks.stored import Accepted
 
 ACTIVE_US: Final = 3_600 * SECOND_US  # how long a clone counts as a part of the swarm after its last task
 _PRIVATE: Final = "private-work"

@@ -15,16 +15,16 @@ import msgspec
 
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.core.limits import PRIORITY_MAX, TITLE_CHARS_MAX
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks import chains, names
+from tessera.features.user_tasks.calls import call_in
+from tessera.features.user_tasks.chains import Chain, Status
+from tessera.features.user_tasks.names import derived_id
+from tessera.features.user_tasks.related_tasks import Lookups
+from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
-from tessera.reviews.verdicts import review_in
 from tessera.swarm.lifecycle import outcomes
 from tessera.swarm.lifecycle.work import RETURNED, Cause, Returned, split_brief, stored_output
-from tessera.user_tasks import chains, names
-from tessera.user_tasks.calls import call_in
-from tessera.user_tasks.chains import Chain, Status
-from tessera.user_tasks.names import derived_id
-from tessera.user_tasks.related_tasks import Lookups
 from tessera.worker import Context
 
 KIND: Final = names.LANDING_KIND

@@ -13,11 +13,11 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.states import ENDED_STATES
 from tessera.core.timestamps import instant_us
+from tessera.features.queue.removed_tasks import was_removed
+from tessera.features.user_tasks.calls import UNLANDED_DAYS
 from tessera.library import Tessera
-from tessera.queue.removed_tasks import was_removed
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.user_tasks.calls import UNLANDED_DAYS
 
 _CALLS: Final = "calls"
 

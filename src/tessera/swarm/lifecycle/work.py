@@ -10,13 +10,13 @@ import msgspec
 from msgspec import Meta, Struct
 
 from tessera.core.errors import Forbidden, ScopeDenied
+from tessera.features.queue.models import Outcome
+from tessera.features.user_tasks.names import RETURNED as RETURNED
+from tessera.features.user_tasks.names import Cause as Cause
+from tessera.features.user_tasks.names import short_title
+from tessera.features.user_tasks.stored import Record
 from tessera.library import Tessera
-from tessera.queue.models import Outcome
 from tessera.swarm.git.command import Git
-from tessera.user_tasks.names import RETURNED as RETURNED
-from tessera.user_tasks.names import Cause as Cause
-from tessera.user_tasks.names import short_title
-from tessera.user_tasks.stored import Record
 
 # Limits that keep an output below the store's 1 MiB. Those in bytes apply to the text as JSON.
 ANSWER_BYTES_MAX: Final = 200_000

@@ -18,8 +18,10 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.rounds import Round
+from tessera.features.user_tasks.stored import Record
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.task_status import UNFINISHED, Status, UserTask
 from tessera.swarm.forges.model import Forge, ForgeNotFound, PullRequest
@@ -30,8 +32,6 @@ from tessera.swarm.pull_requests import activity, texts
 from tessera.swarm.pull_requests.reconcile import Do, Situation, TaskState, next_action
 from tessera.swarm.pull_requests.visit import RESTARTS, WATCHED_SECONDS_MAX
 from tessera.swarm.runners.commit_message import summary_of
-from tessera.user_tasks.rounds import Round
-from tessera.user_tasks.stored import Record
 
 READS_MAX: Final = 20  # of closed pull requests, per poll
 _RUNNING: Final = (*UNFINISHED, Status.RETURNED)  # a workflow starts the next round itself

@@ -18,6 +18,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.safe_text import shortened
 from tessera.core.timestamps import instant_us
+from tessera.features.user_tasks.stored import BRANCH_PREFIX, Record
 from tessera.library.admin_check import is_admin
 from tessera.swarm import blockers, config
 from tessera.swarm.forges.model import Forge, PullRequest
@@ -32,7 +33,6 @@ from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.pull_requests import activity
 from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.branch import Branches
-from tessera.user_tasks.stored import BRANCH_PREFIX, Record
 
 NAME_CHARS_MAX: Final = 60
 # If a watcher wakes the landing, its own delay is only a fallback. It equals the time for which it was idle.

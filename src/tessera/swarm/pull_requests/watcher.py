@@ -14,9 +14,10 @@ from pathlib import Path
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.stored import BRANCH_PREFIX
 from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
-from tessera.queue.models import TaskView
 from tessera.swarm import blockers
 from tessera.swarm.forges.model import Forge, ForgeNotFound, PullRequest
 from tessera.swarm.git.command import GitError, GitKilled
@@ -28,7 +29,6 @@ from tessera.swarm.lifecycle.pull_request_state import Awaited, State
 from tessera.swarm.pull_requests import activity
 from tessera.swarm.pull_requests.stopped import StoppedTasks
 from tessera.swarm.spec import WorkerSpec
-from tessera.user_tasks.stored import BRANCH_PREFIX
 
 
 @dataclass

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.safe_text import shortened
-from tessera.limits.models import Budget
+from tessera.features.queue.limits.models import Budget
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.permissions.rules import ALL, ALLOW, REFUSE, Request, Rules
 from tessera.swarm.read_only.agent import AgentError, CannotRun, OverBudget

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from tessera.limits.models import Budget
+from tessera.features.queue.limits.models import Budget
 from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes.launcher import NO_VARIABLES

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tessera.reviews.verdicts import review_in
+from tessera.features.user_tasks.reviews.verdicts import review_in
 
 if TYPE_CHECKING:
     from tessera.swarm.landing.pipeline import Candidate

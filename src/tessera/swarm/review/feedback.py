@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from tessera.reviews.diffs import Diff
-from tessera.reviews.display import revealed
-from tessera.reviews.verdicts import REQUEST_CHANGES, Comment, Verdict
+from tessera.features.user_tasks.reviews.diffs import Diff
+from tessera.features.user_tasks.reviews.display import revealed
+from tessera.features.user_tasks.reviews.verdicts import REQUEST_CHANGES, Comment, Verdict
 
 QUOTED_LINES: Final = 3  # the commented line and those before it
 QUOTED_CHARS_MAX: Final = 300  # of one line

@@ -9,9 +9,10 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.core.limits import PAGE_MAX
+from tessera.features.user_tasks.calls import call_in
+from tessera.features.user_tasks.reviews import diffs, questions
+from tessera.features.user_tasks.reviews.verdicts import Review, Revision, Verdict, review_in
 from tessera.library import Tessera
-from tessera.reviews import diffs, questions
-from tessera.reviews.verdicts import Review, Revision, Verdict, review_in
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, joined
 from tessera.swarm.git.repository import Repository
@@ -21,7 +22,6 @@ from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
 from tessera.swarm.runners import task_prompt
-from tessera.user_tasks.calls import call_in
 
 # The limit for a review's diffs, description and earlier comments together. With the reviewer agent's
 # verdict, it keeps a review below 58 KiB.

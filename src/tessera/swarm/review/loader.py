@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from tessera.reviews.verdicts import review_in
+from tessera.features.user_tasks.reviews.verdicts import review_in
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime

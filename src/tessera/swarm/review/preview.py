@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.core.runtime import Runtime
-from tessera.reviews import diffs
-from tessera.reviews.verdicts import Review
+from tessera.features.user_tasks.reviews import diffs
+from tessera.features.user_tasks.reviews.verdicts import Review
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance

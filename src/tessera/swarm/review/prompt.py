@@ -14,9 +14,9 @@ from typing import Any, Final, Literal
 import msgspec
 from msgspec import Struct
 
-from tessera.reviews.diffs import Diff
-from tessera.reviews.display import one_line, revealed
-from tessera.reviews.verdicts import REQUEST_CHANGES, Comment, Review, Verdict
+from tessera.features.user_tasks.reviews.diffs import Diff
+from tessera.features.user_tasks.reviews.display import one_line, revealed
+from tessera.features.user_tasks.reviews.verdicts import REQUEST_CHANGES, Comment, Review, Verdict
 from tessera.swarm.lifecycle.work import fitted
 
 DIFF_CHARS_MAX: Final = 150_000

@@ -11,8 +11,8 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.core.timestamps import rfc3339
+from tessera.features.user_tasks.reviews.verdicts import Verdict
 from tessera.library import Tessera
-from tessera.reviews.verdicts import Verdict
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents
 from tessera.swarm.landing.pipeline import Candidate

@@ -18,10 +18,17 @@ from msgspec.structs import replace
 
 from tessera.core.runtime import Runtime
 from tessera.core.safe_text import shortened
+from tessera.features.user_tasks.reviews import questions
+from tessera.features.user_tasks.reviews.display import one_line
+from tessera.features.user_tasks.reviews.verdicts import (
+    APPROVE,
+    CHECKPOINT_KEY,
+    REJECT,
+    Review,
+    Verdict,
+    review_in,
+)
 from tessera.library import Tessera
-from tessera.reviews import questions
-from tessera.reviews.display import one_line
-from tessera.reviews.verdicts import APPROVE, CHECKPOINT_KEY, REJECT, Review, Verdict, review_in
 from tessera.swarm import blockers
 from tessera.swarm.git import provenance
 from tessera.swarm.landing.destinations import Destination

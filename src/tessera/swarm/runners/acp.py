@@ -16,8 +16,8 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.core.timestamps import instant_us
-from tessera.limits.models import Budget
-from tessera.queue.models import Lease
+from tessera.features.queue.limits.models import Budget
+from tessera.features.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree

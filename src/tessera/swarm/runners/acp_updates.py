@@ -7,11 +7,11 @@ import re
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from tessera.features.transcripts.models import EntryKind
 from tessera.swarm.permissions.rules import Request
 from tessera.swarm.permissions.tool_calls import ToolCall
 from tessera.swarm.transcript import tool_calls
 from tessera.swarm.transcript.recorder import Recorder, Stream
-from tessera.transcripts.models import EntryKind
 
 # Makes the adapters of Claude Code and Codex report each command's output and exit code.
 CAPABILITIES: Final = {"terminal_output_delta": True}

@@ -17,8 +17,8 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
+from tessera.features.queue.models import Question
 from tessera.library import Tessera
-from tessera.queue.models import Question
 from tessera.swarm.permissions.rules import ALLOW, ALWAYS, REFUSE, Request
 
 _UNREADABLE: Final = (Forbidden, NotFound, ScopeDenied)  # removed by retention, or hidden from this key

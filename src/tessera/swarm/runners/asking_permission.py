@@ -17,7 +17,7 @@ from typing import Final
 from tessera.core import old_markers
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, REASON_BYTES_MAX
-from tessera.queue.models import Question
+from tessera.features.queue.models import Question
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.permissions.rules import ALLOW, ALWAYS, REFUSE, Request, Rules

@@ -11,7 +11,8 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import NotFound
-from tessera.queue.models import Lease, TaskView
+from tessera.features.queue.models import Lease, TaskView
+from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import side_work
@@ -27,7 +28,6 @@ from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.mailbox import Mailbox
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
-from tessera.user_tasks.calls import CALL_KIND, call_in
 from tessera.worker import Context
 from tessera.worker.command_handler import lease_environment
 

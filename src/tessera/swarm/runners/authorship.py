@@ -10,12 +10,12 @@ from typing import Any, Final, NamedTuple
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.calls import CALL_KIND, CORRECTION, JSON_BLOCK, call_in
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.work import Cause, Returned, split_brief, stored_output
 from tessera.swarm.runners import checkpoint, commit_message
-from tessera.user_tasks.calls import CALL_KIND, CORRECTION, JSON_BLOCK, call_in
 from tessera.worker import Context
 
 RESOLVES_CONFLICTS: Final = "resolve conflicts"  # the purpose of a pull request's round

@@ -12,7 +12,7 @@ from tessera.swarm.permissions.rules import ALLOW, ALWAYS, Request
 from tessera.swarm.runners.reports import ACCEPT, Outcome, Report
 
 if TYPE_CHECKING:
-    from tessera.queue.models import Lease
+    from tessera.features.queue.models import Lease
     from tessera.swarm.runners.choices import Choice
     from tessera.worker import Context
 

@@ -13,7 +13,8 @@ from typing import IO, cast
 
 from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.temporary_directories import TemporaryDirectory
-from tessera.limits.models import Budget
+from tessera.features.queue.limits.models import Budget
+from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import named_programs, outages, task_prompt
@@ -28,7 +29,6 @@ from tessera.swarm.runners.usage_limits import ProgramError, quotes_limit
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX
-from tessera.user_tasks.calls import CALL_KIND
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import CommandHandler

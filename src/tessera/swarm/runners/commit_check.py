@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from tessera.limits.resources import PATH, canonical
+from tessera.features.queue.limits.resources import PATH, canonical
 from tessera.swarm.git.settings import quoted
 
 if TYPE_CHECKING:

@@ -14,6 +14,8 @@ from msgspec import structs
 
 from tessera.core.errors import InvalidState
 from tessera.core.safe_text import visible
+from tessera.features.user_tasks.calls import call_in
+from tessera.features.user_tasks.rounds import UNKNOWN_COMMIT
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import markerless_conflicts, provenance
 from tessera.swarm.git.checkout import HEADS
@@ -24,8 +26,6 @@ from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import Work, output_of, split_brief, work_in
 from tessera.swarm.runners.task_prompt import bullets
-from tessera.user_tasks.calls import call_in
-from tessera.user_tasks.rounds import UNKNOWN_COMMIT
 from tessera.worker import Context
 
 MERGE_SUBJECT: Final = "Begin with"

@@ -8,7 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.canonical_json import json_text
-from tessera.queue.models import Handover, Question
+from tessera.features.queue.models import Handover, Question
+from tessera.features.user_tasks.calls import call_in
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.lifecycle.work import fitted
@@ -18,7 +19,6 @@ from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.reports import ACCEPT, Report, marked_in
 from tessera.swarm.runners.usage_limits import ProgramError, is_limit
 from tessera.swarm.transcript import recording
-from tessera.user_tasks.calls import call_in
 from tessera.worker import Context, Park
 
 MESSAGE_BYTES_MAX: Final = 4_000  # of an agent's message in a question

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from tessera.core.errors import NotFound
+from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle import unlanded
@@ -17,7 +18,6 @@ from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.task_costs import used_by
-from tessera.user_tasks.calls import CALL_KIND, call_in
 from tessera.worker import Context
 
 

@@ -14,8 +14,9 @@ import msgspec
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
-from tessera.limits.models import Budget
-from tessera.queue.models import Lease
+from tessera.features.queue.limits.models import Budget
+from tessera.features.queue.models import Lease
+from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents
@@ -45,7 +46,6 @@ from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.swarm.transcript.text_buffer import MARGIN_CHARS
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.user_tasks.calls import CALL_KIND, call_in
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 
 PROGRESS_CHARS_MAX: Final = 200

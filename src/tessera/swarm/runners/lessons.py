@@ -18,10 +18,10 @@ from typing import Any, Final
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import QUERY_CHARS_MAX, TRIGGER_CHARS_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
+from tessera.features.data.recall import similarity
+from tessera.features.data.recall.index_words import folded
+from tessera.features.data.recall.models import DeadEnd
 from tessera.library import Tessera
-from tessera.recall import similarity
-from tessera.recall.index_words import folded
-from tessera.recall.models import DeadEnd
 
 ENTRIES_MAX: Final = 3  # of reflexes, and of dead tasks
 VALUE_CHARS_MAX: Final = 600  # after escaping

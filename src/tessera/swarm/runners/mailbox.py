@@ -16,10 +16,10 @@ from typing import Final
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
-from tessera.queue.models import Note
+from tessera.features.queue.models import Note
+from tessera.features.user_tasks.related_tasks import steps_of
 from tessera.swarm.lifecycle.tasks import attempts_of
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.user_tasks.related_tasks import steps_of
 from tessera.worker import Context
 
 POLL_SECONDS: Final = 1.0

@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
+from tessera.features.user_tasks.calls import call_in
 from tessera.plans.identity import source_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
@@ -35,7 +36,6 @@ from tessera.swarm.runners.checkpoint import Checkpoint, Finished
 from tessera.swarm.runners.commit_hooks import Rejected, RunCommand
 from tessera.swarm.runners.finishing import commit_work
 from tessera.swarm.transcript import recording
-from tessera.user_tasks.calls import call_in
 from tessera.worker import Context
 
 CHECKPOINT_RESERVE_BYTES: Final = 1_000  # for the short fields that finishing adds

@@ -7,12 +7,12 @@ from contextlib import suppress
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.purposes import Subject
+from tessera.features.queue.limits.models import Budget, is_reached
+from tessera.features.queue.token_counts import tokens_in
+from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.library import Tessera
-from tessera.limits.models import Budget, is_reached
-from tessera.queue.token_counts import tokens_in
 from tessera.swarm.config import Agents
 from tessera.swarm.permissions.rules import Request
-from tessera.user_tasks.calls import CALL_KIND
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun
 

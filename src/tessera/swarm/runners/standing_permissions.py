@@ -13,8 +13,8 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
 from tessera.core.purposes import Subject
+from tessera.features.queue.models import Question
 from tessera.library import Tessera
-from tessera.queue.models import Question
 from tessera.swarm.permissions.rules import ALWAYS
 
 

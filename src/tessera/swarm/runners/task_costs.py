@@ -18,8 +18,8 @@ from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.money import total_text
 from tessera.core.paging import all_pages
+from tessera.features.queue.token_counts import tokens_in
 from tessera.library import Tessera
-from tessera.queue.token_counts import tokens_in
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun, register

@@ -17,10 +17,10 @@ from tessera.core.states import ENDED_STATES
 from tessera.core.supervised_process import Part
 from tessera.durable import App, Task
 from tessera.durable.dry_run import DryRun, ReadOnlyTransport, unfinished
+from tessera.features.triage.models import FoundTask
 from tessera.library import Tessera
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.runners.programs import TESSERA
-from tessera.triage.models import FoundTask
 
 REPLAY_SECONDS: Final = 30
 

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.safe_text import shortened
+from tessera.features.queue.models import Lease
 from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
-from tessera.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import TITLE_CHARS, read_title, with_id

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from tessera.features.user_tasks import acceptance
+from tessera.features.user_tasks.reviews import questions as review_questions
 from tessera.library import Tessera
-from tessera.reviews import questions as review_questions
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.dependencies.task_status import Status, UserTask, tally
@@ -14,7 +15,6 @@ from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.runners.task_costs import Used, spent_on
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.progress import abridged
-from tessera.user_tasks import acceptance
 
 _OPEN_QUESTIONS: Final = ("questions", "list", "--open")
 _PROBLEMS_MAX: Final = 3  # blocked tasks usually share one cause

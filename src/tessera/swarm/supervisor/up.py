@@ -14,6 +14,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.store_urls import is_service
 from tessera.core.supervised_process import Part
+from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.library import Tessera
 from tessera.swarm import gates
 from tessera.swarm.blockers import Blocked
@@ -33,7 +34,6 @@ from tessera.swarm.supervisor.preflight import Preflight
 from tessera.swarm.supervisor.processes import Signals, stop_all, worker_part
 from tessera.swarm.supervisor.progress import OpenQuestions
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX
 
 if TYPE_CHECKING:
     from tessera.swarm.supervisor.app_workers import AppWorkers

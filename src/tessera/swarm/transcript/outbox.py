@@ -12,8 +12,8 @@ from msgspec import structs
 from tessera.core import limits, text_sizes
 from tessera.core.errors import RateLimited, StaleLease, Unavailable
 from tessera.core.loggers import logger
+from tessera.features.transcripts.models import NewTranscriptEntry
 from tessera.swarm.transcript.text_buffer import size_of
-from tessera.transcripts.models import NewTranscriptEntry
 
 BATCH_BYTES_MAX: Final = 256 << 10  # JSON escapes can make a request six times as large
 Append = Callable[[int, list[dict[str, Any]]], object]

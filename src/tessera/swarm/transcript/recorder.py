@@ -12,9 +12,9 @@ from msgspec import structs
 from tessera.core.limits import TRANSCRIPT_LABEL_CHARS_MAX
 from tessera.core.redaction import Redactor
 from tessera.core.safe_text import shortened
+from tessera.features.transcripts.models import EntryKind, NewTranscriptEntry
 from tessera.swarm.transcript.outbox import Append, Outbox
 from tessera.swarm.transcript.text_buffer import KEPT_CHARS, WINDOW_CHARS, FileReader, TextBuffer
-from tessera.transcripts.models import EntryKind, NewTranscriptEntry
 
 INTERVAL_SECONDS: Final = 1.0
 FLUSH_SECONDS: Final = 10.0  # how long an unavailable store may delay the end of a task

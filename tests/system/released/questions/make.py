@@ -15,7 +15,8 @@ from pathlib import Path
 from unittest import mock
 
 import tessera
-from tessera.reviews import questions
+from tessera.features.user_tasks import acceptance, names, steering
+from tessera.features.user_tasks.reviews import questions
 from tessera.swarm import blockers, poller
 from tessera.swarm.config import Budget
 from tessera.swarm.dependencies import blocked
@@ -24,7 +25,6 @@ from tessera.swarm.pull_requests import rounds
 from tessera.swarm.runners import standing_permissions, task_costs
 from tessera.swarm.runners.agent_limits import approvals, queue_budgets
 from tessera.testing import World
-from tessera.user_tasks import acceptance, names, steering
 from tests.system.released.questions import scenario
 
 

@@ -12,8 +12,8 @@ from typing import Final
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.features.triage.causes import cause_of, error_summary
 from tessera.swarm.runners.agent_limits.approvals import Approvals
-from tessera.triage.causes import cause_of, error_summary
 
 QUESTION_PREFIX: Final = "failures:"  # of the task ids of its questions
 SLOW_AFTER_TASKS: Final = 3

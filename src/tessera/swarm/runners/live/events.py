@@ -6,9 +6,9 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
+from tessera.features.transcripts.models import EntryKind
 from tessera.swarm.transcript import tool_calls
 from tessera.swarm.transcript.text_buffer import WINDOW_CHARS, size_of
-from tessera.transcripts.models import EntryKind
 
 BATCH_CHARS_MAX: Final = 300_000  # fits into a relay's response, whatever the characters
 _EVENT_CHARS: Final = 100  # counted for each event

@@ -13,8 +13,8 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
+from tessera.features.queue.limits.models import Budget
 from tessera.library import Tessera
-from tessera.limits.models import Budget
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.permissions.rules import Request

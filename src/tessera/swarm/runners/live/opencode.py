@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from tessera.agent_programs.record import table
+from tessera.features.transcripts.models import EntryKind
 from tessera.swarm.runners.live.activity import Activity, Screen
 from tessera.swarm.runners.live.events import Events
-from tessera.transcripts.models import EntryKind
 from tessera.wake.sessions import opencode
 from tessera.wake.sessions.session import Session
 

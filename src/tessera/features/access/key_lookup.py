@@ -1,0 +1,52 @@
+"""Helpers for hashing, validating and displaying API keys."""
+
+from __future__ import annotations
+
+import hashlib
+
+import msgspec
+
+from tessera.core.errors import Unauthorized
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.access.models import ApprovalBody, KeyGrant
+from tessera.features.access.rows import KeyRow, KeyValidityRow
+from tessera.storage.port import Transaction
+
+
+def digest(secret: str) -> str:
+    """Return the hex SHA-256 under which a secret is stored. Accepts any string, even invalid Unicode."""
+    return hashlib.sha256(secret.encode(errors="surrogatepass")).hexdigest()
+
+
+def require_valid_key(tx: Transaction, caller: Caller) -> None:
+    """Raise `Unauthorized` if the caller's API key is unknown, expired or revoked as of this transaction."""
+    if caller.key_id is None:
+        return
+    key: KeyValidityRow | None = tx.one("key_standing", key_id=caller.key_id)
+    if key is None:
+        raise Unauthorized
+    grants.require_unexpired(key.expires_at, key.revoked_at, tx.now)
+
+
+def grant_of(key: KeyRow) -> ApprovalBody:
+    """Decode the permissions stored with an API key."""
+    return msgspec.json.decode(key.grant_json, type=ApprovalBody)
+
+
+def to_model(key: KeyRow) -> KeyGrant:
+    """Convert a key's row to its response model, which does not include the secret."""
+    grant = grant_of(key)
+    return KeyGrant(
+        key_id=key.key_id,
+        name=key.name,
+        queues=grant.queues,
+        kinds=grant.kinds,
+        effect_classes=list(grant.effect_classes),
+        scopes=list(grant.scopes),
+        workspace_id=grant.workspace_id,
+        created_at=rfc3339(key.created_at),
+        expires_at=rfc3339(key.expires_at),
+        revoked_at=rfc3339_or_none(key.revoked_at),
+    )

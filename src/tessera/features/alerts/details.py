@@ -1,0 +1,167 @@
+"""The details that each type of alert stores.
+
+This module also builds an alert's subject: a string that identifies what the alert is about.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera.core import old_markers
+from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
+from tessera.core.names import API_KEY_PATTERN
+from tessera.features.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
+from tessera.features.queue.input_schema import template
+from tessera.features.triage.causes import error_summary
+from tessera.features.user_tasks.reviews import questions as review_questions
+
+_SECRET: Final = re.compile(API_KEY_PATTERN)
+
+
+class Question(Struct, frozen=True, tag="question"):
+    """Details of an alert about an unanswered question."""
+
+    question_id: str
+    task_id: str
+    queue: str
+    text: str
+    worker: str | None
+    since: int
+    is_parked: bool  # True if the task is waiting for this answer and nothing else
+    due: int | None  # when the task resumes without an answer
+    template: str = '"…"'  # an example of the answer's JSON shape
+    review_of: str | None = None  # the user's task, if the question asks for a review
+    title: str = ""  # of the task
+
+    @property
+    def queues(self) -> tuple[str, ...]:
+        """The name of the queue that holds the question's task, as a one-item tuple."""
+        return (self.queue,)
+
+    @property
+    def task_ids(self) -> list[str]:
+        """The ids of the tasks to list in the alert."""
+        return [self.task_id]
+
+
+class Dead(Struct, frozen=True, tag="dead"):
+    """Details of an alert about tasks that were dead-lettered for the same cause."""
+
+    cause: str  # the id shown by `tessera tasks failures`
+    error: str  # the most informative line of the error
+    in_queues: dict[str, int]  # number of dead tasks per queue
+    first: list[str]  # ids of the first few tasks
+    since: int
+    requeued: int = 0  # includes dismissed tasks
+    title: str = ""  # of the first task
+
+    @property
+    def queues(self) -> tuple[str, ...]:
+        """The names of the queues that hold the dead tasks."""
+        return tuple(self.in_queues)
+
+    @property
+    def died(self) -> int:
+        """The total number of dead tasks."""
+        return sum(self.in_queues.values())
+
+    @property
+    def task_ids(self) -> list[str]:
+        """The ids of the tasks to list in the alert."""
+        return self.first
+
+
+class Stalled(Struct, frozen=True, tag="stalled"):
+    """Details of an alert about a queue whose ready tasks are not being claimed."""
+
+    queue: str
+    ready: int
+    leased: int
+    since: int
+
+    @property
+    def queues(self) -> tuple[str, ...]:
+        """The name of the stalled queue, as a one-item tuple."""
+        return (self.queue,)
+
+    @property
+    def task_ids(self) -> list[str]:
+        """An empty list, because the alert is about the whole queue."""
+        return []
+
+
+Details = Question | Dead | Stalled
+_decode: Final = msgspec.json.Decoder(Details).decode
+
+
+def details_of(row: AlertRow) -> Details:
+    """Decode an alert's stored details."""
+    return _decode(row.details)
+
+
+def without_secrets(text: str) -> str:
+    """Redact anything that looks like an API key."""
+    return _SECRET.sub(r"\1_[redacted]", text)
+
+
+def question_details(row: UnalertedQuestion, title: str = "") -> Question:
+    """Build the alert details for a question."""
+    is_parked = row.park is not None
+    text = without_secrets(row.text[:ALERT_CHARS_MAX])
+    return Question(
+        question_id=row.question_id,
+        task_id=row.task_id,
+        queue=row.queue,
+        text=text if len(row.text) <= ALERT_CHARS_MAX else f"{text}… [truncated]",
+        worker=row.worker,
+        since=row.asked_at,
+        is_parked=is_parked and row.wait_key is None,
+        due=row.due if is_parked else None,
+        template=without_secrets(template(row.answer_schema))[:ALERT_CHARS_MAX],
+        review_of=review_questions.task_of(
+            *old_markers.meaning(row.purpose, row.subject, row.text, row.answer_schema)
+        ),
+        title=title,
+    )
+
+
+def with_deaths(details: Dead | None, cause: str, rows: list[TaskDied], title: str = "") -> Dead:
+    """Return a copy of an alert's details that also includes the dead tasks in `rows`.
+
+    All tasks in `rows` failed with the same `cause`. To start a new alert, pass None as `details` and the
+    first task's title as `title`.
+    """
+    if details is None:
+        details = Dead(cause, without_secrets(error_summary(rows[0].error)), {}, [], rows[0].at, title=title)
+    return replace(
+        details,
+        in_queues=dict(Counter(details.in_queues) + Counter(row.queue for row in rows)),
+        first=[*details.first, *(row.task_id for row in rows)][:ALERT_TASKS_NAMED],
+    )
+
+
+def question_subject(row: UnalertedQuestion) -> str:
+    """Return the string that identifies the alert for a question.
+
+    The SQL queries that match questions to alerts build this string too, so keep the formats in sync.
+    """
+    return f"question {row.question_id}"
+
+
+def dead_subject(cause: str) -> str:
+    """Return the string that identifies the alert for dead tasks with this cause.
+
+    Tasks that failed for the same cause share one alert.
+    """
+    return f"dead {cause}"
+
+
+def stalled_subject(queue: str) -> str:
+    """Return the string that identifies the alert for a stalled queue."""
+    return f"stalled {queue}"

@@ -1,0 +1,301 @@
+"""Poll the store for alerts to open, update or close."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import ALERT_CHARS_MAX, ALERT_EVENTS_PER_CHECK, ALERTS_PER_CHECK, SECOND_US
+from tessera.core.names import EVENT_NUMBER
+from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED, STATES
+from tessera.features.alerts.details import (
+    Dead,
+    Details,
+    Stalled,
+    dead_subject,
+    details_of,
+    question_details,
+    question_subject,
+    stalled_subject,
+    with_deaths,
+)
+from tessera.features.alerts.due_messages import Messages, due_by_channel
+from tessera.features.alerts.rows import (
+    AlertMessageRow,
+    AlertRow,
+    ClosedQuestion,
+    HandledAlertTask,
+    QueueActivity,
+    TaskDied,
+)
+from tessera.features.alerts.rules_file import DEAD, QUESTION, STALLED, Rules
+from tessera.features.queue.event_search import first_event_at
+from tessera.features.queue.handover import titles_of
+from tessera.features.queue.limits import stalled
+from tessera.features.queue.lineages import Lineages
+from tessera.features.queue.rows import HealthRow
+from tessera.features.triage.causes import cause_of
+from tessera.storage.port import Transaction
+
+# Events that may resolve an alert about dead tasks.
+_RESOLVING_EVENTS: Final = frozenset({EVENT_NUMBER["requeued"], EVENT_NUMBER["dismissed"]})
+_WATCHED_EVENTS: Final = json_text(sorted({*stalled.ACTIVITY, *_RESOLVING_EVENTS}))
+# After start-up, give workers this long to reconnect before reporting a stalled queue.
+_GRACE_US: Final = 60 * SECOND_US
+_WITHDRAWN: Final = "no longer needed"  # such a question gets a new alert if it is reopened
+
+
+class AlertTask(Struct, frozen=True):
+    """A link between an alert and one of its tasks."""
+
+    alert_id: str
+    serial: int
+
+
+class AlertChange(Struct, frozen=True):
+    """A new alert (`alert_id` is None) or an update to an open one."""
+
+    alert_id: str | None
+    subject: str
+    about: str
+    details: Details
+    members: list[int] = []  # serials of the tasks to link to the alert
+
+
+class DetectorState(Struct, frozen=True):
+    """What the alert detector remembers from one poll of the store to the next."""
+
+    place: int | None = None  # the last event read, or None before the first poll
+    last_activity: Mapping[str, int] = {}  # time of the latest activity in each queue
+    since: int = 0  # time of the first poll
+    has_more: bool = False  # True if the last poll reached its limit of new questions
+
+
+class PollResult(Struct, frozen=True):
+    """The result of one poll: which alerts to open, update or close, and what each channel should send."""
+
+    now: int
+    changes: list[AlertChange]
+    closed: dict[str, str]  # outcomes of the alerts to close, by id
+    place: int
+    should_save_place: bool  # True if `place` should be saved even if nothing else changed
+    known: DetectorState
+    due: dict[str, list[AlertRow]]
+    messages: Messages
+
+
+def detect(
+    tx: Transaction, runtime: Runtime, rules: Rules, known: DetectorState, check_stalled: bool
+) -> PollResult:
+    """Find the alerts to open, update and close, and the notifications that are due to be sent.
+
+    Stalled queues are only checked if `check_stalled` is true.
+
+    The first poll of a store reports questions that are still unanswered, but not tasks that failed earlier.
+    """
+    saved_place = tx.one("alerts_place")
+    before = known.place
+    if before is None:
+        before = tx.one("last_seq").value or 0 if saved_place is None else saved_place.value
+        since = tx.now
+        last_activity = _recent_activity(tx, rules, before)
+    else:
+        since, last_activity = known.since, dict(known.last_activity)
+    place = tx.one("log_reaches", after=before, limit=ALERT_EVENTS_PER_CHECK).value or before
+    alerts: list[AlertRow] = tx.all("alerts_open")
+    changes: list[AlertChange] = []
+    closed: dict[str, str] = {}
+    if known.place is None or place > before or known.has_more:
+        changes += _new_questions(tx, rules)
+        changes += _new_deaths(tx, rules, alerts, before, place)
+        closed |= _closed_questions(tx)
+        events: list[QueueActivity] = tx.all(
+            "queues_in_log", after=before, until=place, types=_WATCHED_EVENTS
+        )
+        last_activity |= _latest_activity(events)
+        if known.place is None or any(event.type in _RESOLVING_EVENTS for event in events):
+            closed |= _resolved_deaths(tx, alerts, changes)
+    has_more = len([change for change in changes if change.about == QUESTION]) == ALERTS_PER_CHECK
+    if check_stalled:
+        _check_stalled(tx, rules, alerts, last_activity, since, changes, closed)
+    rows: list[AlertMessageRow] = tx.all("alert_messages_going_on")
+    messages = {(row.alert_id, row.channel): row for row in rows}
+    return PollResult(
+        now=tx.now,
+        changes=changes,
+        closed=closed,
+        place=place,
+        should_save_place=saved_place is None or place - saved_place.value >= ALERT_EVENTS_PER_CHECK,
+        known=DetectorState(place, last_activity, since, has_more),
+        due=due_by_channel(rules, [*alerts, *tx.all("alerts_ending")], messages, tx.now),
+        messages=messages,
+    )
+
+
+def _new_questions(tx: Transaction, rules: Rules) -> list[AlertChange]:
+    """Return a new alert for each open question that matches a rule and has no alert yet."""
+    queues = [queue.queue for queue in tx.all("all_queues") if rules.covers(QUESTION, queue.name)]
+    if not queues:
+        return []
+    found = tx.all(
+        "questions_to_tell",
+        queues=json_text(queues),
+        chars=ALERT_CHARS_MAX + 1,
+        limit=ALERTS_PER_CHECK,
+        now=tx.now,
+        withdrawn=_WITHDRAWN,
+    )
+    titles = titles_of(tx, [row.serial for row in found]) if found else {}
+    return [
+        AlertChange(
+            None,
+            question_subject(row),
+            QUESTION,
+            question_details(row, titles.get(row.serial, "")),
+            [row.serial],
+        )
+        for row in found
+    ]
+
+
+def _closed_questions(tx: Transaction) -> dict[str, str]:
+    """Find the alerts whose questions are no longer open.
+
+    Return the reason to close each, keyed by alert id.
+    """
+    rows: list[ClosedQuestion] = tx.all("questions_over", now=tx.now)
+    return {row.alert_id: _outcome(row) for row in rows}
+
+
+def _outcome(row: ClosedQuestion) -> str:
+    if row.answered_at is not None and row.closed_as != "withdrawn":
+        return f"answered by {row.answered_by or 'the owner of the store'}"
+    if row.is_withdrawn or row.closed_as == "withdrawn":
+        return _WITHDRAWN
+    return f"the task is {STATES[row.state]}" if row.state in ENDED else "not answered in time"
+
+
+def _new_deaths(
+    tx: Transaction, rules: Rules, alerts: list[AlertRow], after: int, until: int
+) -> list[AlertChange]:
+    """Return new or updated alerts for tasks that have failed permanently.
+
+    `after` and `until` are the sequence numbers that bound the search of the event log. Failures with the
+    same cause share one alert.
+    """
+    dead_lettered = EVENT_NUMBER["dead_lettered"]
+    rows: list[TaskDied] = tx.all("tasks_died", after=after, until=until, dead_lettered=dead_lettered)
+    by_cause: defaultdict[str, list[TaskDied]] = defaultdict(list)
+    for row in rows:
+        if rules.covers(DEAD, row.queue):
+            by_cause[cause_of(row.error)].append(row)
+    open_alerts = {alert.subject: alert for alert in alerts}
+    titles = titles_of(tx, [died[0].serial for died in by_cause.values()]) if by_cause else {}
+    changes = []
+    for cause, died in by_cause.items():
+        subject = dead_subject(cause)
+        alert = open_alerts.get(subject)
+        before = None if alert is None else details_of(alert)
+        assert before is None or isinstance(before, Dead)
+        details = with_deaths(before, cause, died, titles.get(died[0].serial, ""))
+        serials = [row.serial for row in died]
+        changes.append(
+            AlertChange(None if alert is None else alert.alert_id, subject, DEAD, details, serials)
+        )
+    return changes
+
+
+def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[AlertChange]) -> dict[str, str]:
+    """Find the alerts whose dead tasks have all been requeued or dismissed.
+
+    Return the reason for closing each of these alerts, keyed by alert id. For the alerts that stay open,
+    record in `changes` how many of their tasks have been requeued or dismissed so far.
+    """
+    by_id = {alert.alert_id: alert for alert in alerts if alert.about == DEAD}
+    rows: list[HandledAlertTask] = tx.all("handled_alert_tasks") if by_id else []
+    lineages = Lineages(tx, (row.serial for row in rows))
+    resolved: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    for row in rows:
+        if lineages.successor(row.serial):  # false if the requeue was undone
+            resolved[row.alert_id]["requeued"] += 1
+        elif row.cancel_reason is not None:
+            resolved[row.alert_id]["dismissed"] += 1
+    change_index = {change.alert_id: index for index, change in enumerate(changes)}
+    closed = {}
+    for alert_id, alert in by_id.items():
+        index, resolutions = change_index.get(alert_id), resolved[alert_id]
+        details = details_of(alert) if index is None else changes[index].details
+        assert isinstance(details, Dead)
+        updated = replace(details, requeued=resolutions.total())
+        if index is not None:
+            changes[index] = replace(changes[index], details=updated)
+        elif updated.requeued == updated.died:
+            closed[alert_id] = " or ".join(sorted(resolutions, reverse=True))
+        elif updated != details:
+            changes.append(AlertChange(alert_id, alert.subject, DEAD, updated))
+    return closed
+
+
+def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
+    """Return the time of each queue's latest activity, keyed by queue name.
+
+    `place` is the sequence number of the last event to read. Only recent events are read: if `rules` report a
+    queue as stalled after 15 minutes, only the last 15 minutes matter.
+    """
+    lookback_us = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
+    if not lookback_us:
+        return {}
+    first = first_event_at(tx, tx.now - lookback_us, place)
+    return _latest_activity(tx.all("queues_in_log", after=first - 1, until=place, types=_WATCHED_EVENTS))
+
+
+def _latest_activity(events: list[QueueActivity]) -> dict[str, int]:
+    """Return the time of each queue's latest activity (such as a claim or a resume), keyed by queue name."""
+    last_activity = (event for event in events if event.type in stalled.ACTIVITY)
+    return {event.queue: event.at for event in sorted(last_activity, key=lambda event: event.at)}
+
+
+def _check_stalled(
+    tx: Transaction,
+    rules: Rules,
+    alerts: list[AlertRow],
+    last_activity: Mapping[str, int],
+    since: int,
+    changes: list[AlertChange],
+    closed: dict[str, str],
+) -> None:
+    """Decide which alerts about stalled queues to open and which to close.
+
+    If a queue has newly stalled, add an alert to `changes`. If a queue is no longer stalled, add its alert's
+    id and the reason to `closed`.
+    """
+    queues = {queue.name: queue for queue in tx.all("all_queues")}
+    open_alerts = {alert.subject: alert for alert in alerts if alert.about == STALLED}
+    health: list[HealthRow] = tx.all("health", now=tx.now)
+    for row in health:
+        alert = open_alerts.get(stalled_subject(row.name))
+        if alert is not None and last_activity.get(row.name, 0) > alert.opened_at:
+            closed[alert.alert_id] = "tasks are being claimed again"
+            continue
+        queue = queues.get(row.name)
+        if queue is None or (idle_since := stalled.idle_since(tx, queue, row)) is None:
+            if alert is not None:
+                reason = "no task can be claimed now" if row.queued else "no tasks are ready"
+                closed[alert.alert_id] = "paused" if queue is not None and queue.paused else reason
+            continue
+        if alert is not None:
+            continue
+        stalled_since = max(idle_since, last_activity.get(row.name, 0))
+        after = min((rule.after_us for rule in rules.rules if rule.covers(STALLED, row.name)), default=None)
+        if after is None or tx.now - stalled_since < after or tx.now - since < min(after, _GRACE_US):
+            continue
+        last = tx.one("alert_last_opened", subject=stalled_subject(row.name)).value
+        if last is None or last < stalled_since:  # otherwise this stall's alert was already dismissed
+            details = Stalled(row.name, row.queued, row.leased, stalled_since)
+            changes.append(AlertChange(None, stalled_subject(row.name), STALLED, details))

@@ -1,0 +1,97 @@
+"""Operations that add and list notes on tasks and queues."""
+
+from __future__ import annotations
+
+from tessera.core import old_markers, text_sizes
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.limits import NOTE_BYTES_MAX, NOTES_SHOWN_MAX
+from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
+from tessera.core.states import LEASED
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.handover.models import AddNote, AskInstructions, ListNotes, Notes
+from tessera.features.queue import handover, tasks
+from tessera.features.queue.models import Note
+from tessera.features.queue.rows import NoteRow
+from tessera.storage.port import Transaction
+
+
+def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) -> Note:
+    """Add a note to a task, even a finished one, or to a queue.
+
+    Workers that claim the task later receive the note. A note on a queue goes out with every task in that
+    queue.
+    """
+    text_sizes.check_text_size(request.text, "text", NOTE_BYTES_MAX)
+    if (request.task_id is None) == (request.queue is None):
+        raise InvalidRequest("task_id: specify exactly one of task_id and queue")
+    serial, worker = None, request.worker
+    if request.task_id is not None:
+        task = tasks.get_task(tx, caller, request.task_id)
+        queue = tasks.queue_of(tx, task)
+        grants.require_task_access(caller, queue.name, task.kind)
+        serial = task.serial
+        if worker is None and task.state == LEASED and task.key_id == caller.key_id:
+            worker = task.worker
+    else:
+        assert request.queue is not None
+        queue = tasks.accessible_queue(tx, caller, request.queue)
+    kind = request.kind
+    if kind == "message":
+        worker = old_markers.person(request.worker or caller.name or "somebody")
+    elif kind is None and old_markers.note_in(request.text, worker) != old_markers.note_in(
+        request.text, request.worker
+    ):
+        kind = "general"  # the lease holder's name only resembles a marker
+    note_id = runtime.new_id("n_")
+    runtime.reach("note.read")
+
+    values = dict(queue=queue.queue, serial=serial, worker=worker, key_id=caller.key_id, text=request.text)
+    tx.write("insert_note", note_id=note_id, now=tx.now, kind=kind, subject=request.subject, **values)
+    data = json_text({"note_id": note_id})
+    tx.event("noted", queue.queue, request.task_id, worker, key_id=caller.key_id, data=data)
+    runtime.reach("note.written")
+    return handover.note(
+        NoteRow(
+            0,
+            note_id,
+            queue.name,
+            request.task_id,
+            worker,
+            caller.key_id,
+            request.text,
+            tx.now,
+            kind,
+            request.subject,
+        )
+    )
+
+
+def notes_on_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: AskInstructions) -> list[Note]:
+    """Return a queue's latest notes, oldest first, for the web UI. Notes on tasks are not included."""
+    queue = tasks.accessible_queue(tx, caller, request.queue)
+    rows = tx.all("newest_notes", serials="[]", queue=queue.queue, limit=NOTES_SHOWN_MAX)
+    return [handover.note(row) for row in rows]
+
+
+def notes(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNotes) -> Notes:
+    """List the notes on a task, or all notes in the queues that the caller can access, oldest first."""
+    queues = tasks.covered(tx, caller, request.queue)
+    last = 0
+    if request.after:
+        found = tx.one("note_numbered", note_id=request.after, queues=queues)
+        if found is None:
+            raise NotFound("the note does not exist")
+        last = found.value
+    paging = dict(after=last, limit=request.limit + 1)
+    if request.task_id is not None:
+        task = tasks.readable_task(tx, caller, request.task_id)
+        rows = tx.all("notes_of_task", serial=task.serial, **paging)
+    elif queues is not None:
+        rows = tx.all("notes_page_of", queues=queues, **paging)
+    else:
+        rows = tx.all("notes_page", **paging)
+    page, after = page_of(rows, request.limit, "note_id")
+    return Notes([handover.note(row) for row in page], after)

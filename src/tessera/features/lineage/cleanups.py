@@ -1,0 +1,78 @@
+"""Keep a requeued task and its clean-up task from both continuing the same recorded steps.
+
+Why: docs/decisions/waits.md#clean-up-is-a-separate-task
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from typing import Final
+
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidState
+from tessera.core.names import CLEANUP_PREFIX
+from tessera.core.states import CANCELLED
+from tessera.features.lineage.links import Links
+from tessera.features.queue import removed_tasks, tasks
+from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.waits.cleanup import id_for
+from tessera.storage.port import Transaction
+
+SUPERSEDED: Final = "the cancelled task was requeued, so it needs no clean-up"
+
+
+class Cleanups:
+    """The clean-up tasks of the tasks that one transaction may requeue."""
+
+    def __init__(self, tx: Transaction, links: Links) -> None:
+        self._tx, self._links = tx, links
+        self._current: dict[int, TaskRow] = {}  # by the cancelled task's serial
+        self._begun: set[int] = set()  # the cancelled tasks whose clean-up may have had an effect
+        self._are_cleanups: set[int] = set()
+        self.superseded: dict[int, TaskRow] = {}  # the clean-up tasks that must no longer run, by serial
+
+    def load(self, sources: Sequence[TaskRow]) -> None:
+        """Read the clean-up tasks of finished tasks."""
+        tx, lineages = self._tx, self._links.lineages
+        first = {
+            row.serial: next((each.task_id for each in lineages.members(row.serial)), row.task_id)
+            for row in sources
+        }
+        prefixed = [serial for serial, task_id in first.items() if task_id.startswith(CLEANUP_PREFIX)]
+        self._are_cleanups |= self._with_step("cancelled", prefixed)
+        cancelled = {id_for(row.task_id): row.serial for row in sources if row.state == CANCELLED}
+        if not cancelled:
+            return
+        named = tasks.named(tx, cancelled)
+        self._begun.update(
+            cancelled[each] for each in removed_tasks.named(tx, cancelled.keys() - named.keys())
+        )
+        self._links.load(row.serial for row in named.values())
+        current = {cancelled[task_id]: self._links.current(row.serial) for task_id, row in named.items()}
+        serials = [row.serial for row in current.values()]
+        cleaning = self._with_step("cleaning", serials)
+        self._begun.update(serial for serial, row in current.items() if row.serial in cleaning)
+        self._current |= current
+
+    def check(self, source: TaskRow, selected: Container[int], *, from_scratch: bool) -> None:
+        """Raise `InvalidState` if `source` cannot be requeued along with the lineages in `selected`."""
+        if source.cancel_reason == SUPERSEDED or source.serial in self.superseded:
+            raise InvalidState(f"this clean-up task cannot run again: {SUPERSEDED}")
+        if from_scratch and source.serial in self._are_cleanups:
+            raise InvalidState("a clean-up task needs its recorded steps: requeue it without `from_scratch`")
+        cleanup = self._current.get(source.serial)
+        is_requeued = cleanup is not None and self._links.lineages.origin(cleanup.serial) in selected
+        if not from_scratch and (is_requeued or source.serial in self._begun):
+            raise InvalidState(
+                "the task's clean-up may have undone its steps, so it cannot continue: requeue it with "
+                "`from_scratch` (`--from-scratch`)"
+            )
+
+    def supersede(self, source: TaskRow) -> None:
+        """Record that `source` continues, so that its clean-up task must not run."""
+        if (cleanup := self._current.get(source.serial)) is not None:
+            self.superseded[cleanup.serial] = cleanup
+
+    def _with_step(self, key: str, serials: list[int]) -> set[int]:
+        rows = self._tx.all("with_step", serials=json_text(serials), key=key) if serials else []
+        return {row.value for row in rows}

@@ -1,0 +1,51 @@
+"""The requeue operation for one task. `triage.bulk_changes.requeue_tasks` is the bulk form.
+
+Why: docs/decisions/leases-and-claims.md#commands-are-safe-to-repeat
+"""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+
+from tessera.core.errors import InvalidState
+from tessera.core.runtime import Runtime
+from tessera.core.states import DEAD, DONE, ENDED
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.lineage.selection import Selection
+from tessera.features.lineage.succession import Succession
+from tessera.features.queue import tasks
+from tessera.features.queue.models import Requeue, Successor
+from tessera.storage.port import Transaction
+
+
+def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue) -> Successor:
+    """Run a dead task again by creating a successor: a new task that takes its place in the workflow.
+
+    The original task stays dead. While the successor is unfinished, requeuing again returns the successor's
+    id and creates no new task.
+    """
+    grants.require_admin(caller)
+    dead = tasks.writable_task(tx, caller, request.task_id)
+    grants.may_start(caller, dead.effect)
+    if dead.state != DEAD:
+        raise InvalidState("only a dead task can be requeued")
+    selection = Selection(tx, runtime, caller, [dead])
+    current = selection.current(dead)
+    is_requeued = current.state not in ENDED or (request.downstream and current.state == DONE)
+    if not is_requeued:
+        selection.add(dead, from_scratch=request.from_scratch)
+    if request.downstream:
+        selection.add_downstream([dead])
+    selection.add_needed_children()
+    if selection.refused:  # this response cannot report a partial requeue
+        task_id, reason = next(iter(selection.refused.items()))
+        raise InvalidState(
+            f"nothing was requeued: the related task {task_id} must also be requeued, but cannot be: {reason}"
+        )
+    succession, warnings = Succession(tx, selection), selection.warnings()
+    runtime.reach("requeue.read")
+
+    succession.write(tx, caller.key_id)
+    runtime.reach("requeue.written")
+    return Successor(current.task_id if is_requeued else selection.new_ids[dead.task_id], warnings or UNSET)

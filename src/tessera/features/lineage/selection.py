@@ -1,0 +1,313 @@
+"""Select the tasks to requeue, and reject those that cannot run again (their input is gone, say).
+
+Tasks are loaded in bulk, so the number of queries does not depend on the number of tasks.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec import Struct, json
+from msgspec.structs import replace
+
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidState, TesseraError
+from tessera.core.names import FAILED_CHILDREN
+from tessera.core.runtime import Runtime
+from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATES
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.lineage.cleanups import Cleanups
+from tessera.features.lineage.links import Links, Prerequisite, waiters_of
+from tessera.features.queue import briefs, handover, tasks, titles, unique_tasks
+from tessera.features.queue.endings import PARENT_ENDED
+from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.transitions import NewTask
+from tessera.features.queue.waits import suspensions
+from tessera.storage.port import Transaction
+
+_INPUTS_REMOVED: Final = (
+    "retention has removed a required child, dependency or output, or an import left it out: "
+    "enqueue the work again"
+)
+
+
+class Selected(Struct, frozen=True):
+    """One task to requeue, and the new task that will replace it.
+
+    Attributes:
+        task_id: The id of the task that was selected.
+        source: The row to copy: the selected task, or its current copy if it was requeued before.
+        new: The task to create.
+    """
+
+    task_id: str
+    source: TaskRow
+    new: NewTask
+    prerequisites: list[Prerequisite]
+    from_scratch: bool
+    is_listed: bool  # false for a child that is included only because it was cancelled with its parent
+
+
+class Selection:
+    """The tasks that one transaction requeues.
+
+    At most one task is selected from each lineage (chain of requeues).
+    """
+
+    def __init__(self, tx: Transaction, runtime: Runtime, caller: Caller, named: Sequence[TaskRow]) -> None:
+        self._tx, self._runtime, self._caller = tx, runtime, caller
+        self.links = Links(tx)
+        self.selected: dict[int, Selected] = {}  # by the lineage's origin
+        self.refused: dict[str, str] = {}  # rejection reasons by id, for tasks selected implicitly
+        self._briefs: dict[int, briefs.Brief] = {}
+        self._titles: dict[int, str] = {}
+        self._awaiting: set[int] = set()  # the sources that were waiting for a message or for budget
+        self._keys = unique_tasks.Inheritance(tx)
+        self.cleanups = Cleanups(tx, self.links)
+        self._load(row.serial for row in named)
+
+    @property
+    def new_ids(self) -> dict[str, str]:
+        """A map from the id of each selected task to the id of the new task that will replace it."""
+        return {
+            selected.task_id: selected.new.task_id
+            for selected in self.selected.values()
+            if selected.is_listed
+        }
+
+    def current(self, task: TaskRow) -> TaskRow:
+        """Return the current replacement of a requeued task, or `task` itself if it has none."""
+        return self.links.current(task.serial)
+
+    def continued_as(self, task: TaskRow) -> str | None:
+        """Return the id of the task that replaces a failed task, or None if there is none.
+
+        This includes a replacement that the current requeue request is about to create.
+        """
+        if selected := self.selected.get(self.links.lineages.origin(task.serial)):
+            return selected.new.task_id
+        if (current := self.current(task)).state not in ENDED:
+            return current.task_id
+        later = self.links.lineages.successor(task.serial)
+        return None if later is None else later.task_id
+
+    def failed_prerequisites(self) -> dict[str, list[str]]:
+        """Map the id of each selected task to the ids of its failed children and dependencies.
+
+        If a child or dependency has been requeued before, the ids of the original and all its replacements
+        are listed.
+        """
+        members = self.links.lineages.members
+        refused: dict[str, list[str]] = {task_id: [] for task_id in self.refused}
+        return refused | {
+            selected.task_id: [
+                task_id
+                for prerequisite in selected.prerequisites
+                if prerequisite.task.state in FAILED
+                for task_id in [member.task_id for member in members(prerequisite.task.serial)]
+                or [prerequisite.task.task_id]
+            ]
+            for selected in self.selected.values()
+        }
+
+    def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
+        """Add a finished task to the set of tasks to requeue.
+
+        Call this only if `self.current(task)`, the task's current copy, has finished.
+
+        Raises:
+            TesseraError: The caller may not start the task, data that the task needs is gone, or another
+                task holds the same unique key.
+        """
+        source = self.current(task)
+        grants.require_task_access(self._caller, tasks.queue_of(self._tx, source).name, source.kind)
+        grants.may_start(self._caller, source.effect)
+        brief = self._briefs.get(source.serial)
+        if brief is None:
+            raise InvalidState("the task's stored input (`brief`) is damaged: enqueue the task again")
+        needed = [link for link in self.links.prerequisites(source) if not (from_scratch and link.is_child)]
+        if self.links.lacks_input(source, needed):
+            raise InvalidState(_INPUTS_REMOVED)
+        self.cleanups.check(source, self.selected, from_scratch=from_scratch)
+        lineage = self.links.lineages.serials(source.serial)
+        new = self._keys.take(self._successor(source, brief), lineage)
+        self.selected[lineage[0]] = Selected(task.task_id, source, new, needed, from_scratch, is_listed)
+        if not from_scratch:
+            self.cleanups.supersede(source)
+
+    def add_downstream(self, named: Sequence[TaskRow]) -> None:
+        """Also select the dead parents and dead dependents of the tasks in `named`, recursively.
+
+        These tasks may have died only because a task in `named` produced no result, so they deserve another
+        run too.
+        """
+        resolved = [row.serial for row in named if self.continued_as(row) is not None]
+        if not resolved:
+            return
+        seeds = sorted({item for serial in resolved for item in self.links.lineages.serials(serial)})
+        reachable = [item.value for item in self._tx.all("failed_downstream", serials=json_text(seeds))]
+        self._load(reachable)
+        lineages = self.links.lineages
+        waiters = waiters_of(self._tx, lineages, reachable, DEAD)
+        self._load(item.waiter for links in waiters.values() for item in links)
+        self.links.load_rows(item.waiter for links in waiters.values() for item in links)
+        todo = deque(map(lineages.origin, resolved))
+        while todo:
+            for link in waiters.pop(todo.popleft(), ()):
+                row = self.links.rows[link.waiter]
+                is_dismissed = row.cancel_reason is not None
+                if not is_dismissed and self.continued_as(row) is None and self._add_unnamed(row):
+                    todo.append(lineages.origin(row.serial))
+
+    def add_needed_children(self) -> None:
+        """Also select the children that must run again when their parent is requeued.
+
+        - If the parent died because children failed, select its dead and cancelled children, except those
+          whose failure it has handled.
+        - Otherwise select the children that were cancelled because the parent died or was cancelled.
+        """
+        parents = list(self.selected.values())
+        while parents:
+            blaming = self._died_of_children(parents)
+            children = [
+                (link.task, parent.source.serial in blaming)
+                for parent in parents
+                for link in parent.prerequisites
+                if link.is_child
+                and link.task.state in FAILED
+                and (
+                    _is_blamed(link.task, blaming.get(parent.source.serial))
+                    or _cancelled_together(parent.source, link.task)
+                )
+            ]
+            self._load(child.serial for child, _ in children)
+            origin = self.links.lineages.origin
+            parents = [
+                self.selected[origin(child.serial)]
+                for child, is_listed in children
+                if origin(child.serial) not in self.selected and self._add_unnamed(child, is_listed=is_listed)
+            ]
+
+    def warnings(self) -> dict[str, str]:
+        """Return warnings about requeuing the selected tasks, keyed by task id.
+
+        There are two cases:
+
+        - A selected task needs the result of a failed task that is not selected.
+        - Another task needed a selected task's result, but has stopped waiting and will not get the new
+          result.
+        """
+        return self._without_prerequisite() | self._left_behind()
+
+    def _died_of_children(self, parents: Iterable[Selected]) -> dict[int, set[str]]:
+        """Map each parent that died of its children to the ids of those whose failure it has handled."""
+        serials = [
+            each.source.serial for each in parents if each.source.state == DEAD and each.source.children
+        ]
+        start = json_text(FAILED_CHILDREN).removesuffix("}")
+        rows = self._tx.all("died_with_output", serials=json_text(serials), start=start) if serials else []
+        listed = {row.serial: json.decode(row.output).get("handled", []) for row in rows}
+        return {serial: set(map(str, ids)) for serial, ids in listed.items() if isinstance(ids, list)}
+
+    def _without_prerequisite(self) -> dict[str, str]:
+        origin = self.links.lineages.origin
+        return {
+            selected.new.task_id: (
+                f"The successor of {selected.task_id} runs without the result of {link.task.task_id}, "
+                f"which is {STATES[link.task.state]}. If it needs that result, cancel it and requeue both."
+            )
+            for selected in self.selected.values()
+            for link in selected.prerequisites
+            if link.task.state in FAILED and origin(link.task.serial) not in self.selected
+        }
+
+    def _left_behind(self) -> dict[str, str]:
+        if not self.selected:
+            return {}
+        lineages = self.links.lineages
+        waiters = waiters_of(self._tx, lineages, self.selected, READY, LEASED, DONE, DEAD)
+        parents = {link.waiter for links in waiters.values() for link in links if link.is_child}
+        rows = tasks.numbered(self._tx, suspensions.of_tasks(self._tx, parents))
+        adopting = {serial for serial, row in rows.items() if row.state not in ENDED}
+        missed = {link.waiter: self.selected[origin] for origin, links in waiters.items() for link in links}
+        lineages.load(missed)
+        unresolved = [
+            serial
+            for serial in sorted(missed.keys() - adopting)
+            if lineages.origin(serial) not in self.selected and lineages.successor(serial) is None
+        ]
+        return {
+            row.task_id: _warning(row, missed[row.serial].task_id)
+            for row in tasks.numbered(self._tx, unresolved).values()
+            if grants.sees_queue(self._caller, tasks.queue_of(self._tx, row).name) and not row.cancel_reason
+        }
+
+    def _add_unnamed(self, task: TaskRow, *, is_listed: bool = True) -> bool:
+        try:
+            self.add(task, is_listed=is_listed)
+        except TesseraError as error:
+            self.refused[task.task_id] = error.detail
+            return False
+        return True
+
+    def _load(self, serials: Iterable[int]) -> None:
+        sources = [row for row in self.links.load(serials) if row.state in ENDED]
+        if sources:
+            self.cleanups.load(sources)
+            self._briefs |= briefs.each_intact(self._tx, sources)
+            self._titles |= handover.titles_of(self._tx, [row.serial for row in sources])
+            delayed = (row.serial for row in sources if row.state == CANCELLED and row.not_before)
+            self._awaiting |= suspensions.suspended(self._tx, delayed)
+            lineages = self.links.lineages
+            self._keys.load({serial: row.queue for row in sources for serial in lineages.serials(row.serial)})
+
+    def _successor(self, source: TaskRow, brief: briefs.Brief) -> NewTask:
+        now = self._tx.now
+        new = NewTask(
+            task_id=self._runtime.new_id("t_"),
+            queue=source.queue,
+            kind=source.kind,
+            effect=source.effect,
+            priority=source.priority,
+            brief=brief.text,
+            sha256=briefs.digest(brief.text),
+            now=now,
+            requeued_from=source.serial,
+            requirement=source.requirement,
+            traceparent=brief.traceparent,
+            title=titles.of_task(self._titles.get(source.serial), brief.text),
+            uses=source.uses,
+            budget=source.budget,
+            labels=source.labels,
+        )
+        if source.state != CANCELLED:
+            return new
+        not_before, cancel_at = (
+            at if at is not None and at > now else None for at in (source.not_before, source.cancel_at)
+        )
+        # The successor is not suspended, so nothing would end such a delay early.
+        return replace(
+            new, not_before=None if source.serial in self._awaiting else not_before, cancel_at=cancel_at
+        )
+
+
+def _warning(waiter: TaskRow, requeued_id: str) -> str:
+    advice = " Requeue it too, or use the downstream option." if waiter.state == DEAD else ""
+    return (
+        f"Task {waiter.task_id} is already {STATES[waiter.state]} and will not get the new result of "
+        f"{requeued_id}.{advice}"
+    )
+
+
+def _is_blamed(child: TaskRow, handled: set[str] | None) -> bool:
+    return handled is not None and child.task_id not in handled
+
+
+def _cancelled_together(parent: TaskRow, child: TaskRow) -> bool:
+    if parent.state == DEAD:
+        return (child.state, child.cancel_reason) == (CANCELLED, PARENT_ENDED)
+    same_end = (parent.updated_at, parent.cancel_reason) == (child.updated_at, child.cancel_reason)
+    return parent.state == child.state == CANCELLED and same_end

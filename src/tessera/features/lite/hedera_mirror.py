@@ -1,0 +1,153 @@
+"""A client for a mirror node, the REST API for reading the public Hedera ledger.
+
+This API provides both a message's content and the account that sent it.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+import httpx
+import msgspec
+from msgspec import Struct
+
+from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.core.limits import CONTESTS_PER_CLAIM, MIRROR_PAGE_MAX, PAGE_MAX
+from tessera.core.proxies import proxy_for
+from tessera.features.lite.local_log import LOCAL
+from tessera.features.lite.models import TopicMessage
+from tessera.features.lite.ordered_log import AppendResult
+from tessera.storage.operations import Operation, Work
+
+SECONDS_MAX: Final = 10.0  # timeout per request
+_NOT_FOUND: Final = 404
+
+
+class _Page(Struct, frozen=True):
+    messages: list[TopicMessage]
+
+
+_DECODER = msgspec.json.Decoder(_Page)
+
+
+def rows_of(mirror: Mirror, topic_id: str, after: int, limit: int) -> list[TopicMessage]:
+    """Read up to `limit` messages of a Hedera topic, starting after the sequence number `after`.
+
+    Reading stops at the first gap in the sequence numbers, so the result never skips a message.
+    """
+    rows: list[TopicMessage] = []
+    while len(rows) < limit:
+        page = mirror.messages(topic_id, after, limit - len(rows))
+        if not page:
+            break
+        if page[-1].sequence_number <= after:
+            raise Unavailable(
+                "cannot read the log of claims, because Hedera's read API returned the same page instead "
+                "of the next one: try again, or set TESSERA_LITE_MIRROR to another server",
+                definite=True,
+            )
+        consecutive = [row for number, row in enumerate(page, after + 1) if row.sequence_number == number]
+        rows += consecutive
+        after += len(consecutive)
+        if len(consecutive) < len(page):
+            break
+    return rows
+
+
+class Mirror:
+    """A thread-safe client for a mirror node, the REST API for reading the Hedera ledger."""
+
+    def __init__(self, url: str) -> None:
+        if not url.startswith(("http://", "https://")):
+            raise InvalidRequest("the Hedera mirror node's URL must start with http:// or https://")
+        transport = httpx.HTTPTransport(verify=url.startswith("https:"), proxy=proxy_for(url))
+        self._client = httpx.Client(base_url=url.rstrip("/"), timeout=SECONDS_MAX, transport=transport)
+
+    def messages(self, topic_id: str, after: int = 0, limit: int = MIRROR_PAGE_MAX) -> list[TopicMessage]:
+        """Return one page of a topic's messages after a sequence number. An unknown topic is empty.
+
+        The page may be shorter than `limit` even if more messages follow.
+        """
+        return self._page(topic_id, limit, sequencenumber=f"gt:{after}")
+
+    def since(self, topic_id: str, consensus_timestamp: str) -> list[TopicMessage]:
+        """Return the messages that Hedera added to a topic at or after `consensus_timestamp`.
+
+        At most `MIRROR_PAGE_MAX + PAGE_MAX` messages are returned.
+        """
+        first = self._page(topic_id, MIRROR_PAGE_MAX, timestamp=f"gte:{consensus_timestamp}")
+        if not first:
+            return first
+        return first + rows_of(self, topic_id, first[-1].sequence_number, PAGE_MAX)
+
+    def close(self) -> None:
+        """Close the HTTP connections."""
+        self._client.close()
+
+    def _page(self, topic_id: str, limit: int, **filters: str) -> list[TopicMessage]:
+        query = {"limit": str(min(limit, MIRROR_PAGE_MAX)), "order": "asc", **filters}
+        try:
+            response = self._client.get(f"/api/v1/topics/{topic_id}/messages", params=query)
+        except (httpx.HTTPError, httpx.InvalidURL) as error:
+            raise Unavailable(
+                f"could not reach the Hedera mirror node ({type(error).__name__})", definite=True
+            ) from error
+        if response.status_code == _NOT_FOUND:
+            return []
+        if response.status_code != httpx.codes.OK:
+            raise Unavailable(f"the Hedera mirror node returned HTTP {response.status_code}", definite=True)
+        try:
+            rows = _DECODER.decode(response.content).messages
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+            raise Unavailable(
+                "the Hedera mirror node returned an invalid response: check the mirror's URL", definite=True
+            ) from error
+        return rows
+
+
+class MirrorLog:
+    """A read-only client for the log of which agent asked for which task, on the Hedera public ledger.
+
+    Auditors can use it without a Hedera account or private key.
+    """
+
+    is_local = False
+    contests = CONTESTS_PER_CLAIM
+
+    def __init__(self, url: str, account: str | None) -> None:
+        self._mirror = Mirror(url)
+        self._account = account
+
+    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
+        """Raise `InvalidRequest`, because this log is read-only."""
+        yield from ()
+        raise InvalidRequest("cannot append messages: a mirror node is read-only")
+
+    def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
+        """Return a topic's messages after a sequence number.
+
+        The newest messages may be missing, because Hedera's mirror node (read API) lags by a few seconds.
+        """
+        return (yield Work(partial(rows_of, self._mirror, topic_id, after, limit), outside=True))
+
+    def make_topic(self) -> Operation[str]:
+        """Raise `InvalidRequest`, because this log is read-only."""
+        yield from ()
+        raise InvalidRequest(
+            "cannot create a topic with a read-only Hedera client: set TESSERA_LITE_LOG=hedera, "
+            "TESSERA_HEDERA_ACCOUNT and TESSERA_HEDERA_KEY_FILE"
+        )
+
+    def payer(self) -> Operation[str]:
+        """Return the id of the Hedera account that is expected to have sent the log's messages.
+
+        If the constructor got no `account`, return a placeholder id that is derived from the store's id.
+        """
+        if self._account is not None:
+            return self._account
+        return (yield from LOCAL.payer())
+
+    def close(self) -> None:
+        """Close the connections to the mirror."""
+        self._mirror.close()

@@ -1,0 +1,100 @@
+"""The `check_budget` operation, for the budgets of queues and of agents' tasks.
+
+Their amounts are settings of the workers, which may differ and change. The stored amount is therefore 0, and
+what the row allows is exactly what people have granted.
+
+Why: docs/decisions/applications.md#budgets
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from math import isclose
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import instant_us, rfc3339
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.queue import handover, tasks
+from tessera.features.queue.limits.models import Budget, CheckBudget
+from tessera.features.queue.limits.rows import BudgetRow
+from tessera.features.queue.token_counts import tokens_in
+from tessera.storage.port import Transaction
+
+_PERIOD_CHARS: Final = {"total": 0, "month": len("2026-01"), "day": len("2026-01-31")}  # of a timestamp
+_SPENDING: Final = {"queue": "spending_of_queue", "label": "spending_of_label"}
+_QUESTION_PRECISION: Final = 1e-6
+
+
+def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: CheckBudget) -> Budget:
+    """Return what a queue or an agent's task has spent, and what it may spend with the given amounts.
+
+    The first request creates the budget from the recorded costs. Every request stores the amounts that people
+    have granted since the last one. The caller enforces the budget, and asks for more.
+    """
+    new = empty(tx, request.scope, request.name, request.period, _queue(tx, caller, request))
+    stored: BudgetRow | None = tx.one("budget_to_change", budget=new.budget)
+    budget = stored.at(rfc3339(tx.now)) if stored else with_recorded_costs(tx, new)
+    usd, tokens = _approved_limits(tx, budget)
+    current = budget.resized(request.usd, request.tokens)
+    limits = ((usd, current.allowed_usd), (tokens, current.allowed_tokens))
+    # Only an approval of the current limit covers its overshoot. After any other, spending has continued.
+    if stored and any(
+        limit and isclose(asked, limit, abs_tol=_QUESTION_PRECISION) for asked, limit in limits
+    ):
+        budget = budget.granted(*current.exhausted)
+    budget = budget.granted(usd, tokens)
+    runtime.reach("check_budget.read")
+
+    if budget != stored:
+        tx.save("save_budget" if stored else "insert_named_budget", budget)
+        tx.save_any("flag_budgets", [budget])
+    runtime.reach("check_budget.written")
+    return budget.resized(request.usd, request.tokens).to_model()
+
+
+def _queue(tx: Transaction, caller: Caller, request: CheckBudget) -> int:
+    """Check that the caller may read a budget, and return the number of its queue."""
+    if request.scope == "queue":
+        grants.require_queue_access(caller, request.name)
+        return tasks.get_queue(tx, caller, request.name).queue
+    if request.period != "total":
+        raise InvalidRequest("period: only a queue's budget can have a period; omit this field")
+    return tasks.readable_task(tx, caller, request.name).queue
+
+
+def empty(tx: Transaction, scope: str, name: str, per: str, queue: int | None = None) -> BudgetRow:
+    """Return a named budget for the current period, of which nothing is spent."""
+    period = rfc3339(tx.now)[: _PERIOD_CHARS[per]]
+    return BudgetRow(f"{scope}:{name}:{per}", 0, 0, 0, 0, 0, 0, None, scope, name, queue, period)
+
+
+def with_recorded_costs(tx: Transaction, budget: BudgetRow) -> BudgetRow:
+    """Return a new budget with what its tasks have already spent in its period."""
+    day = instant_us(budget.period + rfc3339(0)[len(budget.period) :]) // (DAY_SECONDS * SECOND_US)
+    statement = _SPENDING.get(budget.scope, "spending_of_family")
+    rows = tx.all(statement, name=budget.name, scope=budget.scope, day=day)
+    tokens = sum(int(row.tokens) + row.jobs * tokens_in(row.usage) for row in rows)
+    return replace(
+        budget, spent_usd=sum(row.usd for row in rows), spent_tokens=min(max(tokens, 0), INTEGER_MAX)
+    )
+
+
+def _approved_limits(tx: Transaction, budget: BudgetRow) -> tuple[float, int]:
+    """Return the highest limits, in dollars and tokens, that people have allowed a budget to exceed."""
+    if budget.scope == "queue":
+        rows = tx.all("questions_of_queue_budget", prefix=f"budget:{budget.name}:{budget.period or 'all'}")
+    else:
+        rows = tx.all("questions_of_family", name=budget.name, scope=budget.scope)
+    highest = {"USD": 0.0, "tokens": 0.0}
+    for question in handover.questions(tx, [row.value for row in rows]):
+        if question.purpose == "budget" and bytes(question.answer) == b'"allow"':
+            with suppress(KeyError, ValueError):  # a workflow's question has no such subject
+                unit = question.subject["unit"]
+                highest[unit] = max(highest[unit], min(float(question.subject["exceeded"]), INTEGER_MAX))
+    return highest["USD"], int(highest["tokens"])

@@ -1,0 +1,90 @@
+"""Decide which expired tasks and outputs must be kept because a workflow still needs them.
+
+See docs/decisions/retention.md#retention-never-changes-what-a-requeue-does
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from tessera.core.canonical_json import json_text
+from tessera.core.states import CANCELLED, DEAD, ENDED
+from tessera.features.queue.lineages import Lineages
+from tessera.features.retention import sweeps
+from tessera.features.retention.rows import EndedTask, WaiterRow
+from tessera.features.retention.sweeps import Sweep
+from tessera.storage.port import Transaction
+
+
+class NeededTasks:
+    """Decides which expired tasks and outputs must be kept because other tasks still need them."""
+
+    def __init__(self, tx: Transaction, sweep: Sweep) -> None:
+        self._tx, self._sweep = tx, sweep
+        self.lineages = Lineages(tx)
+        periods = sweeps.periods(tx)
+        # Per queue, the time up to which finished tasks have expired.
+        self.cutoffs = {
+            queue.queue: tx.now - keep_us
+            for queue in tx.all("all_queues")
+            if (keep_us := periods.period_us("tasks", queue.name)) is not None
+        }
+
+    def outputs(self, tasks: Sequence[EndedTask]) -> set[int]:
+        """Return the serials (row ids) of the tasks whose outputs must be kept.
+
+        An output must be kept while the task's outcome may still be passed to a parent or dependent task.
+        """
+        lineages = self.lineages
+        lineages.load(task.serial for task in tasks)
+        serials = sorted({serial for task in tasks for serial in lineages.serials(task.serial)})
+        waiting: list[WaiterRow] = (
+            self._tx.all("still_waiting", serials=json_text(serials)) if serials else []
+        )
+        needed = {lineages.origin(waiter.serial) for waiter in waiting if self._may_run(waiter)}
+        return {task.serial for task in tasks if lineages.origin(task.serial) in needed}
+
+    def tasks(self, tasks: Sequence[EndedTask]) -> set[int]:
+        """Return the serials (row ids) of the tasks that cannot be removed yet."""
+        if not tasks:
+            return set()
+        needed = self.outputs(tasks)
+        serials = json_text([task.serial for task in tasks])
+        referenced = {
+            row.value for row in self._tx.all("tasks_referenced", serials=serials, now=self._tx.now)
+        }
+        for task in tasks:
+            if task.serial in referenced or any(
+                member.state not in ENDED or not self.has_expired(member.queue, member.updated_at)
+                for member in self.lineages.members(task.serial)
+            ):
+                needed.add(task.serial)
+        return needed
+
+    def resolves_remaining_task(self, serial: int, removed: Collection[int]) -> bool:
+        """Return True if task `serial` must be kept as evidence that an earlier task was retried.
+
+        For example, task A failed and was requeued as task B. If only B were deleted, A would look like an
+        unresolved failure. `removed` holds the row ids of the tasks that are being deleted, which need no
+        such evidence.
+        """
+        members = self.lineages.members(serial)
+        last = max((member.serial for member in members if member.state != CANCELLED), default=None)
+        return serial == last and any(
+            member.serial < serial and member.serial not in removed for member in members
+        )
+
+    def _may_run(self, waiter: WaiterRow) -> bool:
+        """Return True if a group of waiting tasks may still need the output that they depend on.
+
+        `waiter` describes the group. Its tasks need the output until they have ended and can no longer be
+        requeued.
+        """
+        if waiter.state not in ENDED or waiter.updated_at > self._sweep.cutoff(self._tx.now):
+            return True
+        is_unresolved = waiter.state == DEAD and not waiter.is_dismissed
+        return is_unresolved and not self.has_expired(waiter.queue, waiter.updated_at)
+
+    def has_expired(self, queue: int, ended_at: int) -> bool:
+        """Return True if a task that ended at this time is past its queue's retention period."""
+        return queue in self.cutoffs and ended_at <= self.cutoffs[queue]

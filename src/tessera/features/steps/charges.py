@@ -1,0 +1,147 @@
+"""Charge what steps have spent, and return their permits.
+
+Why: docs/decisions/applications.md#charges
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from hashlib import sha256
+from types import SimpleNamespace
+from typing import Final
+
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.queue import tasks
+from tessera.features.queue.limits import budgets, lines
+from tessera.features.queue.rows import JobRow, TaskRow
+from tessera.features.queue.token_counts import tokens_in
+from tessera.features.steps.models import NewStep, RecordCosts, StepCost, StepsRecorded
+from tessera.storage.port import Transaction
+
+UNKNOWN_MODEL: Final = "unknown"
+
+
+def record_costs(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordCosts) -> StepsRecorded:
+    """Record the costs of steps whose outcomes cannot be recorded, even after their lease has ended.
+
+    This changes neither the task nor its steps. A key that this operation or `record_steps` has already
+    charged is ignored.
+    """
+    task = tasks.get_task(tx, caller, request.task_id)
+    queue = tasks.queue_of(tx, task)
+    grants.require_task_access(caller, queue.name, task.kind)
+    if not 0 < request.fencing_token <= task.fencing_token:
+        raise InvalidRequest("fencing_token: the task has never had a lease with this token")
+    charges = Charges()
+    existing = charges.add(tx, caller.key_id, task, request.fencing_token, request.costs)
+    calls = charges.next_in_line(tx)
+    runtime.reach("record_costs.read")
+
+    charges.write(tx, calls)
+    if request.hold is not None:
+        held_until = tx.now + round(queue.heartbeat_seconds * SECOND_US)
+        tx.save_any(
+            "hold_permit", [SimpleNamespace(permit=request.hold, serial=task.serial, held_until=held_until)]
+        )
+    runtime.reach("record_costs.written")
+    return StepsRecorded(existing)
+
+
+def job_ids(task_id: str, costs: Iterable[NewStep | StepCost]) -> dict[str, str]:
+    """Return the id of the model job for each key that has an amount. An id can be charged only once."""
+    return {
+        each.key: "step_" + sha256(f"{task_id} {each.key}".encode()).hexdigest()[:32]
+        for each in costs
+        if (each.input_tokens, each.output_tokens, each.cost_usd) != (None, None, None)
+    }
+
+
+class Charges:
+    """The costs and returned permits that a transaction has accepted, but not written yet."""
+
+    def __init__(self) -> None:
+        self._jobs: list[JobRow] = []
+        self._budgeted: list[tuple[TaskRow, list[JobRow]]] = []
+        self._permits: list[SimpleNamespace] = []
+
+    def add(
+        self,
+        tx: Transaction,
+        key_id: str | None,
+        task: TaskRow,
+        token: int,
+        costs: Sequence[NewStep | StepCost],
+    ) -> list[str]:
+        """Accept the costs of one lease, and return the keys that were charged before."""
+        ids, existing, jobs = job_ids(task.task_id, costs), [], []
+        known = (
+            {row.value for row in tx.all("jobs_among", job_ids=json_text([*ids.values()]))} if ids else set()
+        )
+        for cost in costs:
+            if (job_id := ids.get(cost.key)) in known:
+                existing.append(cost.key)
+                continue
+            if job_id is not None:
+                known.add(job_id)
+                jobs.append(_job(job_id, key_id, task, token, cost, tx.now))
+            if cost.permit:
+                tokens = min(
+                    (cost.input_tokens or 0) + (cost.output_tokens or 0), 2**31
+                )  # sums must not overflow
+                self._permits.append(
+                    SimpleNamespace(permit=cost.permit, serial=task.serial, now=tx.now, tokens=tokens)
+                )
+        self._jobs += jobs
+        if jobs and budgets.may_cover(tx, task):
+            self._budgeted.append((task, jobs))
+        return existing
+
+    def next_in_line(self, tx: Transaction) -> lines.Calls:
+        """Find a waiting task for each returned permit."""
+        permits = json_text(sorted({each.permit for each in self._permits}))
+        freed = (
+            Counter(row.value for row in tx.all("awaited_permits", permits=permits)) if self._permits else {}
+        )
+        uncalled = {name: [each for each in lines.front(tx, name) if each.due_at > tx.now] for name in freed}
+        return lines.Calls(tx, (each for name, count in freed.items() for each in uncalled[name][:count]))
+
+    def write(self, tx: Transaction, calls: lines.Calls) -> None:
+        """Save the costs as model jobs, charge the budgets, and pass the permits on."""
+        if self._jobs:
+            tx.save_all("insert_job", self._jobs)
+        self._budgeted.sort(key=lambda pair: (pair[0].labels or "", pair[0].budget or ""))  # avoids deadlocks
+        for task, jobs in self._budgeted:
+            usd, tokens = sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(job.usage) for job in jobs)
+            budgets.charge(tx, task, usd, tokens)
+        if self._permits:
+            tx.save_any("end_permit", self._permits)
+            tx.save_any("withdraw_place", self._permits)
+            calls.write(tx, None)
+
+
+def _job(
+    job_id: str, key_id: str | None, task: TaskRow, token: int, cost: NewStep | StepCost, now: int
+) -> JobRow:
+    usage = {"input_tokens": cost.input_tokens, "output_tokens": cost.output_tokens}
+    return JobRow(
+        job=0,  # assigned by the database
+        job_id=job_id,
+        serial=task.serial,
+        fencing_token=token,
+        key_id=key_id,
+        model=cost.model or UNKNOWN_MODEL,
+        status="completed",
+        usage=json_text({name: tokens for name, tokens in usage.items() if tokens is not None}),
+        cost_usd=cost.cost_usd,
+        created_at=now,
+        updated_at=now,
+        worker=task.worker if token == task.fencing_token else None,
+        task_id=task.task_id,
+        queue=task.queue,
+    )

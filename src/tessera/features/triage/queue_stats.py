@@ -1,0 +1,69 @@
+"""Queue statistics for the web UI: recent throughput, and dead tasks that need no more attention."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.core.limits import EVENTS_SEARCHED_MAX, FAILURES_SCANNED_MAX, SECOND_US
+from tessera.core.names import EVENT_NUMBER
+from tessera.core.runtime import Runtime
+from tessera.features.access.grants import Caller
+from tessera.features.queue.event_search import first_event_at
+from tessera.features.queue.lineages import Lineages
+from tessera.features.triage.rows import DoneInMinute, HandledDead
+from tessera.storage.port import Transaction
+
+HOUR_US: Final = 3_600 * SECOND_US
+
+
+class RecentThroughput(Struct, frozen=True):
+    """The number of completed tasks per queue and minute.
+
+    `place` is the position in the event log up to which tasks were counted. Pass it to the next call to count
+    only newer completions.
+    """
+
+    minutes: list[DoneInMinute]
+    place: int
+    since: int | None  # the start of the counted period, if it is shorter than an hour
+    now: int
+
+
+def recent_throughput(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: int | None
+) -> RecentThroughput:
+    """Count how many tasks each queue completed in each minute.
+
+    `request` is a cursor into the event log: only events after that sequence number are counted. Pass None to
+    count the last hour, up to 500,000 events.
+    """
+    last = tx.one("last_seq").value or 0
+    place, since = request, None
+    if place is None:
+        place = first_event_at(tx, tx.now - HOUR_US, last) - 1
+        if place < last - EVENTS_SEARCHED_MAX:
+            place = last - EVENTS_SEARCHED_MAX
+            since = tx.one("event_from", seq=place + 1).at
+    done = tx.all(
+        "done_by_minute",
+        after=place,
+        until=last,
+        submitted=EVENT_NUMBER["submitted"],
+        succeeded='%"ok":true%',
+    )
+    return RecentThroughput(done, last, since, tx.now)
+
+
+def resolved_dead(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> dict[str, int]:
+    """Count each queue's dead tasks that were requeued or marked as needing no attention.
+
+    Only recent dead tasks are checked: the newest 5,000 for each combination of queue, task kind and allowed
+    side effects.
+    """
+    rows: list[HandledDead] = tx.all("resolved_dead", limit=FAILURES_SCANNED_MAX)
+    lineages = Lineages(tx, (row.serial for row in rows if row.cancel_reason is None))
+    resolved = (row for row in rows if row.cancel_reason is not None or lineages.successor(row.serial))
+    return dict(Counter(row.name for row in resolved))

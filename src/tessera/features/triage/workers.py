@@ -1,0 +1,141 @@
+"""Track which workers are alive, hold leases, or have recently lost leases."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from types import SimpleNamespace
+
+from msgspec import UNSET
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import (
+    ANNOUNCE_SECONDS,
+    LAPSES_SEARCHED_MAX,
+    LAPSES_SHOWN_SECONDS,
+    LEASES_SCANNED_MAX,
+    PAGE_MAX,
+    SECOND_US,
+    WORKER_GONE_SECONDS,
+    WORKER_KEPT_SECONDS,
+)
+from tessera.core.names import EVENT_NUMBER
+from tessera.core.runtime import Runtime
+from tessera.core.states import LEASED
+from tessera.core.timestamps import rfc3339
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.handover.rows import OverviewRow
+from tessera.features.queue import tasks
+from tessera.features.queue.event_search import first_event_at
+from tessera.features.queue.limits import resources
+from tessera.features.queue.models import Announced, AnnounceWorker
+from tessera.features.queue.rows import EventRow, TaskRow
+from tessera.features.triage.models import AskWorkers, HeldTask, Workers, WorkerView
+from tessera.features.triage.search import overview_rows, titles
+from tessera.storage.port import Transaction
+
+
+def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: AnnounceWorker) -> Announced:
+    """Report that a worker is running.
+
+    The worker counts as alive for a minute. Its claims keep tasks that have crashed apart from each other.
+    """
+    queues = {tasks.accessible_queue(tx, caller, name).queue for name in request.queues}
+    runtime.reach("announce_worker.read")
+
+    tx.save_any("forget_workers", [SimpleNamespace(before=tx.now - WORKER_KEPT_SECONDS * SECOND_US)])
+    for queue in sorted(queues):
+        tx.write("announce_worker", worker=request.worker, queue=queue, slots=request.slots, now=tx.now)
+    runtime.reach("announce_worker.written")
+    return Announced(ANNOUNCE_SECONDS)
+
+
+def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorkers) -> Workers:
+    """List the workers that hold leases, sorted by name, each with its leased tasks.
+
+    Workers whose lease expired in the last hour are included too. Only queues that the caller can read are
+    covered.
+    """
+    queues = tasks.all_covered(tx, caller)
+    rows: list[TaskRow] = tx.all(
+        "tasks_page_of",
+        after=0,
+        limit=LEASES_SCANNED_MAX + 1,
+        queues=queues,
+        kind=None,
+        states=json_text([LEASED]),
+    )
+    held: dict[str, list[TaskRow]] = {}
+    for row in rows[:LEASES_SCANNED_MAX]:
+        if row.worker is not None:
+            held.setdefault(row.worker, []).append(row)
+    visible = {row.name for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
+    lapses = [event for event in _lapses(tx) if event.queue in visible]
+    seen = tx.all("announcements", since=tx.now - WORKER_KEPT_SECONDS * SECOND_US, limit=LEASES_SCANNED_MAX)
+    times = Counter(event.worker for event in lapses)
+    lapsed_at = {event.worker: event.at for event in reversed(lapses)}
+    names = sorted(name for name in {*held, *lapsed_at} if name is not None and name > (request.beyond or ""))
+    page = names[:PAGE_MAX]
+    shown = [row for name in page for row in held.get(name, [])]
+    title_of, overview = titles(tx, caller, shown), overview_rows(tx, shown)
+    return Workers(
+        workers=[
+            WorkerView(
+                worker=name,
+                tasks=[
+                    _held(tx, row, title_of.get(row.serial, ""), overview[row.serial])
+                    for row in held.get(name, [])
+                ],
+                lapsed_at=rfc3339(lapsed_at[name]) if name in lapsed_at else None,
+                lapses=times[name],
+            )
+            for name in page
+        ],
+        whole=len(rows) <= LEASES_SCANNED_MAX,
+        next=page[-1] if len(page) < len(names) else None,
+        alive={
+            row.worker: tx.now - row.seen_at < WORKER_GONE_SECONDS * SECOND_US
+            for row in reversed(seen)
+            if row.queue in visible
+        }
+        or UNSET,
+    )
+
+
+def _lapses(tx: Transaction) -> Sequence[EventRow]:
+    """Return an event for each lease that expired in the last hour, latest first."""
+    last = tx.one("last_seq").value or 0
+    hour_ago = tx.now - LAPSES_SHOWN_SECONDS * SECOND_US
+    first = max(first_event_at(tx, hour_ago, last), last - LAPSES_SEARCHED_MAX)
+    return tx.all(
+        "events_of_type",
+        first=first,
+        until=last + 1,
+        type=EVENT_NUMBER["lease_lapsed"],
+        limit=LEASES_SCANNED_MAX,
+    )
+
+
+def _held(tx: Transaction, row: TaskRow, title: str, overview: OverviewRow) -> HeldTask:
+    """Describe a leased task. The time of its last heartbeat is derived from the lease's expiry time."""
+    assert row.claimed_at is not None
+    assert row.expires_at is not None
+    assert row.hard_expires_at is not None
+    queue = tasks.queue_of(tx, row)
+    current = overview.fencing_token == row.fencing_token
+    heard_at = row.expires_at - queue.heartbeat_seconds * queue.miss_limit * SECOND_US
+    return HeldTask(
+        task_id=row.task_id,
+        title=title,
+        queue=queue.name,
+        kind=row.kind,
+        attempts=row.attempts,
+        claimed_at=rfc3339(row.claimed_at),
+        heard_at=rfc3339(min(tx.now, max(row.claimed_at, heard_at))),
+        expires_at=rfc3339(row.expires_at),
+        hard_expires_at=rfc3339(row.hard_expires_at),
+        progress=overview.line if current else None,
+        fraction=overview.fraction if current else None,
+        alone=resources.named(row.uses, resources.ALONE),
+    )

@@ -1,0 +1,43 @@
+"""The `reap` operation, which processes expired leases, due retries and other timed changes."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.data.files import stored_blobs
+from tessera.features.data.recall import index
+from tessera.features.queue import overdue
+from tessera.features.queue.models import Reaped
+from tessera.features.retention import removal
+from tessera.features.schedules import due_slots, slot_clock
+from tessera.storage.port import Overdue, Transaction
+
+
+def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Reaped:
+    """Process expired leases, due retries, due schedules and timed-out waits for input in every queue.
+
+    Also delete abandoned uploads, finish indexing after an upgrade, and remove data past its retention
+    period. The work is committed in a series of small transactions, so a crash does not undo the progress
+    made.
+    """
+    grants.require_admin(caller)
+    if queues := [row.value for row in tx.all("overdue_queues", now=tx.now) if not tx.quiet(row.value)]:
+        raise Overdue(*(partial(overdue.settle_queue, queue) for queue in queues))
+    now = slot_clock.wall_clock(runtime)
+    if due := tx.all("queues_with_slots", now=now, ahead=now + slot_clock.LATE_US):
+        raise Overdue(*(partial(due_slots.settle_schedules, row.value) for row in due))
+    if tx.one("upload_left_behind", now=tx.now) is not None:
+        raise Overdue(stored_blobs.sweep)
+    if index.needs_backfill(tx):
+        raise Overdue(index.catch_up)
+    if removal.is_due(tx):
+        raise Overdue(removal.remove_next)
+    runtime.reach("reap.read")
+
+    tx.write("set_meta", name="reaper_last_run", value=tx.now)
+    runtime.reach("reap.written")
+    return Reaped(reaped=tx.overdue_processed)

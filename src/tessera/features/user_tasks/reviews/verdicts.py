@@ -1,0 +1,165 @@
+"""Data types for a code review: the commit under review, verdicts and line comments."""
+
+from __future__ import annotations
+
+from typing import Any, Final, Literal
+
+from msgspec import Struct
+
+from tessera.core import lenient
+from tessera.core.errors import InvalidRequest
+from tessera.features.user_tasks.reviews import diffs
+from tessera.features.user_tasks.reviews.display import one_line
+
+CHECKPOINT_KEY: Final = "review"  # in the checkpoint of a landing
+APPROVE: Final = "approve"
+REJECT: Final = "reject"
+REQUEST_CHANGES: Final = "request-changes"
+COMMENTS_MAX: Final = 100
+COMMENT_CHARS_MAX: Final = 4_000
+COMMIT_CHARS_SHOWN: Final = 12
+
+Decision = Literal["approve", "reject", "request-changes"]
+
+
+class Comment(Struct, frozen=True):
+    """A comment on a line. A negative `line` names a removed line by its number in the old file."""
+
+    file: str
+    line: int
+    text: str
+
+    @property
+    def place(self) -> str:
+        """The file and line, such as "parser.py:12"."""
+        return f"{one_line(self.file)}:{abs(self.line)}{' (removed line)' if self.line < 0 else ''}"
+
+
+class Verdict(Struct, frozen=True):
+    """A reviewer's decision, with its reasons."""
+
+    decision: Decision
+    comment: str = ""
+    comments: tuple[Comment, ...] = ()
+
+    @property
+    def verb(self) -> str:
+        """The decision as a past-tense phrase for display, such as "requested changes"."""
+        return {APPROVE: "approved", REJECT: "rejected", REQUEST_CHANGES: "requested changes"}[self.decision]
+
+    @property
+    def has_reasons(self) -> bool:
+        """True if the verdict has an overall comment or at least one line comment."""
+        return bool(self.comment.strip() or self.comments)
+
+    def validate(self, diff: diffs.Diff, changes: diffs.Diff | None = None) -> None:
+        """Check this verdict against the reviewed `diff`, and the `changes` since an earlier review.
+
+        Raise `InvalidRequest` if a comment is on a line outside the diff, or if a request for changes has no
+        comment.
+        """
+        if self.decision == REQUEST_CHANGES and not self.has_reasons:
+            raise InvalidRequest("a request for changes needs a comment: say what the agent should change")
+        for comment in self.comments:
+            revised = changes.file(comment.file) if changes else None
+            if revised and any(line.new == comment.line for line in revised.lines()):
+                continue
+            if (file := diff.file(comment.file)) is None:
+                if len(diff.files) == diff.file_count:
+                    raise InvalidRequest(
+                        f"cannot comment on {comment.place}: the diff does not change that file"
+                    )
+            elif not file.is_omitted and all(line.number != comment.line for line in file.lines()):
+                raise InvalidRequest(
+                    f"cannot comment on {comment.place}: the diff does not show that line. Use a line"
+                    " number in the new file or, for a removed line, its old number with a minus sign"
+                )
+
+
+class Revision(Struct, frozen=True, omit_defaults=True):
+    """What the author has changed since a person's last review.
+
+    The diff's old side exists in no commit, so a comment cannot refer to its removed lines.
+    """
+
+    since: str  # the commit that was reviewed
+    person: str
+    shown_whole: str = ""  # names the files that are compared with the target branch instead
+    packed_diff: str = ""
+
+    @property
+    def diff(self) -> diffs.Diff:
+        """The changes. They are decompressed on each access."""
+        return diffs.unpack(self.packed_diff)
+
+    @property
+    def explanation(self) -> str:
+        """A description of the diff, for the person who reviews it."""
+        whole = f" Conflicting or previously hidden files are compared with the target: {self.shown_whole}."
+        return (
+            f"These are the changes since {self.person} reviewed commit {self.since[:COMMIT_CHARS_SHOWN]}."
+            f"{whole if self.shown_whole else ''} A verdict applies to the whole commit."
+        )
+
+
+class Review(Struct, frozen=True, omit_defaults=True):
+    """The state of one commit's code review. The merge worker saves it between attempts."""
+
+    commit: str
+    branch: str
+    title: str
+    into: str  # the target branch
+    onto: str  # the target's commit that the diff starts from
+    digest: str  # of the complete diff
+    packed_diff: str
+    authors: tuple[str, ...]  # the ids of the user's task and of the tasks that have continued it
+    summary: str = ""  # by the author
+    includes: tuple[str, ...] = ()  # the subjects of other tasks' unlanded commits, which the diff covers
+    is_repeat: bool = False  # a person may have seen an earlier diff of this task
+    reviewer: str = ""  # the agent's program and model
+    verdict: Verdict | None = None  # the agent's
+    failures: int = 0  # of the agent
+    escalation: str = ""  # why a person decides in place of the agent
+    was_asked: bool = False  # a person has to decide, even if the settings change
+    approvers: tuple[str, ...] = ()  # set once the commit may land
+    description: str = ""  # of the task
+    earlier_comments: tuple[str, ...] = ()  # why each earlier round was sent back, oldest first
+    revision: Revision | None = None
+
+    @property
+    def diff(self) -> diffs.Diff:
+        """The changes under review. They are decompressed on each access."""
+        return diffs.unpack(self.packed_diff)
+
+    @property
+    def why_whole(self) -> str:
+        """A sentence that says why revised work has no `revision`, or an empty string."""
+        if self.revision or not (self.is_repeat or self.earlier_comments):
+            return ""
+        if not self.is_repeat:
+            return "This is the whole diff, because only the reviewer agent has seen the earlier versions."
+        return "This is the whole diff, because no earlier review is available to compare with."
+
+    @property
+    def short_commit(self) -> str:
+        """The abbreviated id of the commit."""
+        return self.commit[:COMMIT_CHARS_SHOWN]
+
+    @property
+    def git_command(self) -> str:
+        """The command that shows the branch's complete changes in the repository."""
+        return f"git diff {self.onto[:COMMIT_CHARS_SHOWN]}...{self.short_commit}"
+
+
+def without_diff(checkpoint: Any) -> Any:
+    """Return a task's saved state (`checkpoint`) for display, without the compressed review diff."""
+    if (review := review_in(checkpoint)) is None:
+        return checkpoint
+    saved, cut = checkpoint[CHECKPOINT_KEY], {"packed_diff": "…"}
+    revision = {"revision": saved["revision"] | cut} if review.revision else {}
+    return checkpoint | {CHECKPOINT_KEY: saved | cut | revision}
+
+
+def review_in(checkpoint: Any) -> Review | None:
+    """Return the review in a merge task's saved state (`checkpoint`), or None if it has none."""
+    return lenient.convert(checkpoint, Review, key=CHECKPOINT_KEY)
