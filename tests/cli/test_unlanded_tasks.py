@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from tessera.library import Tessera
-from tessera.plans import reading, storing, tasks
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.plans import reading, storing, tasks
 from tests.cli.conftest import Cli
 
 

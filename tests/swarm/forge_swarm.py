@@ -22,7 +22,7 @@ from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
-from tests.forges.team import Json, Team
+from tests.swarm.forges.team import Json, Team
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import QUEUE, QUEUES, Swarm
 from tests.system.agents.waiting import until

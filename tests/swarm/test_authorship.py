@@ -7,8 +7,8 @@ from tessera.features.user_tasks.names import RETURNED
 from tessera.swarm.attestation.verification import verify
 from tessera.swarm.runners import authorship
 from tessera.swarm.runners.commit_message import without_ci_markers
-from tests.forges.fixtures import make_team  # noqa: F401 - a fixture
 from tests.swarm.forge_swarm import ForgeSwarm
+from tests.swarm.forges.fixtures import make_team  # noqa: F401 - a fixture
 
 COMMIT = "git add --all; git commit --no-verify -qm"
 

@@ -26,9 +26,9 @@ from tessera.swarm.runners.task_costs import ModelJob
 from tessera.testing import World
 from tessera.worker.agent_runs import AgentRun
 from tests.features.user_tasks.test_board import read
-from tests.forges.fixtures import make_team  # noqa: F401 - a fixture
 from tests.support.streams import events_of
 from tests.swarm.forge_swarm import ForgeSwarm
+from tests.swarm.forges.fixtures import make_team  # noqa: F401 - a fixture
 from tests.swarm.project import AGENT
 from tests.system.agents.waiting import until
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.plans.identity import SOURCE
 from tessera.swarm.lifecycle.source_code import Edit, classify
+from tessera.swarm.plans.identity import SOURCE
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import QUEUE, Swarm

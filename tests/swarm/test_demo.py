@@ -23,9 +23,9 @@ from tessera.cli.main import main
 from tessera.cli.review import lookup
 from tessera.cli.workers.demo_console import Console
 from tessera.core.runtime import real_runtime
-from tessera.demo import scratch
 from tessera.features.user_tasks.reviews.verdicts import REQUEST_CHANGES, Verdict
 from tessera.swarm import config
+from tessera.swarm.demo import scratch
 from tessera.swarm.supervisor.processes import Signals
 from tests.support.platforms import simulating
 from tests.support.waiting import until

@@ -8,9 +8,9 @@ import pytest
 
 import tessera
 from tessera.cli.monitoring.dashboard import read_dashboard
-from tessera.plans import JOIN_KIND
 from tessera.swarm.dependencies import blocked, task_status
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.plans import JOIN_KIND
 from tessera.swarm.runners.dependency_gate import Gate
 from tessera.swarm.supervisor import drain, summary
 from tessera.swarm.supervisor.advice import Advice

@@ -24,11 +24,11 @@ from tessera.swarm.processes import known_secrets
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.validation import require_forge
 from tessera.testing import World
-from tests.forges.fixtures import *  # noqa: F403
-from tests.forges.github.team import GitHubTeam
-from tests.forges.github.tokens import ACTIONS_LOGIN, APP_LOGIN, Kind
-from tests.forges.serving import Server
-from tests.forges.team import TOKEN_VARIABLE, Team
+from tests.swarm.forges.fixtures import *  # noqa: F403
+from tests.swarm.forges.github.team import GitHubTeam
+from tests.swarm.forges.github.tokens import ACTIONS_LOGIN, APP_LOGIN, Kind
+from tests.swarm.forges.serving import Server
+from tests.swarm.forges.team import TOKEN_VARIABLE, Team
 from tests.swarm.project import Project
 
 FEATURES = {"pull_requests": config.PullRequests(merge=True), "issues": config.Issues("agent")}

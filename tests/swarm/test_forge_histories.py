@@ -11,10 +11,10 @@ import pytest
 
 from tessera.swarm.forges.model import ForgeUnavailable
 from tessera.swarm.supervisor import reported
-from tests.forges.fixtures import *  # noqa: F403
-from tests.forges.proxy import LossyProxy
 from tests.support.long_runs import cases
 from tests.swarm.forge_swarm import ForgeSwarm
+from tests.swarm.forges.fixtures import *  # noqa: F403
+from tests.swarm.forges.proxy import LossyProxy
 from tests.swarm.shell_swarm import QUEUE, QUEUES
 
 LABEL = "agents"

@@ -14,9 +14,9 @@ from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.processes.launcher import Launcher
 from tessera.swarm.runners.live.terminal import Terminal
-from tests.forges.serving import Server
 from tests.support.waiting import until
 from tests.swarm.cli_runner import InProcess
+from tests.swarm.forges.serving import Server
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 

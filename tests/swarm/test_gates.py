@@ -11,10 +11,10 @@ import pytest
 from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.swarm.gates.findings import Rule
 from tessera.swarm.lifecycle.outcomes import NeedsApproval
-from tests.forges.fixtures import *  # noqa: F403
-from tests.forges.team import Team
 from tests.support.long_runs import cases
 from tests.swarm.forge_swarm import ForgeSwarm
+from tests.swarm.forges.fixtures import *  # noqa: F403
+from tests.swarm.forges.team import Team
 from tests.swarm.landings import SharedRemote, finish, land
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm

@@ -13,8 +13,8 @@ from tessera.swarm import config
 from tessera.swarm.forges.variables import USUAL
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.init import forge
-from tests.forges.serving import Server
 from tests.swarm import test_init
+from tests.swarm.forges.serving import Server
 from tests.swarm.test_init import Repository
 
 repository = test_init.repository

@@ -6,7 +6,7 @@ import pytest
 
 from tessera.features.user_tasks.calls import CALL, CALL_KIND
 from tessera.features.user_tasks.names import RETURNED
-from tessera.plans.identity import SOURCE
+from tessera.swarm.plans.identity import SOURCE
 from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import QUEUE, Swarm
 from tests.swarm.test_outcomes import answer, prompts

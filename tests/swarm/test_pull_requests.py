@@ -23,13 +23,13 @@ from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.branch import Branches
 from tessera.swarm.supervisor import leftovers, reported, summary
 from tessera.swarm.supervisor.drain import Drain
-from tests.forges.fixtures import *  # noqa: F403
-from tests.forges.github.team import GitHubTeam
-from tests.forges.proxy import LossyProxy
-from tests.forges.team import Json, Team
 from tests.support.long_runs import LONG
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.forge_swarm import ForgeSwarm
+from tests.swarm.forges.fixtures import *  # noqa: F403
+from tests.swarm.forges.github.team import GitHubTeam
+from tests.swarm.forges.proxy import LossyProxy
+from tests.swarm.forges.team import Json, Team
 from tests.swarm.landings import finish, predicates
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import QUEUE, QUEUES

@@ -9,8 +9,8 @@ import pytest
 
 from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.errors import InvalidRequest
-from tessera.plans import identity, reading, storing, tasks, ticking
 from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.plans import identity, reading, storing, tasks, ticking
 from tests.support.long_runs import cases
 from tests.swarm import landings
 from tests.swarm.project import Project

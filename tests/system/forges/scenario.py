@@ -19,9 +19,9 @@ from click.testing import CliRunner
 import tessera
 from tessera.cli.main import main
 from tessera.swarm.blockers import NEEDS_ANSWER
-from tests.forges.proxy import LossyProxy
-from tests.forges.serving import Server
-from tests.forges.team import Team
+from tests.swarm.forges.proxy import LossyProxy
+from tests.swarm.forges.serving import Server
+from tests.swarm.forges.team import Team
 from tests.system.agents.homes import Home
 from tests.system.agents.scripts import Call, Say, Script, Steps, say
 from tests.system.agents.waiting import TIMEOUT_SECONDS

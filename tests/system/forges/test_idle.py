@@ -21,8 +21,8 @@ from tessera.swarm.poller import Mirror
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.workers import agent_worker
 from tessera.worker import Worker
-from tests.forges.github.server import HOURLY_LIMIT
-from tests.forges.github.team import GitHubTeam
+from tests.swarm.forges.github.server import HOURLY_LIMIT
+from tests.swarm.forges.github.team import GitHubTeam
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Reporter
 

@@ -6,7 +6,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from tests.forges.team import Json, Team
+from tests.swarm.forges.team import Json, Team
 
 LABEL = "agent"
 GREETING, LIMIT, COLOURS, MANUAL, PARSER = range(1, 6)

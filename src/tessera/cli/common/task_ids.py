@@ -71,8 +71,8 @@ def expand(store: Tessera, prefix: str) -> str:
 
 def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
     """Return the newest task of each plan item that has the setting `id=key`."""
-    from tessera.plans.identity import ID_PREFIX, source_in
-    from tessera.plans.matching import StoredTasks
+    from tessera.swarm.plans.identity import ID_PREFIX, source_in
+    from tessera.swarm.plans.matching import StoredTasks
 
     found = {
         source.id: task.task_id

@@ -122,7 +122,7 @@ def enqueue_batch(
     name = name.removeprefix("@")
     defaults = options.given(**fields)
     if "queue" in defaults and name != "-" and format != _RECORDS and Path(name).is_dir():
-        from tessera.plans import reading
+        from tessera.swarm.plans import reading
 
         plan = reading.read(Path(name), format, encoding)
         plan_files.enqueue(store, emit, plan, name, defaults, dry_run=dry_run)

@@ -17,12 +17,12 @@ from tessera.cli.common import options
 from tessera.cli.tasks.task_files import TABLES, TaskFile
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
-from tessera.plans.formats import structured
-from tessera.plans.formats.structured import github, ralph, records, tables
+from tessera.swarm.plans.formats import structured
+from tessera.swarm.plans.formats.structured import github, ralph, records, tables
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.plans.model import Plan
+    from tessera.swarm.plans.model import Plan
 
 _TASK_FIELDS: Final = frozenset({"queue", "kind", "brief"})
 _BOX: Final = r"(?:[-*+]|\d+[.)]) \[[ xX]\] "
@@ -60,7 +60,7 @@ def is_plan(file: TaskFile, defaults: Mapping[str, str]) -> bool:
 
 def read(file: TaskFile, format: str | None, encoding: str | None) -> Plan:
     """Read a plan from an open file, which may be a pipe."""
-    from tessera.plans import reading
+    from tessera.swarm.plans import reading
 
     if file.name != "-" and Path(file.name).is_file():
         return reading.read(Path(file.name), format, encoding)
@@ -78,7 +78,7 @@ def enqueue(
 ) -> None:
     """Store the open items of a plan and print their ids, or only describe them if `dry_run` is set."""
     from tessera.cli.common import plan_readings
-    from tessera.plans import matching, preview, storing, tasks
+    from tessera.swarm.plans import matching, preview, storing, tasks
 
     if "queue" not in defaults:
         raise click.UsageError(f"{name} is a plan ({plan.format}): pass --queue to choose its queue")

@@ -9,9 +9,9 @@ from typing import Any, BinaryIO, Final, NamedTuple
 from tessera.cli.tasks.task_tables import FIELDS, Table, has_header
 from tessera.core.json_documents import documents
 from tessera.core.text_decoding import NotText, TextReader
-from tessera.plans.formats.structured import github
-from tessera.plans.formats.structured.unknown import largest_array
-from tessera.plans.vocabulary import priority_of
+from tessera.swarm.plans.formats.structured import github
+from tessera.swarm.plans.formats.structured.unknown import largest_array
+from tessera.swarm.plans.vocabulary import priority_of
 
 TABLES: Final = (".csv", ".tsv", ".tab")
 # Task fields that apply only in a JSON object that also has a `brief`. In a CSV row they become part of the

@@ -23,7 +23,7 @@ from tessera.core.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.safe_text import shortened
 from tessera.core.time_parsing import seconds
-from tessera.plans.vocabulary import priority_of
+from tessera.swarm.plans.vocabulary import priority_of
 
 REQUIRED: Final = frozenset({"queue", "kind"})
 FIELDS: Final = REQUIRED | {

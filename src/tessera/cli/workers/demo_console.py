@@ -24,8 +24,6 @@ from tessera.core import service_address
 from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.runtime import Runtime
-from tessera.demo import agent, scratch
-from tessera.demo.queue_scene import QueueScene
 from tessera.features.access import sign_in_links
 from tessera.features.queue.models import Question
 from tessera.features.user_tasks.reviews import questions
@@ -33,6 +31,8 @@ from tessera.features.user_tasks.reviews.verdicts import APPROVE, REJECT, Verdic
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.config import DEFAULT_QUEUE
+from tessera.swarm.demo import agent, scratch
+from tessera.swarm.demo.queue_scene import QueueScene
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.supervisor.drain import Drain

@@ -74,11 +74,11 @@ def plan(
     """
     from tessera.core.errors import InvalidRequest
     from tessera.core.runtime import real_runtime
-    from tessera.plans import reading
     from tessera.swarm import config
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.planning import drafts, prompt
     from tessera.swarm.planning.planner import Planner
+    from tessera.swarm.plans import reading
     from tessera.swarm.runners.choices import choices_of
     from tessera.swarm.supervisor.progress import say
 

@@ -12,11 +12,11 @@ from tessera.cli.common import options, plan_readings
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.safe_text import visible
 from tessera.library import Tessera
-from tessera.plans import identity, matching, preview, reading, storing, tasks
-from tessera.plans.model import Item, Plan
 from tessera.swarm import config
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.plans import identity, matching, preview, reading, storing, tasks
+from tessera.swarm.plans.model import Item, Plan
 from tessera.swarm.supervisor import default_store
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 

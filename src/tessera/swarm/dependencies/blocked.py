@@ -16,11 +16,11 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import Question, QueueCounts
 from tessera.library import Tessera
-from tessera.plans import JOIN_KIND
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.listing import read_title, tasks_in
 from tessera.swarm.lifecycle.resolution import Dependency, State
+from tessera.swarm.plans import JOIN_KIND
 
 RUN: Final = "run"
 RECHECK: Final = "recheck"

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tessera.plans.identity import source_in
 from tessera.swarm.git.changelogs import is_changelog
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.pipeline import Candidate
@@ -15,6 +14,7 @@ from tessera.swarm.lifecycle import delivery, tasks
 from tessera.swarm.lifecycle.outcomes import Accepted, NeedsApproval, Refused
 from tessera.swarm.lifecycle.source_code import Edit, classify
 from tessera.swarm.lifecycle.work import Cause, Work, split_brief, stored_output, work_in
+from tessera.swarm.plans.identity import source_in
 
 
 def hold(repository: Repository, candidate: Candidate) -> NeedsApproval | Refused | None:

@@ -17,12 +17,12 @@ from typing import Any, Final
 from weakref import WeakSet
 
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
-from tessera.plans.identity import Source, source_in
 from tessera.swarm.git import trees
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.plans.identity import Source, source_in
 
 COMMITS_KEPT_MAX: Final = 1_000
 _REGULAR_FILES: Final = ("100644", "100755")
@@ -86,7 +86,7 @@ class Ticks:
         """
         if (source := self._source(candidate)) is None:
             return
-        from tessera.plans import ticking  # deferred: it loads the parsers of all plan formats
+        from tessera.swarm.plans import ticking  # deferred: it loads the parsers of all plan formats
 
         try:
             file = self._file(source)
@@ -106,7 +106,7 @@ class Ticks:
         file = self._file(source)
         if (entry := self._entry(commit, file)) is None or self._is_being_edited(file):
             return None
-        from tessera.plans import ticking
+        from tessera.swarm.plans import ticking
 
         mode, blob, name = entry
         content = self._git.run("cat-file", "blob", blob)

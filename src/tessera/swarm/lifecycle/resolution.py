@@ -15,9 +15,9 @@ from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.chains import Status
 from tessera.library import Tessera
-from tessera.plans import JOIN_KIND
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import stored_output
+from tessera.swarm.plans import JOIN_KIND
 
 UNLANDED: Final = "unlanded"  # in a join's output: the ids of the dependencies whose work had not landed
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
-from tessera.plans import doubts, preview, reading, tasks
 from tessera.swarm.config import Swarm
+from tessera.swarm.plans import doubts, preview, reading, tasks
 from tessera.swarm.supervisor import validation
 
 

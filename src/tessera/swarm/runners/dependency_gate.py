@@ -15,13 +15,13 @@ from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
-from tessera.plans import JOIN_KIND
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.lifecycle import delivery, resolution, workflow_budget
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.lifecycle.work import stored_output, title_of, work_in
+from tessera.swarm.plans import JOIN_KIND
 from tessera.swarm.runners import checkpoint
 from tessera.worker import Context, Park, Release
 from tessera.worker.attempt import Handler

@@ -9,7 +9,6 @@ import msgspec
 
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.features.user_tasks.calls import call_in
-from tessera.plans.identity import source_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates.inspection import Inspection
@@ -31,6 +30,7 @@ from tessera.swarm.lifecycle.work import (
     title_of,
     work_in,
 )
+from tessera.swarm.plans.identity import source_in
 from tessera.swarm.runners import authorship, commit_check, ignored_files
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
 from tessera.swarm.runners.commit_hooks import Rejected, RunCommand

@@ -11,12 +11,12 @@ from typing import Any, Final, NamedTuple
 from tessera.features.queue.models import Handover, Lease, Outcome
 from tessera.features.user_tasks.acceptance import REPORT
 from tessera.features.user_tasks.calls import CALL, call_in
-from tessera.plans.identity import SOURCE, source_in
 from tessera.swarm import gates
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of, work_in
 from tessera.swarm.permissions.rules import TOOL_SERVER
+from tessera.swarm.plans.identity import SOURCE, source_in
 from tessera.swarm.spec import WorkerSpec
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output

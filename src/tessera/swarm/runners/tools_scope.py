@@ -17,10 +17,10 @@ from tessera.core.canonical_json import request_json
 from tessera.core.errors import Forbidden, NotFound, StaleLease, Unavailable
 from tessera.features.user_tasks.calls import CALL
 from tessera.mcp import held_tools
-from tessera.plans.identity import SOURCE
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.lifecycle.work import RETURNED
+from tessera.swarm.plans.identity import SOURCE
 from tessera.swarm.transcript import recording
 from tessera.worker import Context
 

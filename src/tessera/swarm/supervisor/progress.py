@@ -12,11 +12,11 @@ from tessera.core.errors import TesseraError
 from tessera.core.safe_text import shortened
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
-from tessera.plans import JOIN_KIND
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import TITLE_CHARS, read_title, with_id
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
+from tessera.swarm.plans import JOIN_KIND
 from tessera.swarm.spec import WorkerSpec
 from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler

@@ -22,7 +22,7 @@ from tessera.swarm.runners import missing_access
 from tessera.swarm.runners.programs import program
 
 if TYPE_CHECKING:
-    from tessera.plans.tasks import PlannedTask
+    from tessera.swarm.plans.tasks import PlannedTask
 
 _PLAIN_NAME: Final = re.compile(r"\w[\w.-]*")  # not a path, an assignment or other shell syntax
 _PUSH_DENIED: Final = re.compile(r"returned error: 403|Permission (to \S+ )?denied|marked as read only")

@@ -10,10 +10,10 @@ from typing import Final, Protocol
 
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.plans import JOIN_KIND
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.plans import JOIN_KIND
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.command import ShellCommandHandler
 from tessera.swarm.runners.dependency_gate import Gate

@@ -1,0 +1,124 @@
+"""Format a plan for display: a task tree, a one-line summary and a list of warnings."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from tessera.core.safe_text import visible
+from tessera.swarm.plans.model import Item, Plan, Remark
+from tessera.swarm.plans.storing import Counts, Status
+from tessera.swarm.plans.tasks import PlannedTask
+
+WARNINGS_MAX: Final = 10  # in a real run
+_NAMED_MAX: Final = 8  # dependencies of one task
+_DEPTH_MAX: Final = 12
+_TITLE_CHARS_MAX: Final = 200
+
+
+def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = None) -> str:
+    """Render the plan's items as an indented tree, followed by all notes and warnings.
+
+    Tasks are numbered in the order in which a single agent would run them.
+    """
+    tasks = {task.item: task for task in planned if not task.is_join}
+    names = {task.task_id: f"#{number}" for number, task in enumerate(tasks.values(), 1)}
+    sizes: dict[str, int] = {}
+    for join in (task for task in planned if task.is_join):
+        sizes[join.task_id] = sum(sizes.get(name, 1) for name in join.request["depends_on"])
+        names[join.task_id] = f"{sizes[join.task_id]:,} tasks"
+    parts: dict[Item | None, list[Item]] = {}
+    for item in reversed(plan.items):
+        parts.setdefault(item.parent, []).append(item)
+    lines: list[str] = []
+    headings: tuple[str, ...] = ()
+    stack = [(item, 0) for item in parts.get(None, ())]
+    while stack:
+        item, depth = stack.pop()
+        if item.is_group and (item.after or item.follows) and not item.skipped and item not in parts:
+            continue  # it only marks the end of a phase
+        if not depth and item.headings != headings:
+            headings = item.headings
+            lines += [" > ".join(text[:_TITLE_CHARS_MAX] for text in headings) or "(no heading)"]
+        name = (item.title + item.title_end)[:_TITLE_CHARS_MAX]
+        if item.key is not None and item.key not in name:
+            name = f"{item.key} {name}"
+        if task := tasks.get(item):
+            status = counts.statuses.get(item, Status.NEW) if counts else Status.NEW
+            text = f"{names[task.task_id]} {name}  ({'; '.join(_details(task, status, names))})"
+        elif item.skipped is not None:
+            text = f"- {name}  (line {item.place.line}; skipped: {item.skipped})"
+        else:
+            text = f"{name}:"
+        lines.append("  " * (min(depth, _DEPTH_MAX) + bool(headings)) + text)
+        stack += [(part, depth + 1) for part in parts.get(item, ())]
+    lines += map(_remark, sorted(dict.fromkeys(plan.remarks)))
+    return "\n".join(map(visible, lines))
+
+
+def summary(
+    file: str,
+    plan: Plan,
+    planned: Sequence[PlannedTask],
+    counts: Counts | None = None,
+    *,
+    advise: bool = False,
+) -> str:
+    """Return a one-line summary that counts the plan's new, finished and skipped tasks.
+
+    If the plan has no tasks, the summary says why. It also reports how many tasks can run concurrently, if
+    there are several. `advise` adds a hint that `--sequential` runs them in order.
+    """
+    totals = counts.totals if counts else Counter(Status.NEW for task in planned if not task.is_join)
+    skipped = Counter(item.skipped for item in plan.items if item.skipped and not item.is_group)
+    numbers = [
+        f"{totals[status]:,} {status}"
+        for status in Status
+        if totals[status] or status in (Status.NEW, Status.DONE)
+    ]
+    line = f"tasks from {file} ({plan.format}): {', '.join(numbers)}, {skipped.total():,} skipped"
+    if counts and counts.closed:
+        line += f", {len(counts.closed):,} cancelled because they are no longer open"
+    ended = (Status.DONE, Status.FAILED, Status.CANCELLED)
+    unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) not in ended]
+    if (free := sum("depends_on" not in task.request for task in unfinished)) > 1:
+        line += f"; {free:,} may run at the same time"
+        line += " (--sequential runs them in order)" if advise else ""
+    if planned:
+        return visible(line)
+    reasons = ", ".join(f"{count:,} {reason}" for reason, count in skipped.most_common(_NAMED_MAX))
+    why = f"No item is open: {reasons}" if skipped else "It has no list items, table rows or lines to run"
+    return visible(f"{line}. {why}")
+
+
+def warnings(plan: Plan) -> list[str]:
+    """Return the plan's warnings as lines to print, truncated after `WARNINGS_MAX`.
+
+    If the plan has nothing to run, informational notes are included too, because they explain why.
+    """
+    is_empty = not any(item.is_open for item in plan.items)
+    remarks = sorted(remark for remark in dict.fromkeys(plan.remarks) if remark.is_warning or is_empty)
+    lines = [visible(_remark(remark)) for remark in remarks[:WARNINGS_MAX]]
+    if len(remarks) > len(lines):
+        lines.append(f"and {len(remarks) - len(lines):,} more, which --dry-run lists")
+    return lines
+
+
+def _details(task: PlannedTask, status: Status, names: dict[str, str]) -> list[str]:
+    item, after = task.item, [names[name] for name in task.request.get("depends_on", ()) if name in names]
+    more = f" and {len(after) - _NAMED_MAX} more" if len(after) > _NAMED_MAX else ""
+    details = [
+        f"line {item.place.line}",
+        "" if status is Status.NEW else status,
+        f"after {', '.join(after[:_NAMED_MAX])}{more}" if after else "",
+        f"priority {task.request['priority']}" if item.priority else "",
+        *(f"alone={resource}" for resource in item.alone),
+        "report=true" if item.is_report else "",
+        f"effect={item.effect_class}" if item.effect_class else "",
+    ]
+    return list(filter(None, details))
+
+
+def _remark(remark: Remark) -> str:
+    return f"{'warning' if remark.is_warning else 'note'}: {remark.place}: {remark.text}"

@@ -1,0 +1,298 @@
+"""Enqueue the tasks of a plan file. If the file has been edited, update the tasks that are still queued.
+
+Every write is idempotent and dependencies are stored first, so an interrupted run can simply be repeated.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from functools import cached_property
+from itertools import groupby
+from typing import Final
+
+from tessera.core.states import ENDED_STATES
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.acceptance import REPORT
+from tessera.features.user_tasks.names import CLOSED_IN_PLAN, LEFT_PLAN, REPLACED
+from tessera.library import Tessera
+from tessera.library.admin_check import is_admin
+from tessera.swarm.plans import JOIN_KIND, identity, matching
+from tessera.swarm.plans.model import Item, Plan
+from tessera.swarm.plans.tasks import JOIN_PREFIX, PlannedTask
+
+_UNSTARTED: Final = ("ready", "waiting")
+_FINAL_RESULT: Final = ("finished", "answer")  # fields of the checkpoint that a swarm's agent saves
+_WORKED_ON: Final = "\n\nEarlier tasks have worked on these steps. Check what the repository already has:"
+
+
+class Status(StrEnum):
+    """The result of comparing a plan item with its stored task. The values are shown to the user."""
+
+    NEW = "new"
+    DONE = "already done"
+    QUEUED = "already queued"
+    UPDATED = "updated"  # its text or priority is edited in place
+    REPLACED = "replaced"  # the store cannot edit dependencies, locks or the effect class
+    FAILED = "failed earlier"
+    CANCELLED = "cancelled earlier"
+
+
+_WRITTEN: Final = (Status.NEW, Status.UPDATED, Status.REPLACED)
+
+
+@dataclass
+class Counts:
+    """The result of comparing a plan with the tasks in a queue.
+
+    Attributes:
+        statuses: The status of each unfinished plan item, such as new or already queued.
+        unlisted: Unstarted tasks in the queue that came from a plan but are not in this one.
+        closed: The ids of the unstarted tasks that are cancelled because their items are no longer open.
+    """
+
+    statuses: dict[Item, Status] = field(default_factory=dict)
+    unlisted: list[TaskView] = field(default_factory=list)
+    closed: set[str] = field(default_factory=set)
+
+    @property
+    def totals(self) -> Counter[Status]:
+        """The number of plan items with each status, such as new or done."""
+        return Counter(self.statuses.values())
+
+
+def compare(store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str) -> Counts:
+    """Report which of the planned tasks are new, changed or already in `queue`, without writing.
+
+    `planned` is modified: a task that is already in the queue gets its existing id. Any warnings are added to
+    `plan`.
+    """
+    return _Changes(store, plan, planned, queue).counts
+
+
+def store(store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str) -> Counts:
+    """Enqueue the new tasks in `planned`, update the changed ones, and return what `compare` would."""
+    changes = _Changes(store, plan, planned, queue)
+    changes.write()
+    return changes.counts
+
+
+class _Changes:
+    """The enqueues, edits and cancellations that bring a queue's tasks in line with a plan."""
+
+    def __init__(self, store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str) -> None:
+        self._store = store
+        self._plan = plan
+        self._queue = queue
+        self._stored = stored = matching.StoredTasks(store, queue)
+        self._ids: dict[str, str] = {}  # from the planned id to the one in the store
+        self._new: dict[str, PlannedTask] = {}
+        self._edited: dict[str, PlannedTask] = {}
+        self._cancelled: dict[str, str] = {}  # the reason for each id
+        self._fingerprints: dict[str, int] = {}
+        self.counts = Counts()
+        matched, self._sources = matching.match(plan, stored)
+        listed = {*matched.values()}
+        parts = matching.earlier_parts(plan, stored, listed)
+        for task in planned:
+            if task.is_join or task.item not in parts:
+                self._add(task, matched.get(task.item))
+            else:
+                self._add_in_place_of(task, matched.get(task.item), parts[task.item])
+        for item in (item for item in plan.items if item.skipped):
+            # An item that was stored separately keeps its task if the merged text cannot reach an agent.
+            if self.counts.statuses.get(item.merged_into or item) in (None, *_WRITTEN):
+                self._close(item, [matched.get(item), *parts.get(item, {}).values()])
+        listed.update(task_id for ids in parts.values() for task_id in ids.values() if task_id)
+        self.counts.unlisted = [
+            task for task in stored.from_plans if task.state in _UNSTARTED and task.task_id not in listed
+        ]
+
+    def write(self) -> None:
+        self._cancel()
+        for task_id, task in self._edited.items():
+            fields = {name: task.request[name] for name in ("brief", "title", "priority")}
+            self._store.edit_tasks([task_id], **fields)
+        needed: set[str] = set()
+        for task in reversed(self._new.values()):
+            if not task.is_join or task.task_id in needed:
+                needed.update((task.task_id, *task.request.get("depends_on", ())))
+        for task in self._new.values():  # the tasks of a batch would be equally old, and start in any order
+            if task.task_id in needed:
+                self._store.enqueue(task.request)
+
+    def _close(self, item: Item, task_ids: Iterable[str | None]) -> None:
+        """Cancel the unstarted tasks of an item that was ticked, or is skipped for another reason."""
+        for task in self._unfinished(task_ids):
+            if self._may_replace([task]):
+                self._cancelled[task.task_id] = CLOSED_IN_PLAN
+                self.counts.closed.add(task.task_id)
+            else:
+                why = "has already started" if self._may_edit else "can be cancelled only with an admin key"
+                self._plan.warn(item, f"is skipped ({item.skipped}), but its task {task.task_id} {why}")
+
+    def _add_in_place_of(
+        self, task: PlannedTask, stored_id: str | None, parts: dict[Item, str | None]
+    ) -> None:
+        """Add a task for an item whose steps were separate tasks, unless those have started."""
+        latest = {part: self._stored.latest(task_id) for part, task_id in parts.items() if task_id}
+        done = [part for part, old in latest.items() if old is None or old.state == "done"]
+        unfinished = self._unfinished(parts.values())
+        if stored_id is None and (len(done) == len(parts) or not self._may_replace(unfinished)):
+            self._plan.warn(task.item, "was stored as one task for each of its steps, and stays so")
+            self.counts.statuses[task.item] = Status.QUEUED if unfinished else Status.DONE
+            last_id = unfinished[-1].task_id if unfinished else str(parts[done[-1]])
+            self._register(task, last_id)
+            return
+        if self._may_replace(unfinished):
+            self._cancelled |= dict.fromkeys((old.task_id for old in unfinished), REPLACED)
+        if done:
+            task.request["brief"]["do"] += _WORKED_ON + "".join(f"\n- {part.title}" for part in done)
+        self._add(task, stored_id)
+
+    def _unfinished(self, task_ids: Iterable[str | None]) -> list[TaskView]:
+        found = (self._stored.latest(task_id) for task_id in task_ids if task_id)
+        return [
+            task for task in found if task and task.state not in ENDED_STATES and task.queue == self._queue
+        ]
+
+    def _may_replace(self, tasks: Sequence[TaskView]) -> bool:
+        return not tasks or (self._may_edit and not any(map(self._has_started, tasks)))
+
+    def _add(self, task: PlannedTask, stored_id: str | None) -> None:
+        request = task.request
+        after = [self._ids[name] for name in request.get("depends_on", ()) if name in self._ids]
+        if "depends_on" in request:
+            request["depends_on"] = after
+        if task.is_join:
+            task_id = JOIN_PREFIX + identity.digest(*after)
+            while self._stored.is_taken(task_id) and not self._is_usable(task_id):
+                task_id = JOIN_PREFIX + identity.digest(task_id)
+            self._new[task_id] = task
+            self._fingerprints[task_id] = self._fingerprint(after)
+        else:
+            task_id = request["brief"][identity.SOURCE]["id"] = self._sources[task.item].id
+            status = self.counts.statuses[task.item] = self._status(task, stored_id, after)
+            if status is Status.REPLACED:
+                task_id = identity.ID_PREFIX + identity.digest(task.task_id, str(stored_id))
+            elif stored_id is not None:
+                task_id = stored_id
+            while status is Status.NEW and task_id in self._stored.by_id:  # that task's item has moved
+                task_id = identity.ID_PREFIX + identity.digest(task_id)
+            if status in (Status.NEW, Status.REPLACED):
+                self._new[task_id] = task
+        self._register(task, task_id)
+
+    def _register(self, task: PlannedTask, task_id: str) -> None:
+        """Give a planned task its id in the store, and make later tasks wait for that."""
+        if task_id in self._new:
+            self._ids[task.task_id] = task_id
+        elif latest := self._stored.latest(task_id):  # nothing can wait for a removed task
+            self._ids[task.task_id] = latest.task_id
+        task.task_id = task.request["task_id"] = task_id
+
+    def _is_usable(self, join_id: str) -> bool:
+        join = self._stored.latest(join_id)
+        return join is not None and join.state != "cancelled"
+
+    def _status(self, task: PlannedTask, stored_id: str | None, after: list[str]) -> Status:
+        if stored_id is None:
+            return Status.NEW
+        old = self._stored.latest(stored_id)
+        if old is None or old.state == "done":
+            return Status.DONE
+        if old.state == "cancelled":
+            return Status.REPLACED if old.cancel_reason in LEFT_PLAN else Status.CANCELLED
+        if old.state == "dead":
+            self._plan.warn(task.item, f"failed earlier. To retry it: tessera retry {old.task_id}")
+            return Status.FAILED
+        if old.queue != self._queue:
+            self._plan.warn(task.item, f"is already on the queue {old.queue}, and stays there")
+            return Status.QUEUED
+        request, source = task.request, identity.source_in(old.brief)
+        has_new_rules = (
+            self._fingerprint(after) != self._fingerprint(old.depends_on)
+            or request.get("effect_class", "read") != old.effect_class
+            or (source is not None and list(source.alone) != task.item.alone)
+            or (source is not None and old.brief.get(REPORT, False) != task.item.is_report)
+        )
+        has_new_text = source is not None and request["brief"]["do"] != old.brief.get("do")
+        if not (has_new_rules or has_new_text or request["priority"] != old.priority):
+            return Status.QUEUED
+        if self._has_started(old):
+            self._plan.warn(
+                task.item, f"has already started, so changes do not reach it. Add a note to {old.task_id}"
+            )
+            return Status.QUEUED
+        if not self._may_edit:
+            self._plan.warn(
+                task.item, "has changed, but stays as it was stored. Only an admin key can update it"
+            )
+            return Status.QUEUED
+        if has_new_rules:
+            self._cancelled[old.task_id] = REPLACED
+            return Status.REPLACED
+        self._edited[old.task_id] = task
+        return Status.UPDATED
+
+    @cached_property
+    def _may_edit(self) -> bool:
+        """True if the API key may edit and cancel tasks."""
+        return is_admin(self._store)
+
+    def _has_started(self, task: TaskView) -> bool:
+        """Return True if the task is running or finished, or has child tasks or a checkpoint.
+
+        A task that was claimed and then released untouched does not count. This happens when a worker finds
+        that the task's dependencies are not merged yet. Nor does a checkpoint that a retry has inherited,
+        unless it holds an agent's final result, in which case no agent would read the new text.
+        """
+        if task.state not in _UNSTARTED or task.children:
+            return True
+        if not (task.attempts or task.requeued_from):
+            return False
+        checkpoint = self._store.handover(task.task_id).checkpoint
+        if checkpoint is None:
+            return False
+        if task.requeued_from is None:
+            return True
+        if isinstance(checkpoint, dict) and any(checkpoint.get(name) is not None for name in _FINAL_RESULT):
+            return True
+        return bool(task.attempts) and checkpoint != self._store.handover(task.requeued_from).checkpoint
+
+    def _fingerprint(self, task_ids: Iterable[str]) -> int:
+        """Hash a task's dependencies, `task_ids`, to detect whether they have changed.
+
+        Finished tasks are left out, because they no longer hold anything back. A join task (a no-op that only
+        waits for other tasks) is replaced by the tasks that it waits for.
+        """
+        total = 0
+        for task_id in task_ids:
+            if task_id not in self._fingerprints:
+                task = self._stored.latest(task_id)
+                if task is None:
+                    value = hash(task_id) if task_id in self._new else 0
+                elif task.kind == JOIN_KIND:
+                    value = self._fingerprint(task.depends_on)
+                else:
+                    value = 0 if task.state == "done" else hash(task.task_id)
+                self._fingerprints[task_id] = value
+            total += self._fingerprints[task_id]
+        return total
+
+    def _cancel(self) -> None:
+        """Cancel the tasks that an edit of the plan has replaced or closed.
+
+        A join task, which does no work and only bundles dependencies, is cancelled too if it waits for a
+        cancelled task. Dependents are cancelled first, because cancelling their dependency would let them
+        start.
+        """
+        obsolete: dict[str, str] = {}
+        for task in self._stored.by_id.values():
+            is_obsolete_join = task.kind == JOIN_KIND and not obsolete.keys().isdisjoint(task.depends_on)
+            if task.task_id in self._cancelled or is_obsolete_join:
+                obsolete[task.task_id] = self._cancelled.get(task.task_id, REPLACED)
+        for reason, task_ids in groupby(reversed(obsolete), obsolete.__getitem__):
+            self._store.cancel_tasks(list(task_ids), reason)

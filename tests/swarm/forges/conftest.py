@@ -1,0 +1,3 @@
+"""Fixtures for tests with a forge."""
+
+from tests.swarm.forges.fixtures import *  # noqa: F403
