@@ -100,7 +100,7 @@ def test_a_retry_loop_does_not_delay_a_stop(cluster, pipeline, serve):
 @pytest.mark.parametrize("style", ["async", "sync", "own loop", "branch", "leftover branch"])
 @pytest.mark.parametrize("pause", [0, 0.2])
 def test_a_loop_that_swallows_a_suspension_fails(cluster, pipeline, monkeypatch, style, pause):
-    monkeypatch.setattr("tessera.durable.stalls.BUSY_CALLS_MAX", 200)
+    monkeypatch.setattr("tessera.durable.running.stalls.BUSY_CALLS_MAX", 200)
 
     async def on_loop(context):
         while not cluster.scheduler.has_ended:

@@ -13,8 +13,7 @@ from pydantic import BaseModel
 import tessera
 from tessera.core import limits
 from tessera.core.sized_cache import SizedCache
-from tessera.durable import journal
-from tessera.durable.history import replay
+from tessera.durable.history import journal, replay
 from tessera.durable.inputs import InputReader, growing_lists, snapshot
 from tessera.testing import World, temporary_store
 from tests.durable.pipelines import Pipeline

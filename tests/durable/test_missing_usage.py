@@ -2,7 +2,8 @@
 
 import pytest
 
-from tessera.durable import record_cost, usage
+from tessera.durable import record_cost
+from tessera.durable.costs import usage
 
 
 @pytest.mark.parametrize("is_reported", [False, True])

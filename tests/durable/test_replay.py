@@ -13,8 +13,8 @@ import pytest
 
 from tessera.durable.context import record_cost
 from tessera.durable.errors import ApprovalTimeout
-from tessera.durable.execution import Policy
-from tessera.durable.run import run_async, run_sync
+from tessera.durable.running.execution import Policy
+from tessera.durable.running.run import run_async, run_sync
 from tessera.durable.stored.exceptions import text_of
 from tessera.errors import Unavailable
 from tessera.testing import World, temporary_store
@@ -534,7 +534,7 @@ def test_a_step_that_timed_out_while_it_was_being_recorded_times_out_again(task)
 
 
 def test_a_timeout_around_several_steps_expires_again(task, monkeypatch):
-    monkeypatch.setattr("tessera.durable.steps.CANCEL_MARGIN_SECONDS", 0)
+    monkeypatch.setattr("tessera.durable.running.steps.CANCEL_MARGIN_SECONDS", 0)
 
     async def flow(context):
         async def hang():

@@ -15,7 +15,7 @@ import pydantic
 import pytest
 
 from tessera.durable import App, is_rate_limit
-from tessera.durable.pauses import release_for
+from tessera.durable.costs.pauses import release_for
 from tessera.durable.stored.exceptions import describe_error, rebuild_error
 from tessera.durable.stored.gaps import NotRecorded
 

@@ -27,11 +27,12 @@ from pydantic import BaseModel, Field, RootModel
 
 from tessera.canonical import canonical
 from tessera.core.plain_json import plain_json
-from tessera.durable import App, InvalidValue, hints, register_codec
+from tessera.durable import App, InvalidValue, register_codec
+from tessera.durable.costs.usage import Usage
 from tessera.durable.stored import custom
 from tessera.durable.stored.codec import dump, load
 from tessera.durable.stored.results import pack, unpack
-from tessera.durable.usage import Usage
+from tessera.durable.validation import hints
 from tests.durable.test_values import (
     FAITHFUL,
     NOON,

@@ -23,9 +23,9 @@ import pytest
 from pydantic import BaseModel, ConfigDict, Field, SecretStr, computed_field, field_validator
 
 from tessera.core.plain_json import plain_json
-from tessera.durable.hints import class_name
-from tessera.durable.shape_builder import shape_of
-from tessera.durable.values import (
+from tessera.durable.validation.hints import class_name
+from tessera.durable.validation.shape_builder import shape_of
+from tessera.durable.validation.values import (
     InvalidValue,
     fingerprint,
     from_json,

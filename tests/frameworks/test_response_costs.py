@@ -24,10 +24,11 @@ from openai.types.responses import Response
 from pydantic_ai.models.function import FunctionModel
 
 from tessera import App, CodingAgent
-from tessera.durable import prices, record_cost
-from tessera.durable.model_calls import ModelCall, calls_in
+from tessera.durable import record_cost
+from tessera.durable.costs import prices
+from tessera.durable.costs.model_calls import ModelCall, calls_in
+from tessera.durable.costs.usage import warn_once
 from tessera.durable.pydantic_ai import TesseraDurability
-from tessera.durable.usage import warn_once
 from tessera.testing import World, run_task, temporary_store
 from tessera.testing.fake_agents import FakeAgents
 from tests.durable.pipelines import Pipeline

@@ -12,7 +12,7 @@ import tessera
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
-from tessera.durable import prices
+from tessera.durable.costs import prices
 from tessera.errors import InvalidState
 from tessera.features.user_tasks import cards, steering
 from tessera.features.user_tasks.calls import CALL_KIND

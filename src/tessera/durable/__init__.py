@@ -18,12 +18,12 @@ from tessera.core.plain_json import InvalidValue
 from tessera.durable.app import App, Task
 from tessera.durable.coding_agents import Check, CodingAgent, Work
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, emit, record_cost
+from tessera.durable.costs.pauses import Limit, is_rate_limit
+from tessera.durable.costs.usage import idempotency_key
 from tessera.durable.errors import ApprovalTimeout, CodeChanged, InvalidMessage, MessageTimeout, StepStopped
 from tessera.durable.handle import Handle
-from tessera.durable.pauses import Limit, is_rate_limit
 from tessera.durable.stored.custom import register_codec
 from tessera.durable.streams.reader import Stream
-from tessera.durable.usage import idempotency_key
 
 __all__ = [
     "App",

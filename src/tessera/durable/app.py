@@ -16,19 +16,19 @@ from typing import Any, Concatenate, Final, Generic, ParamSpec, Protocol, TypeVa
 
 from tessera import models
 from tessera.core.store_urls import Where
-from tessera.durable import options
-from tessera.durable.background import BackgroundWorker
 from tessera.durable.base_app import BaseApp
 from tessera.durable.base_task import BaseTask
-from tessera.durable.connection import Connection
 from tessera.durable.context import SyncTaskContext, TaskContext
-from tessera.durable.declaration import Declaration
-from tessera.durable.handler import TaskHandler
-from tessera.durable.notices import NoticeLog
-from tessera.durable.options import Duration, TaskOptions
-from tessera.durable.pauses import ExceptionClasses, Limit, exception_classes
+from tessera.durable.costs.pauses import ExceptionClasses, Limit, exception_classes
+from tessera.durable.declaring import options
+from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaring.options import Duration, TaskOptions
+from tessera.durable.deploying.background import BackgroundWorker
+from tessera.durable.deploying.connection import Connection
+from tessera.durable.deploying.notices import NoticeLog
+from tessera.durable.deploying.targets import BUDGET, SettingName
+from tessera.durable.running.handler import TaskHandler
 from tessera.durable.stored.credentials import task_packages
-from tessera.durable.targets import BUDGET, SettingName
 from tessera.library import Tessera
 from tessera.library.typed_arguments import QueueSettings
 from tessera.worker import Worker, monitoring, outages

@@ -14,16 +14,16 @@ from tessera import models
 from tessera.core.limits import SECOND_US
 from tessera.core.store_urls import Where
 from tessera.core.timestamps import instant_us
-from tessera.durable.background import BackgroundWorker
-from tessera.durable.connection import Connection
-from tessera.durable.declaration import Declaration
-from tessera.durable.hints import module_name
-from tessera.durable.notices import Notices
-from tessera.durable.pauses import Limit
-from tessera.durable.signatures import Signature
-from tessera.durable.store_setup import StoreSetup
+from tessera.durable.costs.pauses import Limit
+from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaring.signatures import Signature
+from tessera.durable.deploying.background import BackgroundWorker
+from tessera.durable.deploying.connection import Connection
+from tessera.durable.deploying.notices import Notices
+from tessera.durable.deploying.store_setup import StoreSetup
+from tessera.durable.deploying.targets import SettingName, Settings
 from tessera.durable.streams.reader import Poller
-from tessera.durable.targets import SettingName, Settings
+from tessera.durable.validation.hints import module_name
 from tessera.library import Tessera
 from tessera.library.typed_arguments import QueueSettings
 from tessera.worker import slots

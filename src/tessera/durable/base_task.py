@@ -17,13 +17,14 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, IdempotencyConflict, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.core.plain_json import InvalidValue
-from tessera.durable import options, values
 from tessera.durable.base_app import BaseApp
-from tessera.durable.declaration import Declaration
+from tessera.durable.costs.usage import idempotency_key
+from tessera.durable.declaring import options
+from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaring.options import CallOptions
 from tessera.durable.handle import Handle, refuse_in_task
-from tessera.durable.options import CallOptions
 from tessera.durable.stored import results
-from tessera.durable.usage import idempotency_key
+from tessera.durable.validation import values
 from tessera.features.queue import titles
 from tessera.features.triage.full_pages import full_page
 from tessera.library import Tessera

@@ -18,10 +18,10 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import TaskFailed
 from tessera.core.names import SWARM_QUEUE
 from tessera.core.safe_text import shortened
-from tessera.durable import values
-from tessera.durable.await_guard import GuardedCall
 from tessera.durable.context import TaskContext, current_context
-from tessera.durable.interception import interceptor
+from tessera.durable.running.await_guard import GuardedCall
+from tessera.durable.running.interception import interceptor
+from tessera.durable.validation import values
 from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.calls import (
     CALL,

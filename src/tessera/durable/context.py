@@ -18,21 +18,22 @@ from tessera.core.errors import InvalidRequest, TaskFailed
 from tessera.core.limits import DETAIL_CHARS_MAX, RESOURCES_PER_TASK_MAX
 from tessera.core.names import DEFAULT_MAILBOX, NAME_PATTERN, RESOURCE_PATTERN
 from tessera.core.plain_json import plain_json
-from tessera.durable import usage, values
-from tessera.durable.await_guard import GuardedCall, tracked
 from tessera.durable.base_task import BaseTask, OneArgumentTask
-from tessera.durable.charges import warn_of_unpriced
-from tessera.durable.dispatch import Dispatcher
+from tessera.durable.costs import usage
+from tessera.durable.costs.charges import warn_of_unpriced
+from tessera.durable.costs.pauses import ExceptionClasses, exception_classes
+from tessera.durable.declaring.options import Duration, Resources, resource_names
+from tessera.durable.declaring.step_options import StepOptions
 from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, InvalidMessage, MessageTimeout
 from tessera.durable.handle import Handle
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import Entry
 from tessera.durable.inputs import Inputs
-from tessera.durable.options import Duration, Resources, resource_names
-from tessera.durable.pauses import ExceptionClasses, exception_classes
-from tessera.durable.step_options import StepOptions
-from tessera.durable.steps import StepCall
+from tessera.durable.running.await_guard import GuardedCall, tracked
+from tessera.durable.running.dispatch import Dispatcher
+from tessera.durable.running.steps import StepCall
 from tessera.durable.streams.writer import PART_BYTES_MAX
+from tessera.durable.validation import values
 from tessera.durable.waits.kinds import REJECTED, Children, Question, Receive, Sleep, Wait
 from tessera.library import Tessera
 from tessera.worker.outcomes import Failed

@@ -18,13 +18,13 @@ from tessera.core.names import DEFAULT_MAILBOX, STOP_MAILBOX
 from tessera.core.plain_json import plain_json
 from tessera.core.states import ENDED_STATES
 from tessera.durable.base_app import BaseApp
-from tessera.durable.declaration import Declaration
+from tessera.durable.costs.usage import running_step
+from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.history.entries import RESULT
 from tessera.durable.scheduling.loop_hooks import current_run
 from tessera.durable.stored import results
 from tessera.durable.streams.reader import Stream
 from tessera.durable.streams.responses import respond
-from tessera.durable.usage import running_step
 from tessera.library.steps import step_key
 from tessera.worker import Failed
 from tessera.worker.outages import Outage

@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.core.plain_json import InvalidValue
-from tessera.durable import values
-from tessera.durable.declaration import Declaration
+from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.errors import CodeChanged, ContinueAsNew, Suspended
 from tessera.durable.stored.changes import adapted
+from tessera.durable.validation import values
 from tessera.worker import Context, Park, Release, Split
 from tessera.worker.attempt import Handler, is_async
 from tessera.worker.outcomes import Suspend

@@ -15,7 +15,7 @@ from tessera.core.errors import TaskFailed, TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import ENDED_STATES
 from tessera.core.timestamps import instant_us
-from tessera.durable.interception import interceptor
+from tessera.durable.running.interception import interceptor
 from tessera.library import Tessera
 from tessera.testing import World
 from tessera.testing.answers import Answers, Approvals

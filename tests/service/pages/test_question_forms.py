@@ -13,7 +13,7 @@ import pydantic
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.durable.values import schema_of
+from tessera.durable.validation.values import schema_of
 from tessera.features.queue import input_schema, schema_text
 from tests.service.pages.test_work import answer
 from tests.service.pages.ui_client import Page, UiClient, parked

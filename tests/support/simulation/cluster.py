@@ -21,7 +21,7 @@ import tessera
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.durable import prices
+from tessera.durable.costs import prices
 from tessera.testing import World
 from tessera.worker import Report, Worker, activity
 from tests.support.simulation.loops import ScheduledLoop, SeededTask

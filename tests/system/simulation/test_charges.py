@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from tessera.durable import emit, record_cost
-from tessera.durable.usage import warn_once
+from tessera.durable.costs.usage import warn_once
 from tests.support.simulation.cluster import sleep
 
 

@@ -10,7 +10,7 @@ import pytest
 from tessera.core.errors import StaleLease
 from tessera.core.states import LEASED
 from tessera.durable.history import entries
-from tessera.durable.journal import Journal
+from tessera.durable.history.journal import Journal
 from tessera.models import ClaimableTask
 from tessera.worker import Worker
 from tests.support.long_runs import LONG

@@ -18,7 +18,7 @@ from tessera.cli.common import options
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
     from tessera.durable import App
-    from tessera.durable.dry_run import Problem
+    from tessera.durable.deploying.dry_run import Problem
     from tessera.library import Tessera
 
 TASKS_PER_PROGRESS_LINE: Final = 500
@@ -87,7 +87,7 @@ def replay(
 def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tessera]:
     from tessera.app import existing, open
     from tessera.core.store_urls import is_d1, is_service, resolve_store_url
-    from tessera.durable.dry_run import ReadOnlyTransport
+    from tessera.durable.deploying.dry_run import ReadOnlyTransport
     from tessera.library import Tessera
 
     def refuse_upgrade(point: str) -> None:
@@ -108,7 +108,7 @@ def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tesser
 
 
 def _check(app: App, queues: tuple[str, ...], timeout: float) -> tuple[int, list[Problem]]:
-    from tessera.durable.dry_run import DryRun, unfinished
+    from tessera.durable.deploying.dry_run import DryRun, unfinished
 
     try:
         for declared in app._declarations.values():

@@ -16,8 +16,8 @@ from itertools import islice
 from types import CellType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
-from tessera.durable.hints import cells_of, closure_of, underlying
 from tessera.durable.inputs.objects import SCALARS, attributes_of, is_own_module
+from tessera.durable.validation.hints import cells_of, closure_of, underlying
 
 QUICK_SEARCH_OBJECTS_MAX: Final = 200
 FULL_SEARCH_OBJECTS_MAX: Final = 200_000

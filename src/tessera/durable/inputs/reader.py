@@ -19,8 +19,6 @@ from types import (
 )
 from typing import Any, Final
 
-from tessera.durable import bytecode
-from tessera.durable.hints import cells_of
 from tessera.durable.inputs.comparison import Inputs
 from tessera.durable.inputs.growing_lists import GrowingLists
 from tessera.durable.inputs.lifetimes import Lifetimes
@@ -28,7 +26,9 @@ from tessera.durable.inputs.objects import is_own_module
 from tessera.durable.inputs.run_state import RunState
 from tessera.durable.inputs.snapshot import Snapshot, is_simple, name_of, skimmer
 from tessera.durable.inputs.surroundings import Surroundings, Trace
-from tessera.durable.unwinding import stack
+from tessera.durable.running import bytecode
+from tessera.durable.running.unwinding import stack
+from tessera.durable.validation.hints import cells_of
 
 FUNCTIONS_MAX: Final = 32
 
@@ -132,7 +132,7 @@ class _Call:
         end = None
         for frame in stack():
             module = frame.f_globals.get("__name__", "")
-            if module in ("tessera.durable.run", "asyncio.events", "asyncio.runners"):
+            if module in ("tessera.durable.running.run", "asyncio.events", "asyncio.runners"):
                 break
             if is_own_module(module, self._lifetimes.package):
                 frames.append(frame)

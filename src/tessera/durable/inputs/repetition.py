@@ -6,13 +6,13 @@ from collections.abc import Iterable
 from types import FrameType, FunctionType
 from typing import Any
 
-from tessera.durable import bytecode
-from tessera.durable.hints import closure_of
 from tessera.durable.history.branches import outline
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.objects import SCALARS, attributes_of
 from tessera.durable.inputs.snapshot import Snapshot, is_simple
 from tessera.durable.inputs.traits import hash_of_trait, traits_of
+from tessera.durable.running import bytecode
+from tessera.durable.validation.hints import closure_of
 
 
 class Repetition:

@@ -22,15 +22,15 @@ from pydantic_ai.durable_exec import (
     record_durable_unit,
 )
 
-from tessera.durable import groups
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, record_cost
+from tessera.durable.costs.usage import passed_on
+from tessera.durable.costs.usage_formats import find
+from tessera.durable.declaring.step_options import StepOptions
 from tessera.durable.errors import CodeChanged
 from tessera.durable.pydantic_ai import tool_calls
 from tessera.durable.pydantic_ai.identity import identify, options_digest
-from tessera.durable.step_options import StepOptions
-from tessera.durable.steps import StepCall
-from tessera.durable.usage import passed_on
-from tessera.durable.usage_formats import find
+from tessera.durable.running import groups
+from tessera.durable.running.steps import StepCall
 
 _NO_CONFIG: Final = RoleBasedOperationConfig(model=None, event=None, capability=None, tool=None)
 

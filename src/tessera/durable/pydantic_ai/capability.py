@@ -21,13 +21,13 @@ from pydantic_ai.durable_exec import (
 from pydantic_ai.tools import AgentDepsT
 
 from tessera.core.limits import REASON_BYTES_MAX
-from tessera.durable import groups
 from tessera.durable.context import current_context
+from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import CodeChanged, Suspended
 from tessera.durable.pydantic_ai import tool_calls
 from tessera.durable.pydantic_ai.backend import StepBackend, has_twin, task_context
 from tessera.durable.pydantic_ai.identity import stable
-from tessera.durable.usage import running_step
+from tessera.durable.running import groups
 from tessera.worker.outcomes import Failed
 
 _QUESTION_BYTES_MAX: Final = REASON_BYTES_MAX - 1024  # leaves room for remarks

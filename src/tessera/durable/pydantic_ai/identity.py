@@ -18,7 +18,7 @@ from pydantic_ai.durable_exec import (
     ToolsetCallToolParams,
 )
 
-from tessera.durable.values import fingerprint
+from tessera.durable.validation.values import fingerprint
 
 _VOLATILE_FIELDS: Final = {"timestamp", "run_id", "conversation_id", "record_id", "enqueue_id"}
 _TRANSPORT_SETTINGS: Final = {"timeout", "extra_headers"}

@@ -12,8 +12,8 @@ from typing import Any, Literal
 from pydantic_ai import ApprovalRequired, RetryPromptPart, RunContext, ToolReturnPart
 from pydantic_ai.durable_exec import DynamicToolsetCallToolParams, ModelRequestParams, ToolsetCallToolParams
 
-from tessera.durable import groups
 from tessera.durable.context import TaskContext
+from tessera.durable.running import groups
 
 _ToolCall = ToolsetCallToolParams | DynamicToolsetCallToolParams
 

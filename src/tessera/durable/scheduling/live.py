@@ -8,9 +8,9 @@ from functools import partial
 from typing import Final
 
 from tessera.core.limits import DELAY_SECONDS_MAX, SECOND_US
-from tessera.durable.execution import Execution
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
+from tessera.durable.running.execution import Execution
 from tessera.durable.scheduling.timers import Timer
 from tessera.durable.scheduling.turns import Turns
 from tessera.durable.waits.kinds import Wait

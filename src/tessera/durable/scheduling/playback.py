@@ -8,10 +8,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from tessera.durable.execution import Execution
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
+from tessera.durable.running.execution import Execution
 from tessera.durable.scheduling.live import Live
 from tessera.durable.scheduling.tasks import Task
 from tessera.durable.scheduling.timers import Timer

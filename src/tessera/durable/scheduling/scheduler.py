@@ -11,18 +11,18 @@ from typing import Any, Final
 
 from tessera.core.limits import DELAY_SECONDS_MAX, SECOND_US
 from tessera.durable.errors import Rerun, Suspended
-from tessera.durable.execution import Execution
-from tessera.durable.hidden import hide
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
+from tessera.durable.running.execution import Execution
+from tessera.durable.running.hidden import hide
+from tessera.durable.running.unwinding import is_cancelling
 from tessera.durable.scheduling import loop_hooks
 from tessera.durable.scheduling.live import Live
 from tessera.durable.scheduling.playback import RECHECK_SECONDS, Playback
 from tessera.durable.scheduling.tasks import Task
 from tessera.durable.scheduling.timers import RECORDED_TICKS_MAX, Timer
 from tessera.durable.scheduling.turns import Turns
-from tessera.durable.unwinding import is_cancelling
 from tessera.durable.waits.kinds import Wait
 from tessera.durable.waits.pending import PendingWaits
 from tessera.worker.outcomes import Stopped

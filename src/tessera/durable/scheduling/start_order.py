@@ -15,8 +15,8 @@ from types import FrameType
 from typing import Any, Final
 
 from tessera.durable.history.branches import Branch, outline
+from tessera.durable.running.unwinding import stack
 from tessera.durable.scheduling.tasks import Branches
-from tessera.durable.unwinding import stack
 
 _STARTERS: Final = ("as_completed", "_AsCompletedIterator.__init__")  # the latter since Python 3.13
 _FRAMES_MAX: Final = 13  # between those and this module

@@ -7,13 +7,13 @@ from collections.abc import Callable, Container
 from itertools import takewhile
 from typing import Any, Final
 
-from tessera.durable.execution import Execution
 from tessera.durable.history.branches import Branch, prefixes
 from tessera.durable.history.log import Record
 from tessera.durable.history.replay import Excuse
+from tessera.durable.running.execution import Execution
+from tessera.durable.running.unwinding import is_cancelling, is_guarded, stack
 from tessera.durable.scheduling.awaits import Awaited, awaited_by, passes_errors_on
 from tessera.durable.scheduling.loop_hooks import unobserved
-from tessera.durable.unwinding import is_cancelling, is_guarded, stack
 from tessera.worker.activity import frames_of
 from tessera.worker.reports import log
 

@@ -9,9 +9,9 @@ from contextvars import Context
 from functools import partial
 from typing import Any, Final
 
-from tessera.durable.execution import Execution
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
+from tessera.durable.running.execution import Execution
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.durable.scheduling.start_order import StartOrder
 from tessera.durable.scheduling.tasks import Branches, Task

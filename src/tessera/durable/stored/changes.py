@@ -10,9 +10,9 @@ from typing import Any
 import msgspec
 
 from tessera.core.plain_json import InvalidValue, plain_json
-from tessera.durable import shapes, values
-from tessera.durable.shape_builder import ANY, class_of, shape_of
 from tessera.durable.stored import custom, objects
+from tessera.durable.validation import shapes, values
+from tessera.durable.validation.shape_builder import ANY, class_of, shape_of
 
 
 def fits(value: Any, shape: shapes.Shape) -> bool:

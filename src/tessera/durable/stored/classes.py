@@ -16,7 +16,7 @@ from types import CodeType, UnionType
 from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin
 
 from tessera.core.plain_json import InvalidValue
-from tessera.durable.hints import MAIN_MODULES, class_name, find_class, union_of
+from tessera.durable.validation.hints import MAIN_MODULES, class_name, find_class, union_of
 
 _SCRIPT: Final = "script "
 

@@ -11,9 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.durable import validation_errors
-from tessera.durable.hints import MAIN_MODULES
-from tessera.durable.stored import classes, codec, gaps, http_messages
+from tessera.durable.stored import classes, codec, gaps, http_messages, validation_errors
 from tessera.durable.stored.credentials import (
     is_credential,
     is_from_library,
@@ -21,6 +19,7 @@ from tessera.durable.stored.credentials import (
     without_url_credentials,
 )
 from tessera.durable.stored.writer import Scope
+from tessera.durable.validation.hints import MAIN_MODULES
 
 _NESTING_LEVELS_MAX: Final = 6
 _RESPONSE_BODIES: Final = ("body", "details")  # what the server sent, so not the caller's credentials

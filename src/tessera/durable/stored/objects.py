@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from tessera.core.plain_json import fields_of
-from tessera.durable.hints import evaluate
+from tessera.durable.validation.hints import evaluate
 
 _VOLATILE: Final = re.compile(r"0x\w+|[\w<>]+\.")  # addresses and module names
 

@@ -17,9 +17,9 @@ from tessera.core.canonical_json import canonical
 from tessera.core.errors import TesseraError
 from tessera.core.limits import OUTPUT_BYTES_MAX
 from tessera.core.plain_json import InvalidValue
-from tessera.durable import values
-from tessera.durable.parameters import Parameters
+from tessera.durable.declaring.parameters import Parameters
 from tessera.durable.stored import changes, codec, objects
+from tessera.durable.validation import values
 
 _PLACEHOLDER: Final = "$result_in_steps"  # its value is a hash, so that the receipt covers the result
 _PREVIEW_BYTES_MAX: Final = 16 << 10

@@ -21,10 +21,10 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.plain_json import InvalidValue
-from tessera.durable import values
-from tessera.durable.shape_builder import shape_of
 from tessera.durable.stored import classes, custom, objects
 from tessera.durable.stored.credentials import is_credential, is_from_library, without_url_credentials
+from tessera.durable.validation import values
+from tessera.durable.validation.shape_builder import shape_of
 
 Written = tuple[Any, int]  # JSON, and the number of its row
 CIRCULAR: Final = "nested too deeply, or contains a circular reference"

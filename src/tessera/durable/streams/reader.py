@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from tessera import models
 from tessera.core.limits import SECOND_US, STREAMS_PER_REQUEST_MAX
-from tessera.durable.connection import Connection
+from tessera.durable.deploying.connection import Connection
 from tessera.worker.outages import Outage
 
 POLL_SECONDS_MIN: Final = 0.008

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from tessera.durable.journal import Journal
+from tessera.durable.history.journal import Journal
 from tessera.worker.held_lease import HeldLease
 
 POLL_SECONDS: Final = 0.2

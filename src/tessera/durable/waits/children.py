@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES
-from tessera.durable import values
-from tessera.durable.execution import Execution
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import digest
 from tessera.durable.history.legacy import Keys
+from tessera.durable.running.execution import Execution
+from tessera.durable.validation import values
 from tessera.durable.waits.kinds import Children, child_outcome
 
 _GROUPS_PER_READ_MAX: Final = 1_000

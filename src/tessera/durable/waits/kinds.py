@@ -9,13 +9,13 @@ from typing import Any, Final
 from tessera import models
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
-from tessera.durable import values
-from tessera.durable.execution import Execution
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
 from tessera.durable.history.log import History, Record
 from tessera.durable.inputs import Inputs, display
+from tessera.durable.running.execution import Execution
+from tessera.durable.validation import values
 from tessera.library import Tessera
 
 REJECTED: Final = "\n\nThe previous answer was not accepted: "

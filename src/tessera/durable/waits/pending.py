@@ -13,9 +13,10 @@ from tessera.core import errors, limits
 from tessera.core.limits import SECOND_US
 from tessera.core.names import CALL_KIND
 from tessera.core.timestamps import instant_us
-from tessera.durable import options, values
-from tessera.durable.execution import Execution
+from tessera.durable.declaring import options
 from tessera.durable.history import entries as events
+from tessera.durable.running.execution import Execution
+from tessera.durable.validation import values
 from tessera.durable.waits.children import Family
 from tessera.durable.waits.kinds import Children, Question, Receive, Wait
 from tessera.worker import reports

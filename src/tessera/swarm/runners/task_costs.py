@@ -77,7 +77,7 @@ class ModelJob:
 
 def _list_price(run: AgentRun, *, has_ended: bool) -> float | None:
     """Price a run whose program reports only tokens, as Codex does, so that a workflow's budget counts it."""
-    from tessera.durable import prices
+    from tessera.durable.costs import prices
 
     total, output = run.usage.get("total_tokens", 0), run.usage.get("output_tokens", 0)
     # An unfinished turn has only the sum of its requests' context sizes, nearly all of which is cached.

@@ -16,7 +16,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.supervised_process import Part
 from tessera.durable import App, Task
-from tessera.durable.dry_run import DryRun, ReadOnlyTransport, unfinished
+from tessera.durable.deploying.dry_run import DryRun, ReadOnlyTransport, unfinished
 from tessera.features.triage.models import FoundTask
 from tessera.library import Tessera
 from tessera.swarm.git.checkout import Checkout

@@ -13,13 +13,13 @@ from typing import Any, Final, SupportsFloat
 from msgspec.structs import replace
 
 from tessera.core.limits import MODEL_CHARS_MAX
-from tessera.durable import prices
+from tessera.durable.costs import prices
+from tessera.durable.costs.model_calls import ModelCall, calls_in
+from tessera.durable.costs.usage_formats import find
 from tessera.durable.history.branches import Branch
 from tessera.durable.history.entries import Row
 from tessera.durable.history.log import History
 from tessera.durable.history.replay import Replay
-from tessera.durable.model_calls import ModelCall, calls_in
-from tessera.durable.usage_formats import find
 from tessera.worker import reports
 
 _AMOUNTS: Final = ("cost_usd", "input_tokens", "output_tokens")

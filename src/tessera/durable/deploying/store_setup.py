@@ -13,10 +13,10 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
-from tessera.durable import targets
-from tessera.durable.declaration import Declaration
-from tessera.durable.pauses import Limit
-from tessera.durable.targets import (
+from tessera.durable.costs.pauses import Limit
+from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.deploying import targets
+from tessera.durable.deploying.targets import (
     LIMIT,
     RETRIES,
     SCHEDULE,

@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, Final
 
-from tessera.durable.unwinding import stack
+from tessera.durable.running.unwinding import stack
 from tessera.worker import activity, guarded_tasks
 from tessera.worker.context import Context
 from tessera.worker.outcomes import Failed

@@ -19,7 +19,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
-from tessera.durable.connection import Connection
+from tessera.durable.deploying.connection import Connection
 from tessera.features.queue.input_schema import template
 from tessera.worker.reports import PARKED, Log, Report, announce
 

@@ -10,10 +10,10 @@ from typing import Final
 
 from tessera import models
 from tessera.core.errors import InvalidRequest
+from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import OverBudget
-from tessera.durable.execution import Execution, Line
 from tessera.durable.history.calls import Call
-from tessera.durable.usage import running_step
+from tessera.durable.running.execution import Execution, Line
 
 POLL_SECONDS_MIN: Final = 0.02
 POLL_SECONDS_MAX: Final = 0.5

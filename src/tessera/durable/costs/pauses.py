@@ -11,8 +11,8 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.core.limits import DELAY_SECONDS_MAX, WORKER_PAUSE_SECONDS_MAX
+from tessera.durable.costs.usage_formats import find
 from tessera.durable.stored.exceptions import text_of
-from tessera.durable.usage_formats import find
 from tessera.worker.outcomes import Release
 
 PAUSE_SECONDS_MIN: Final = 0.1  # a provider that asks for no pause must not cause a busy loop

@@ -17,7 +17,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BATCH_BYTES_MAX, RESOURCES_PER_TASK_MAX, TASKS_PER_BATCH_MAX
 from tessera.core.names import NAME_PATTERN
 from tessera.core.text_sizes import fitting
-from tessera.durable.pauses import ExceptionClasses, Limit
+from tessera.durable.costs.pauses import ExceptionClasses, Limit
 
 RETRIES_MAX: Final = 19
 _DURATIONS: Final = {

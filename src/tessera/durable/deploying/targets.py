@@ -17,7 +17,7 @@ import msgspec
 
 from tessera import models
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, VersionConflict
-from tessera.durable.pauses import Limit
+from tessera.durable.costs.pauses import Limit
 from tessera.library import Tessera
 
 LIMIT, SHARED_LIMIT, SCHEDULE, BUDGET = "limit", "shared limit", "schedule", "budget"

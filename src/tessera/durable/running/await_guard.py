@@ -11,8 +11,8 @@ import inspect
 from collections.abc import Coroutine, Generator
 from typing import Any, Final, TypeVar
 
-from tessera.durable.dispatch import Dispatcher
-from tessera.durable.execution import Execution
+from tessera.durable.running.dispatch import Dispatcher
+from tessera.durable.running.execution import Execution
 from tessera.worker.outcomes import Failed
 from tessera.worker.reports import log
 

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator
 from types import FrameType
 
-from tessera.durable.bytecode import Ending, read
+from tessera.durable.running.bytecode import Ending, read
 from tessera.worker.children import causes
 
 

@@ -10,7 +10,7 @@ from msgspec import structs
 
 from tessera.core.errors import TaskFailed, TesseraError
 from tessera.core.names import CALL_KIND
-from tessera.durable.dispatch import Dispatcher
+from tessera.durable.costs.pauses import leaves
 from tessera.durable.errors import (
     ApprovalTimeout,
     CodeChanged,
@@ -21,12 +21,12 @@ from tessera.durable.errors import (
     Rerun,
     Suspended,
 )
-from tessera.durable.execution import Execution
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import CONTINUED, digest
 from tessera.durable.history.log import Record
 from tessera.durable.inputs.display import both_values
-from tessera.durable.pauses import leaves
+from tessera.durable.running.dispatch import Dispatcher
+from tessera.durable.running.execution import Execution
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait, describe_brief
 from tessera.worker import reports

@@ -14,21 +14,21 @@ from typing import Any, Final, NoReturn, TypeVar
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
+from tessera.durable.costs.pauses import leaves
+from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Skipped
-from tessera.durable.hidden import hide
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import Branch
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import CLEANING, Entry, digest
+from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History, Record
 from tessera.durable.history.replay import OnChange, Replay
 from tessera.durable.inputs.sharing import Sharing
-from tessera.durable.journal import Journal
-from tessera.durable.pauses import leaves
+from tessera.durable.running.hidden import hide
+from tessera.durable.running.stalls import StallGuard
 from tessera.durable.scheduling.loop_hooks import unobserved
-from tessera.durable.stalls import StallGuard
 from tessera.durable.streams.stops import Stops
-from tessera.durable.usage import running_step
 from tessera.worker.context import Context
 from tessera.worker.held_lease import LeaseStatus
 from tessera.worker.outcomes import Stopped

@@ -7,7 +7,7 @@ from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.durable.pauses import retry_after
+from tessera.durable.costs.pauses import retry_after
 from tessera.worker.outcomes import Failed
 
 BACKOFF_SECONDS_MAX: Final = 60.0

@@ -19,11 +19,11 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
 from tessera.core.plain_json import InvalidValue
 from tessera.durable.app import App
-from tessera.durable.declaration import Declaration
+from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.errors import CodeChanged, Suspended
-from tessera.durable.handler import TaskHandler
-from tessera.durable.run import run_async, run_sync
-from tessera.durable.threads import in_thread
+from tessera.durable.running.handler import TaskHandler
+from tessera.durable.running.run import run_async, run_sync
+from tessera.durable.running.threads import in_thread
 from tessera.library import Door, Tessera
 from tessera.surface import SURFACE
 from tessera.worker import Context

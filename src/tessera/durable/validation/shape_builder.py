@@ -18,8 +18,9 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from tessera.core.plain_json import InvalidValue, is_pydantic
-from tessera.durable.hints import Keyed, evaluate
-from tessera.durable.shapes import (
+from tessera.durable.stored.custom import has_codec
+from tessera.durable.validation.hints import Keyed, evaluate
+from tessera.durable.validation.shapes import (
     Alias,
     Array,
     Choice,
@@ -31,7 +32,6 @@ from tessera.durable.shapes import (
     Scalar,
     Shape,
 )
-from tessera.durable.stored.custom import has_codec
 
 ANY: Final = Shape()
 _SHAPES_CACHED_MAX: Final = 2048

@@ -8,8 +8,8 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.core.limits import MODEL_CHARS_MAX
-from tessera.durable import prices
-from tessera.durable.usage_formats import amount, counts_in, find
+from tessera.durable.costs import prices
+from tessera.durable.costs.usage_formats import amount, counts_in, find
 
 # LangChain keeps the provider's own usage, which has more detail than its summary, in `response_metadata`.
 _USAGE: Final = (

@@ -20,9 +20,9 @@ from tessera.core.errors import Forbidden, ScopeDenied, TesseraError, VersionCon
 from tessera.core.limits import SECOND_US
 from tessera.core.plain_json import InvalidValue, plain_json
 from tessera.core.runtime import Runtime
-from tessera.durable.declaration import Declaration
+from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.deploying.targets import read_list
 from tessera.durable.inputs import Inputs
-from tessera.durable.targets import read_list
 from tessera.library import Tessera
 from tessera.worker import Release
 

@@ -12,11 +12,11 @@ from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 
 from tessera.durable.context import TaskContext
+from tessera.durable.costs.usage import running_step
+from tessera.durable.declaring.step_options import StepOptions
 from tessera.durable.history.calls import group_key, labels
 from tessera.durable.history.entries import digest
-from tessera.durable.step_options import StepOptions
-from tessera.durable.steps import StepCall
-from tessera.durable.usage import running_step
+from tessera.durable.running.steps import StepCall
 
 
 def new_id(context: TaskContext, name: str) -> str:

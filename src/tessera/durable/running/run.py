@@ -10,12 +10,12 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.names import CLEANUP_PREFIX
-from tessera.durable.await_guard import report_missed_calls
-from tessera.durable.charges import charge
 from tessera.durable.context import SyncTaskContext, TaskContext, current
-from tessera.durable.dispatch import Dispatcher
-from tessera.durable.ending import AGAIN, finish, note_error
-from tessera.durable.execution import Execution, Policy
+from tessera.durable.costs.charges import charge
+from tessera.durable.running.await_guard import report_missed_calls
+from tessera.durable.running.dispatch import Dispatcher
+from tessera.durable.running.ending import AGAIN, finish, note_error
+from tessera.durable.running.execution import Execution, Policy
 from tessera.durable.scheduling.loop_hooks import current_run
 from tessera.durable.scheduling.scheduler import Scheduler
 from tessera.worker.context import Context

@@ -18,11 +18,11 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import STEPS_PER_RECORD_MAX
-from tessera.durable import prices
-from tessera.durable.execution import Execution
+from tessera.durable.costs import prices
+from tessera.durable.costs.usage import Usage
 from tessera.durable.history.entries import Row
+from tessera.durable.running.execution import Execution
 from tessera.durable.scheduling.loop_hooks import unobserved
-from tessera.durable.usage import Usage
 from tessera.worker import reports
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.held_lease import RETRY_SECONDS

@@ -11,10 +11,10 @@ from inspect import Parameter
 from typing import Any, Final
 
 from tessera.core.plain_json import InvalidValue
-from tessera.durable import values
-from tessera.durable.hints import evaluate, underlying
-from tessera.durable.shape_builder import result_shape, shape_of
-from tessera.durable.shapes import Field, Record, Shape
+from tessera.durable.validation import values
+from tessera.durable.validation.hints import evaluate, underlying
+from tessera.durable.validation.shape_builder import result_shape, shape_of
+from tessera.durable.validation.shapes import Field, Record, Shape
 from tessera.worker.attempt import is_async
 
 _CONTEXT_CLASS: Final = re.compile(r"\b(Sync)?TaskContext\b")

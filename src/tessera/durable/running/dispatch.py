@@ -14,18 +14,18 @@ from collections.abc import Callable, Iterator
 from functools import cached_property, partial
 from typing import Any, Final, TypeVar, cast
 
-from tessera.durable import unwinding
-from tessera.durable.bytecode import Ending
+from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import ContinueAsNew, Rerun, Skipped, Suspended
-from tessera.durable.execution import EFFECTS, Execution
 from tessera.durable.history import legacy
 from tessera.durable.history.branches import THREAD, Branch, outline
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry, Patched, Returned, digest
 from tessera.durable.history.replay import Replay
 from tessera.durable.inputs import InputReader
+from tessera.durable.running import unwinding
+from tessera.durable.running.bytecode import Ending
+from tessera.durable.running.execution import EFFECTS, Execution
 from tessera.durable.scheduling.scheduler import Scheduler
-from tessera.durable.usage import running_step
 from tessera.durable.waits.kinds import Wait
 from tessera.durable.waits.pending import PendingWaits
 from tessera.worker.children import causes

@@ -18,17 +18,17 @@ from tessera.core.limits import SECOND_US
 from tessera.core.plain_json import InvalidValue
 from tessera.core.runtime import Runtime
 from tessera.durable.context import SyncTaskContext, TaskContext
-from tessera.durable.declaration import Declaration
-from tessera.durable.ending import CLEANED_UP
+from tessera.durable.costs.pauses import Limit, after_repeats, leaves, release_for
+from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaring.signatures import Signature, UnfamiliarInput
 from tessera.durable.errors import ApprovalTimeout, MessageTimeout
-from tessera.durable.execution import Policy
 from tessera.durable.history.entries import RESULT
+from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History
-from tessera.durable.interception import interceptor
-from tessera.durable.journal import Journal
-from tessera.durable.pauses import Limit, after_repeats, leaves, release_for
-from tessera.durable.run import run_async, run_sync
-from tessera.durable.signatures import Signature, UnfamiliarInput
+from tessera.durable.running.ending import CLEANED_UP
+from tessera.durable.running.execution import Policy
+from tessera.durable.running.interception import interceptor
+from tessera.durable.running.run import run_async, run_sync
 from tessera.durable.stored import results
 from tessera.worker import Context, Failed, Park, Release, Split, Stopped, Unfit
 from tessera.worker.outcomes import Suspend

@@ -18,11 +18,11 @@ import msgspec
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.plain_json import InvalidValue
-from tessera.durable import admission, prices, threads, values
-from tessera.durable.charges import Meter, charge
-from tessera.durable.dispatch import Dispatcher
+from tessera.durable.costs import admission, prices
+from tessera.durable.costs.charges import Meter, charge
+from tessera.durable.costs.usage import Reply, RunningStep, passed_on, running_step
+from tessera.durable.declaring.step_options import StepOptions
 from tessera.durable.errors import OverBudget, Skipped, StepStopped, Suspended
-from tessera.durable.hidden import WORKER_EVENTS, Hidden, hide
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import THREAD
 from tessera.durable.history.calls import Call
@@ -31,12 +31,14 @@ from tessera.durable.history.replay import MIX_UP
 from tessera.durable.inputs import Inputs, display
 from tessera.durable.inputs.changes import Changes
 from tessera.durable.inputs.run_state import phrase
-from tessera.durable.interception import interceptor
+from tessera.durable.running import threads
+from tessera.durable.running.dispatch import Dispatcher
+from tessera.durable.running.hidden import WORKER_EVENTS, Hidden, hide
+from tessera.durable.running.interception import interceptor
 from tessera.durable.scheduling import loop_hooks
-from tessera.durable.step_options import StepOptions
 from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
-from tessera.durable.usage import Reply, RunningStep, passed_on, running_step
+from tessera.durable.validation import values
 from tessera.features.triage.causes import truncate_error
 from tessera.worker import activity, reports
 from tessera.worker.attempt import is_async

@@ -1,0 +1,1 @@
+"""Price a step's model calls, charge them to budgets, and respect the providers' limits."""

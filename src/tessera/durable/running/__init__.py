@@ -1,0 +1,1 @@
+"""One run of a task function: `handler` starts it, `dispatch` places its calls, and `ending` concludes it."""

@@ -1,0 +1,1 @@
+"""Convert arguments and answers to and from JSON by their type annotations."""
