@@ -16,6 +16,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any
 
+from tessera.core.moved_modules import MovedModules, current_name
 from tessera.core.names import VERSION as __version__
 
 if TYPE_CHECKING:
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.worker import Worker
 
+sys.meta_path.insert(0, MovedModules())
 if sys.platform == "win32":
     from tessera.core.windows import PosixOnlyModules
 
@@ -94,8 +96,9 @@ def __getattr__(name: str) -> Any:
     """Import public names on first use, so that `tessera --help` starts quickly."""
     from importlib import import_module
 
-    if name in _MODULES:
-        return import_module(f"tessera.{name}")
+    module = f"tessera.{name}"
+    if name in _MODULES or current_name(module) != module:
+        return import_module(module)
     if name not in _MODULE_OF:
         raise AttributeError(f"module 'tessera' has no attribute {name!r}")
     return getattr(import_module(_MODULE_OF[name]), name)

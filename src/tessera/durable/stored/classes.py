@@ -15,6 +15,7 @@ from importlib.machinery import PathFinder
 from types import CodeType, UnionType
 from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin
 
+from tessera.core.moved_modules import current_name
 from tessera.core.plain_json import InvalidValue
 from tessera.durable.validation.hints import MAIN_MODULES, class_name, find_class, union_of
 
@@ -67,7 +68,7 @@ def find(name: Any, hint: Any = Any) -> Any:
     if exact := [kind for kind in namesakes if class_name(kind) == path]:
         return exact[0]
     if path == name:
-        import_owner(module, qualified)
+        import_owner(current_name(module), qualified)
     with suppress(InvalidValue):
         return find_class(path)
     if len(set(namesakes)) == 1:

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
+from tessera.core.moved_modules import current_name
 from tessera.durable.stored import classes, codec, gaps, http_messages, validation_errors
 from tessera.durable.stored.credentials import (
     is_credential,
@@ -149,7 +150,8 @@ def rebuild_error(description: Mapping[str, Any]) -> BaseException:
 
 def _candidates(names: list[list[str]]) -> Iterator[type[Exception]]:
     """Yield the exception classes with the given modules and names, the latest definitions first."""
-    for module, name in names:
+    for stored_module, name in names:
+        module = current_name(stored_module)
         classes.import_owner(module, name)
         named = [kind for kind in _subclasses(Exception) if kind.__qualname__ == name][::-1]
         for kind in sorted(named, key=lambda kind: kind.__module__ != module):

@@ -14,6 +14,7 @@ from types import CellType, FunctionType, GenericAlias, ModuleType, SimpleNamesp
 from typing import Any, Final, get_args, get_origin
 from weakref import WeakValueDictionary
 
+from tessera.core.moved_modules import current_name
 from tessera.core.plain_json import InvalidValue
 
 MAIN_MODULES: Final = ("__main__", "__mp_main__")
@@ -146,7 +147,7 @@ def find_class(description: str) -> type:
     if (seen := _seen_classes.get(description)) is not None:
         return seen
     module_name, _, qualified_name = description.partition(":")
-    for module in _modules_called(module_name):
+    for module in _modules_called(current_name(module_name)):
         found: Any = module
         for name in qualified_name.split("."):
             found = getattr(found, name, None)
