@@ -10,7 +10,7 @@ from itertools import pairwise
 
 from conformance.bench import Bench
 from conformance.receipts import receipt
-from tessera.features.queue.models import Event, Job, Result, TaskView
+from tessera.models import Event, Job, Result, TaskView
 
 # For each event type: the states it may follow, and the states it may lead to. `failing` exists only within
 # one transaction, until the next event records a retry or a dead letter.

@@ -15,8 +15,8 @@ import pytest
 
 from conformance.backend import Backend
 from tessera.core.errors import TesseraError
-from tessera.features.queue.models import Event, Lease, Receipt, TaskView
 from tessera.library import Tessera
+from tessera.models import Event, Lease, Receipt, TaskView
 
 # Settings for a lease that expires after one second, and a wait that is sure to outlast it.
 SHORT = {"heartbeat_seconds": 1, "miss_limit": 1}

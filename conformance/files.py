@@ -6,7 +6,7 @@ import hashlib
 
 from conformance.bench import Bench
 from tessera.features.data.files.models import ObjectMeta
-from tessera.features.queue.models import Event
+from tessera.models import Event
 
 MIB = 1 << 20
 _PAGE = 1_000

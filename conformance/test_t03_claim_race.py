@@ -8,7 +8,7 @@ import pytest
 
 from conformance.audit import audit
 from conformance.bench import LONG, Bench, together
-from tessera.features.queue.models import Lease
+from tessera.models import Lease
 
 WORKERS = 8
 TASKS = 1_000

@@ -8,7 +8,7 @@ import pytest
 
 from conformance.audit import audit
 from conformance.bench import PAST_SHORT, SHORT, Bench
-from tessera.features.queue.models import Lease
+from tessera.models import Lease
 
 
 def lease_operations(bench: Bench, task_id: str, token: int) -> dict[str, Callable[[], object]]:

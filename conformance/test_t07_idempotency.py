@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from conformance.audit import audit
 from conformance.bench import PAST_SHORT, SHORT, Bench, code_of, together
 from tessera.core.errors import TesseraError
-from tessera.features.queue.models import Lease
+from tessera.models import Lease
 
 
 def test_repeated_submit_stores_one_result(bench: Bench) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from conformance.audit import audit
 from conformance.bench import Bench
-from tessera.features.queue.models import Lease
+from tessera.models import Lease
 
 FAILED_CHILDREN = {"cause": "failed_children"}
 

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from conformance.audit import audit
 from conformance.bench import PAST_SHORT, Bench, code_of, together
-from tessera.features.queue.models import Job, Lease
 from tessera.library import Tessera
+from tessera.models import Job, Lease
 
 ENDED = ["completed", "failed", "cancelled", "incomplete"]
 RUNNING = ["queued", "in_progress"]

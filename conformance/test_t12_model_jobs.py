@@ -8,7 +8,7 @@ import pytest
 
 from conformance.audit import audit
 from conformance.bench import PAST_SHORT, Bench, code_of, together
-from tessera.features.queue.models import Job, Lease
+from tessera.models import Job, Lease
 
 
 def leased(bench: Bench, queue: str, jobs: int = 1) -> tuple[Lease, list[str]]:

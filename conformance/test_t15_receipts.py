@@ -12,7 +12,7 @@ import pytest
 from conformance.audit import audit
 from conformance.bench import Bench
 from conformance.receipts import canonical
-from tessera.features.queue.models import Receipt
+from tessera.models import Receipt
 
 VECTORS = Path(__file__).parent / "canonical_vectors.json"
 MIB = 1 << 20

@@ -5,7 +5,7 @@ from __future__ import annotations
 from conformance.audit import audit
 from conformance.bench import PAST_SHORT, SHORT, Bench, together
 from conformance.receipts import receipt
-from tessera.features.queue.models import Lease
+from tessera.models import Lease
 
 
 def test_dependent_waits_for_all_dependencies_and_gets_their_results(bench: Bench) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from conformance.audit import audit
 from conformance.bench import PAST_SHORT, SHORT, Bench, code_of, together
-from tessera.features.queue.models import TaskView
+from tessera.models import TaskView
 
 
 def park(bench: Bench, queue: str, resume_within: float | None = None) -> TaskView:

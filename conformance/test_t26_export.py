@@ -11,8 +11,8 @@ import pytest
 import tessera
 from conformance.bench import LONG, Bench
 from tessera.core.errors import InvalidRequest
-from tessera.features.queue.models import Lease, Receipt
 from tessera.library import Tessera
+from tessera.models import Lease, Receipt
 
 KEPT = ("task", "result", "question", "note", "record")
 

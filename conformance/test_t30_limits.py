@@ -8,8 +8,8 @@ from random import Random
 
 from conformance.audit import audit
 from conformance.bench import Bench, together
-from tessera.features.queue.models import Event
 from tessera.library import Tessera
+from tessera.models import Event
 
 WORKERS = 8
 ENDS = {"submitted", "released", "retry_scheduled", "dead_lettered", "cancelled", "parked", "split"}

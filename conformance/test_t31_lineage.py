@@ -6,7 +6,7 @@ from typing import Any
 
 from conformance.audit import audit
 from conformance.bench import Bench, together
-from tessera.features.queue.models import Outcome
+from tessera.models import Outcome
 
 
 def outcomes(listed: list[Outcome]) -> list[Any]:

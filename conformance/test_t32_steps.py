@@ -8,7 +8,7 @@ from typing import Any
 
 from conformance.audit import audit
 from conformance.bench import PAST_SHORT, Bench, together
-from tessera.features.queue.models import Lease
+from tessera.models import Lease
 
 MIB = 1 << 20
 

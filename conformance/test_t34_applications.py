@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from conformance.bench import Bench, together
-from tessera.features.queue.models import Lease
+from tessera.models import Lease
 
 INBOX = [{"name": "default"}]
 
