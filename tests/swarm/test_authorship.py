@@ -2,8 +2,8 @@
 
 import pytest
 
-from tessera.features.user_tasks import steering
 from tessera.features.user_tasks.names import RETURNED
+from tessera.library.user_tasks import steering
 from tessera.swarm.attestation.verification import verify
 from tessera.swarm.runners import authorship
 from tessera.swarm.runners.commit_message import without_ci_markers

@@ -14,10 +14,11 @@ from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
 from tessera.durable.costs import prices
 from tessera.errors import InvalidState
-from tessera.features.user_tasks import cards, steering
+from tessera.features.user_tasks import cards
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.features.user_tasks.stages import Stage
+from tessera.library.user_tasks import steering
 from tessera.swarm.config import Landing
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import unlanded

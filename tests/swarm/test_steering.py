@@ -11,7 +11,7 @@ import pytest
 
 from tessera.core.errors import InvalidState
 from tessera.core.user_name import user_name
-from tessera.features.user_tasks import steering
+from tessera.library.user_tasks import steering
 from tessera.swarm.config import Agents
 from tessera.swarm.runners import mailbox, results, watchdog
 from tests.support.long_runs import cases

@@ -29,6 +29,7 @@ _MOVES: Final = (
     (".durable", ".durable.stored", "validation_errors"),
     (".durable", ".durable.validation", "hints shape_builder shapes values"),
     (".features.lineage", ".features.queue", "lineages"),
+    (".features.user_tasks", ".library.user_tasks", "rounds steering"),
 )
 # The parent, the old module, and the module that now has its contents.
 _MERGES: Final = ((".durable", "task", "app"),)

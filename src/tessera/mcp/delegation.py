@@ -16,8 +16,9 @@ from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.safe_text import shortened
 from tessera.core.user_name import user_name
 from tessera.features.queue.models import TaskView
-from tessera.features.user_tasks import acceptance, calls, chains, steering, stored
+from tessera.features.user_tasks import acceptance, calls, chains, stored
 from tessera.features.user_tasks.related_tasks import Lookups
+from tessera.library.user_tasks import steering
 from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Request, Status, Tell
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidState
 from tessera.features.user_tasks.names import Cause
-from tessera.features.user_tasks.rounds import UNKNOWN_COMMIT, Round
+from tessera.library.user_tasks.rounds import UNKNOWN_COMMIT, Round
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of

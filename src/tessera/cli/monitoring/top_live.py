@@ -28,9 +28,9 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.safe_text import shortened, visible
 from tessera.features.triage.full_pages import full_page
-from tessera.features.user_tasks import steering
 from tessera.features.user_tasks.names import with_landings
 from tessera.library import Tessera
+from tessera.library.user_tasks import steering
 from tessera.swarm.dependencies.blocked import Monitor
 from tessera.swarm.open_session import open_session
 from tessera.swarm.runners.agent_limits import approvals

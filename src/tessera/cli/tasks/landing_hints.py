@@ -30,7 +30,7 @@ def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
 
 def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
     """Suggest `tessera redo` for the first of some dead tasks that is a coding agent's."""
-    from tessera.features.user_tasks.steering import is_coding_task
+    from tessera.library.user_tasks.steering import is_coding_task
 
     if task_id := next((each for each in dead if is_coding_task(store, each)), None):
         options.hint(f'To tell the agent what to do differently: tessera redo {task_id} "COMMENT"')
@@ -42,7 +42,7 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
     Return None if there is nothing to suggest, or the task cannot be read.
     """
     from tessera.features.user_tasks.names import LANDING_KIND
-    from tessera.features.user_tasks.steering import is_coding_task
+    from tessera.library.user_tasks.steering import is_coding_task
     from tessera.swarm.lifecycle.pull_request_state import link_of
     from tessera.swarm.lifecycle.resolution import State, resolve
 

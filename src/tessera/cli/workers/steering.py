@@ -11,8 +11,8 @@ import click
 from tessera.cli.common import options
 from tessera.core.errors import Forbidden
 from tessera.core.user_name import user_name
-from tessera.features.user_tasks import steering
-from tessera.features.user_tasks.rounds import Round
+from tessera.library.user_tasks import steering
+from tessera.library.user_tasks.rounds import Round
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

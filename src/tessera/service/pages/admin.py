@@ -15,7 +15,7 @@ from tessera.core.limits import KEYS_SHOWN_MAX
 from tessera.core.models import ListNames
 from tessera.features.access.models import KeyRef
 from tessera.features.queue.models import Cancel, QueueRef
-from tessera.features.user_tasks.steering import is_coding_task
+from tessera.library.user_tasks.steering import is_coding_task
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.page_store import with_store

@@ -17,12 +17,13 @@ from tessera.core.errors import InvalidRequest, InvalidState
 from tessera.features.access import grants
 from tessera.features.access.guard import Guarded
 from tessera.features.queue.models import Cancel, QueueRef, TaskRef, TaskSpec
-from tessera.features.user_tasks import cards, details, problems, steering
+from tessera.features.user_tasks import cards, details, problems
 from tessera.features.user_tasks.cards import AskBoard, Board
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.features.user_tasks.stages import Stage
 from tessera.features.user_tasks.work import work_in
 from tessera.library import Tessera
+from tessera.library.user_tasks import steering
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.page_store import with_store

@@ -17,8 +17,8 @@ import msgspec
 
 from tessera.features.queue.models import Question
 from tessera.features.triage.models import FoundTask
-from tessera.features.user_tasks import steering
 from tessera.library import Tessera
+from tessera.library.user_tasks import steering
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Kind
 from tessera.swarm.dependencies import blocked

@@ -19,9 +19,9 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.features.queue.models import TaskView
-from tessera.features.user_tasks.rounds import Round
 from tessera.features.user_tasks.stored import Record
 from tessera.library import Tessera
+from tessera.library.user_tasks.rounds import Round
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.task_status import UNFINISHED, Status, UserTask
 from tessera.swarm.forges.model import Forge, ForgeNotFound, PullRequest

@@ -15,7 +15,7 @@ from msgspec import structs
 from tessera.core.errors import InvalidState
 from tessera.core.safe_text import visible
 from tessera.features.user_tasks.calls import call_in
-from tessera.features.user_tasks.rounds import UNKNOWN_COMMIT
+from tessera.library.user_tasks.rounds import UNKNOWN_COMMIT
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import markerless_conflicts, provenance
 from tessera.swarm.git.checkout import HEADS

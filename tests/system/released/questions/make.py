@@ -15,8 +15,9 @@ from pathlib import Path
 from unittest import mock
 
 import tessera
-from tessera.features.user_tasks import acceptance, names, steering
+from tessera.features.user_tasks import acceptance, names
 from tessera.features.user_tasks.reviews import questions
+from tessera.library.user_tasks import steering
 from tessera.swarm import blockers, poller
 from tessera.swarm.config import Budget
 from tessera.swarm.dependencies import blocked

@@ -12,7 +12,7 @@ from tessera.core import text_sizes
 from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
 from tessera.core.limits import NOTE_BYTES_MAX
 from tessera.features.user_tasks.names import Cause
-from tessera.features.user_tasks.rounds import UNFINISHED, Round
+from tessera.library.user_tasks.rounds import UNFINISHED, Round
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
