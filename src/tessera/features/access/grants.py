@@ -14,7 +14,7 @@ See docs/decisions/keys.md#permissions.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 
@@ -24,7 +24,6 @@ from tessera.core.names import ADMIN_EFFECTS, ALL, DELEGATE, EFFECT_CLASSES, EFF
 from tessera.features.access.models import ApprovalBody
 
 if TYPE_CHECKING:
-    from tessera.features.queue.models import Claim
     from tessera.storage.port import Transaction
 
 
@@ -180,7 +179,19 @@ def require_unexpired(expires_at: int, revoked_at: int | None, now: int) -> None
         raise Unauthorized
 
 
-def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Sequence[int] | None]:
+class ClaimFilters(Protocol):
+    """The part of a claim that a grant restricts."""
+
+    @property
+    def kinds(self) -> Sequence[str] | None:
+        """The requested task kinds, or None for any."""
+
+    @property
+    def effect_classes(self) -> Sequence[str] | None:
+        """The requested effect classes, or None for any."""
+
+
+def may_claim(caller: Caller, request: ClaimFilters) -> tuple[Sequence[str] | None, Sequence[int] | None]:
     """Return the task kinds and effect classes (allowed side effects) that a claim may pick from.
 
     None means any. Raises `Forbidden` or `ScopeDenied` if `request` asks for more than the caller's API key

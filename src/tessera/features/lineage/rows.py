@@ -3,21 +3,7 @@
 from __future__ import annotations
 
 from tessera.core.rows import Row
-
-
-class Member(Row, frozen=True):
-    """One task in a lineage (chain of requeues).
-
-    `origin` is the serial (row number) of the lineage's first task.
-    """
-
-    origin: int
-    serial: int
-    task_id: str
-    queue: int
-    state: int
-    updated_at: int
-    dependencies: int
+from tessera.features.queue.rows import Member as Member
 
 
 class Link(Row, frozen=True):

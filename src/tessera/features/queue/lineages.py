@@ -13,8 +13,7 @@ from typing import TypeVar
 
 from tessera.core.canonical_json import json_text
 from tessera.core.states import CANCELLED, DONE, ENDED, FAILED
-from tessera.features.lineage.rows import Member
-from tessera.features.queue.rows import ListedTask, NamedTask, OutcomeRow, TaskRow
+from tessera.features.queue.rows import ListedTask, Member, NamedTask, OutcomeRow, TaskRow
 from tessera.storage.port import Transaction
 
 

@@ -521,3 +521,18 @@ class TitleRow(Row, frozen=True):
     serial: int
     title: str | None
     beginning: bytes | None
+
+
+class Member(Row, frozen=True):
+    """One task in a lineage (chain of requeues).
+
+    `origin` is the serial (row number) of the lineage's first task.
+    """
+
+    origin: int
+    serial: int
+    task_id: str
+    queue: int
+    state: int
+    updated_at: int
+    dependencies: int

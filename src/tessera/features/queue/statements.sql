@@ -927,3 +927,18 @@ select count(*) as value from lanes a cross join json_each(:states) s
   cross join task_labels x on x.label = :label and x.lane = a.lane and x.state = s.value
 where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
   and (:queues is null or a.queue in (select value from json_each(:queues)));
+
+-- name: lineages_of
+-- row: Member
+-- Get the lineages of the tasks in `serials` (a JSON array), oldest first. Omits tasks that were never requeued.
+with recursive earlier (serial, requeued_from) as (
+  select t.serial, t.requeued_from from json_each(:serials) j cross join tasks t on t.serial = j.value
+  union select t.serial, t.requeued_from from earlier x cross join tasks t on t.serial = x.requeued_from
+), later (origin, serial) as (
+  select x.serial, t.serial from earlier x cross join tasks t on t.requeued_from = x.serial where x.requeued_from is null
+  union all select l.origin, t.serial from later l cross join tasks t on t.requeued_from = l.serial
+)
+select m.origin, t.serial, t.task_id, t.queue, t.state, t.updated_at, t.dependencies
+from (select origin, serial from later union select origin, origin from later) m
+  cross join tasks t on t.serial = m.serial
+order by t.serial;

@@ -668,3 +668,19 @@ select count(*) as value from lanes a join json_array_elements_text(cast(:states
   join task_labels x on x.label = :label and x.lane = a.lane and x.state = s.value::bigint
 where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
   and (cast(:queues as text) is null or a.queue in (select json_array_elements_text(cast(:queues as json))::bigint));
+
+-- name: lineages_of
+-- row: Member
+-- Get the lineages of the tasks in `serials` (a JSON array), oldest first. Omits tasks that were never requeued.
+with recursive earlier (serial, requeued_from) as (
+  select t.serial, t.requeued_from from json_array_elements_text(cast(:serials as json)) j (value)
+  join tasks t on t.serial = j.value::bigint
+  union select t.serial, t.requeued_from from earlier x join tasks t on t.serial = x.requeued_from
+), later (origin, serial) as (
+  select x.serial, t.serial from earlier x join tasks t on t.requeued_from = x.serial where x.requeued_from is null
+  union all select l.origin, t.serial from later l join tasks t on t.requeued_from = l.serial
+)
+select m.origin, t.serial, t.task_id, t.queue, t.state, t.updated_at, t.dependencies
+from (select origin, serial from later union select origin, origin from later) m
+  join tasks t on t.serial = m.serial
+order by t.serial;
