@@ -29,21 +29,21 @@ from tessera.messages.errors import KINDS as MAIL_ERRORS
 from tessera.wake import delay_reasons
 from tessera.wake import states as wakes
 
-HERE = Path(__file__).parent
+REFERENCE = Path(__file__).parent / "reference"
 
 
 def pages() -> dict[Path, str]:
     """Return the content of every generated file, by path."""
     return {
-        HERE / "states.md": _states(),
-        HERE / "errors.md": _errors(),
-        HERE / "verbs.md": verb_pages.verbs(),
-        HERE / "answers.md": verb_pages.answers(),
-        HERE / "python.md": python_api.page(),
-        HERE / "cli.md": cli_page.page(),
-        HERE / "http.md": http_page.page(),
-        HERE / "swarm-toml.md": settings_pages.swarm_toml(),
-        HERE / "environment.md": settings_pages.environment_variables(),
+        REFERENCE / "states.md": _states(),
+        REFERENCE / "errors.md": _errors(),
+        REFERENCE / "verbs.md": verb_pages.verbs(),
+        REFERENCE / "answers.md": verb_pages.answers(),
+        REFERENCE / "python.md": python_api.page(),
+        REFERENCE / "cli.md": cli_page.page(),
+        REFERENCE / "http.md": http_page.page(),
+        REFERENCE / "swarm-toml.md": settings_pages.swarm_toml(),
+        REFERENCE / "environment.md": settings_pages.environment_variables(),
         asynchronous.HOME: asynchronous.source(),
         public_models.HOME: public_models.source(),
         typed_arguments.HOME: typed_arguments.source(),
@@ -144,7 +144,7 @@ def _publication_states() -> str:
             "The on-disk states of a message that is being sent, and the crash point that tests use after",
             "each step. After a crash, the next sender repeats all steps and skips those that are done. A",
             "message is not delivered again once it is `recorded`, and is cleaned up only once it is",
-            "`committed`. See [message files](guides/message-files.md).",
+            "`committed`. See [message files](../guides/message-files.md).",
             "",
             "```mermaid",
             "stateDiagram-v2",

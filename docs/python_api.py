@@ -39,7 +39,7 @@ def page() -> str:
         "The public classes and functions. The store methods that map to a single operation, such as",
         "`enqueue` and `claim`, are described under [operations](verbs.md). See also the",
         "[responses](answers.md) and [errors](errors.md). `TesseraDurability`, for Pydantic AI, is described",
-        "under [agent frameworks](guides/frameworks.md).",
+        "under [agent frameworks](../guides/frameworks.md).",
         "",
     ]
     for name, thing in PUBLIC.items():

@@ -21,14 +21,14 @@ from tessera.core.settings import LogSettings, Settings
 from tessera.swarm.config import Swarm
 
 _GUIDES = {
-    "agents": "[Swarm settings](guides/swarm-settings.md)",
-    "workspace": "[Workspaces](guides/workspaces.md)",
-    "landing": "[Merge queue](guides/merge-queue.md)",
-    "sandbox": "[Security](security.md)",
-    "review": "[Review](guides/review.md)",
-    "forge": "[Pull requests](guides/pull-requests.md)",
-    "provenance": "[Review](guides/review.md)",
-    "budgets": "[Swarm settings](guides/swarm-settings.md)",
+    "agents": "[Swarm settings](../guides/swarm-settings.md)",
+    "workspace": "[Workspaces](../guides/workspaces.md)",
+    "landing": "[Merge queue](../guides/merge-queue.md)",
+    "sandbox": "[Security](../explanations/security.md)",
+    "review": "[Review](../guides/review.md)",
+    "forge": "[Pull requests](../guides/pull-requests.md)",
+    "provenance": "[Review](../guides/review.md)",
+    "budgets": "[Swarm settings](../guides/swarm-settings.md)",
 }
 _SCALARS = {
     types.StrType: "string",
@@ -43,7 +43,7 @@ def swarm_toml() -> str:
     lines = [
         "# swarm.toml",
         NOTE,
-        "Every setting of the file that configures [agents on a repository](guides/swarm.md).",
+        "Every setting of the file that configures [agents on a repository](../tutorials/swarm.md).",
         "`tessera init` creates the file, and changes take effect at the next `tessera up`. An unknown",
         "setting is an error. Only `[[agents]]` is required.",
         "",
@@ -64,24 +64,24 @@ def environment_variables() -> str:
             _plain({"STORE": f"{store[3]} Default: {store[2]}.", **environment.STORE_ACCESS}),
         ),
         "The service": (
-            "[`tessera serve`](guides/service.md) reads these. Separate the items of a list with commas.",
+            "[`tessera serve`](../guides/service.md) reads these. Separate the items of a list with commas.",
             table(headers, service),
         ),
         "Set for a task's command": (
-            "[`tessera work`](guides/workers.md) sets these and `TESSERA_STORE` for each command.",
+            "[`tessera work`](../guides/workers.md) sets these and `TESSERA_STORE` for each command.",
             _plain(environment.FOR_TASKS),
         ),
         "Set in a worktree": (
-            "A swarm sets these for the commands that run in a [worktree](guides/workspaces.md).",
+            "A swarm sets these for the commands that run in a [worktree](../guides/workspaces.md).",
             _plain(environment.FOR_WORKTREES | cache),
         ),
         "Messages": (
-            "[`tessera message`](guides/message-ledger.md) reads these.",
+            "[`tessera message`](../guides/message-ledger.md) reads these.",
             _plain(environment.MESSAGES),
         ),
-        "Wakes": ("These configure the [wake service](guides/wake.md).", _plain(environment.WAKE)),
+        "Wakes": ("These configure the [wake service](../guides/wake.md).", _plain(environment.WAKE)),
         "Lite claims": (
-            "These configure the log that orders [lite claims](guides/lite.md).",
+            "These configure the log that orders [lite claims](../guides/lite.md).",
             table(headers, _variable_rows(LogSettings)),
         ),
         "Testing": (

@@ -50,7 +50,7 @@ def verbs() -> str:
         "# Operations",
         NOTE,
         "Every operation of a store, as offered by the [Python API](python.md), the CLI and the",
-        "[HTTP service](guides/service.md). A value that is too long or out of range is rejected with",
+        "[HTTP service](../guides/service.md). A value that is too long or out of range is rejected with",
         "`invalid_request`, which names the field. Durations are in seconds. Timestamps are RFC 3339 in UTC,",
         "with six fractional digits. Names, ids and keys have [fixed formats](#formats). To page through a",
         "list, set `after` to the previous page's `next` or to its last item; omit it for the first page.",
@@ -102,7 +102,7 @@ def _operation(row: Row) -> list[str]:
         lines += [f"**HTTP:** `{row.method} {row.path}`", ""]
     if row.tool is not None:
         wide = " in the `all` tool set" if row.tool == "wide" else ""
-        lines += [f"Available as an [MCP tool](guides/mcp.md){wide}.", ""]
+        lines += [f"Available as an [MCP tool](../guides/mcp.md){wide}.", ""]
     if fields:
         lines += [_fields(row, row.ask, fields, docstring.args), ""]
     for field in fields:

@@ -279,7 +279,7 @@ def test_operations_are_the_http_rows_and_built_in_routes() -> None:
 
 def test_every_error_status_is_documented() -> None:
     """Every error status is in the document and the error reference. All routes list the common errors."""
-    page = (Path(__file__).parents[3] / "docs" / "errors.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[3] / "docs" / "reference" / "errors.md").read_text(encoding="utf-8")
     statuses = {status for _, _, operation in OPERATIONS.values() for status in operation["responses"]}
     for kind in KINDS:
         assert f"| `{kind.code}` | {kind.status} |" in page

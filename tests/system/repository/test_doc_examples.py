@@ -46,7 +46,7 @@ BACKUP = 'tessera queues define review; for f in *-*.db; do [ ! -e "$f" ] || mv 
 # Each page, its setup script, and the phrases expected from the first and the second run, if it has one.
 PASTED = [
     ("README.md", AGENT, ["Explain in README.md how to"], ["Explain in README.md how to"]),
-    ("docs/guides/durable.md", "", ["Works well' refund=False", "Reply to: Fast delivery"], []),
+    ("docs/tutorials/durable.md", "", ["Works well' refund=False", "Reply to: Fast delivery"], []),
     ("docs/guides/tenants.md", "", ["research (tides) done", "$0.25 of $50"], []),
     ("docs/guides/applications.md", "", ["You said: hello", "$0.00140", "paid 500", "In French"], []),
     ("docs/guides/deploying.md", "", ["`messages` differs", '"You said: Reply briefly'], None),
@@ -67,10 +67,10 @@ PASTED = [
     ("docs/guides/service.md", "", ['"claimed_at"', '"replayed":false'], ['"replayed":true']),
     ("docs/guides/client.md", "", ["done ", "['ready', 'ready']"], ["done ", "['ready', 'ready']"]),
     ("docs/guides/workers.md", "", ["{'words': 5}"], ["{'words': 5}"]),
-    ("docs/guides/swarm.md", AGENT, ["Write a README of three lines"], ["Write a README of three lines"]),
+    ("docs/tutorials/swarm.md", AGENT, ["Write a README of three lines"], ["Write a README of three lines"]),
     ("docs/guides/handover.md", "", ["Read b.py, not a.py.", "The board"], ["shown before"]),
     (
-        "docs/guides/tasks.md",
+        "docs/tutorials/tasks.md",
         "",
         ["pr-7: leased", '"verdict": "fine"', '"subject":"Signing keys, again"'],
         ["replayed     yes", '"subject":"Signing keys, again"'],
@@ -202,7 +202,7 @@ def test_pages_can_be_pasted_one_after_another(tmp_path: Path) -> None:
     """The pages can be followed one after another in the same directory and shell."""
     guides = [ROOT / "docs" / "guides" / f"{name}.md" for name in ("service", "client", "workers", "backup")]
     port = free_port()
-    pages = [ROOT / "docs" / "guides" / "tasks.md", *guides]
+    pages = [ROOT / "docs" / "tutorials" / "tasks.md", *guides]
 
     stdout = paste("\n".join(session(page, tmp_path, port) for page in pages), tmp_path)
 

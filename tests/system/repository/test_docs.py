@@ -51,8 +51,12 @@ def test_setting_without_a_description_is_rejected() -> None:
 
 def test_references_cover_every_variable_and_public_name() -> None:
     """The generated pages omit no environment variable, and nothing that the package exports."""
-    variables = set(re.findall(r"^\| `TESSERA_(\w+)`", (ROOT / "docs/environment.md").read_text(), re.M))
-    names = set(re.findall(r"^## `tessera\.(?:\w+\.)?(\w+)`", (ROOT / "docs/python.md").read_text(), re.M))
+    variables = set(
+        re.findall(r"^\| `TESSERA_(\w+)`", (ROOT / "docs/reference/environment.md").read_text(), re.M)
+    )
+    names = set(
+        re.findall(r"^## `tessera\.(?:\w+\.)?(\w+)`", (ROOT / "docs/reference/python.md").read_text(), re.M)
+    )
 
     assert environment.every_name() - variables == environment.INTERNAL
     assert set(tessera.__all__) - names == {"__version__"}
@@ -109,7 +113,7 @@ def test_architecture_lists_every_package() -> None:
 
 def test_glossary_is_in_order() -> None:
     """Glossary terms are sorted and unique."""
-    page = (ROOT / "docs" / "glossary.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference" / "glossary.md").read_text(encoding="utf-8")
     words = [word.lower() for word in re.findall(r"^- \*\*([^*]+)\*\*: ", page, re.MULTILINE)]
 
     assert words
@@ -120,17 +124,17 @@ def test_glossary_is_in_order() -> None:
     ("term", "guide"),
     [
         *(
-            (term, "tasks")
+            (term, "tutorials/tasks")
             for term in ("retry", "backoff", "dead letter", "at-least-once", "idempotency", "deduplicate")
         ),
-        ("rate limit", "limits"),
-        ("concurrency", "limits"),
-        ("cron", "schedules"),
+        ("rate limit", "guides/limits"),
+        ("concurrency", "guides/limits"),
+        ("cron", "guides/schedules"),
     ],
 )
 def test_common_terms_lead_to_their_guide(term: str, guide: str) -> None:
     """A search for a standard term finds the guide, and the guide's row in the README."""
-    link = f"docs/guides/{guide}.md"
+    link = f"docs/{guide}.md"
     [row] = [
         line
         for line in (ROOT / "README.md").read_text().splitlines()
@@ -147,7 +151,8 @@ def headings(page: Path) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
-GUIDES = [ROOT / "README.md", *sorted((ROOT / "docs" / "guides").glob("*.md"))]
+SECTIONS = ("tutorials", "guides", "explanations")
+GUIDES = [ROOT / "README.md", *sorted(page for name in SECTIONS for page in ROOT.glob(f"docs/{name}/*.md"))]
 ELSEWHERE = {ROOT / name for name, *_ in PASTED}  # test_doc_examples.py runs these pages
 
 
@@ -218,7 +223,9 @@ def test_every_conformance_file_is_described() -> None:
 def test_a_nested_field_has_its_own_description() -> None:
     """A child's `after` is not the cursor of the same name."""
     rows = re.findall(
-        r"^\| `after` \| list .*", (ROOT / "docs/verbs.md").read_text(encoding="utf-8"), re.MULTILINE
+        r"^\| `after` \| list .*",
+        (ROOT / "docs/reference/verbs.md").read_text(encoding="utf-8"),
+        re.MULTILINE,
     )
     assert rows
     assert all("earlier children" in row for row in rows)

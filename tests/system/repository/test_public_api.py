@@ -1,4 +1,4 @@
-"""The modules in docs/compatibility.md stay compatible with the last release, and examples use only them."""
+"""The modules in docs/reference/compatibility.md stay compatible with the last release, and examples use only them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import tessera
 from tests.support.last_release import released_source
 
 ROOT = Path(__file__).parents[3]
-PAGE = (ROOT / "docs/compatibility.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/compatibility.md").read_text(encoding="utf-8")
 MODULES = re.findall(r"^\| `(tessera[\w.]*)` \|[^|]*\|$", PAGE, re.MULTILINE)
 OLDER_PATHS = re.findall(r"^\| `(tessera[\w.]*)` \| (.*) \| `(.*)` \|$", PAGE, re.MULTILINE)
 # Changes since the last release that Griffe reports, but that cannot break a program.

@@ -99,7 +99,7 @@ def test_links_and_anchors_resolve(site: Path, documents: dict[Path, Document]) 
             if not is_valid:
                 broken.append((str(path.relative_to(site)), link))
 
-    assert {"guides/install.html", "pictures/swarm.webp"} <= index.links | index.resources
+    assert {"tutorials/install.html", "pictures/swarm.webp"} <= index.links | index.resources
     assert broken == []
 
 
@@ -133,7 +133,7 @@ def test_llms_txt_links_to_the_markdown_of_every_page(site: Path) -> None:
 
 def test_diagrams_and_search_work_in_a_browser(page: Page) -> None:
     """Diagrams are drawn, and a search for a common term has its guide among the first three results."""
-    page.goto("states.html")
+    page.goto("reference/states.html")
     expect(page.locator("div.mermaid")).to_have_count(2, timeout=WAIT_MS)
 
     page.goto("index.html")
@@ -142,5 +142,5 @@ def test_diagrams_and_search_work_in_a_browser(page: Page) -> None:
         page.get_by_role("combobox").fill(term)
         first_results = page.locator("ol > li:nth-child(-n+3)")
         # A result's link includes the search term, so earlier results do not match.
-        link = f'a[href*="guides/{guide}.html?h={quote_plus(term)}"]'
+        link = f'a[href*="/{guide}.html?h={quote_plus(term)}"]'
         expect(first_results.locator(link).first, term).to_be_visible(timeout=WAIT_MS)

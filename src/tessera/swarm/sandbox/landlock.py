@@ -1,4 +1,4 @@
-"""The Landlock sandbox backend, which needs no namespaces. docs/security.md lists its limits."""
+"""The Landlock sandbox backend, which needs no namespaces. docs/explanations/security.md lists its limits."""
 
 from __future__ import annotations
 
