@@ -32,7 +32,13 @@ _MOVES: Final = (
     (".features.user_tasks", ".library.user_tasks", "rounds steering"),
 )
 # The parent, the old module, and the module that now has its contents.
-_MERGES: Final = ((".durable", "task", "app"),)
+_MERGES: Final = (
+    (".durable", "task", "app"),
+    (".features.queue", "retry_delay", "transitions"),
+    (".features.retention", "transcript_removal", "task_removal"),
+    (".service.pages", "sparklines", "charts"),
+    (".service.pages", "time_ranges", "periods"),
+)
 _CURRENT: Final = {
     f"tessera{old}.{name}": f"tessera{new}.{name}" for old, new, names in _MOVES for name in names.split()
 } | {f"tessera{parent}.{old}": f"tessera{parent}.{new}" for parent, old, new in _MERGES}

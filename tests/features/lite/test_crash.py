@@ -48,7 +48,7 @@ def reached_points() -> Counter[str]:
 
 def crash_points() -> Iterator[str]:
     """Choose the crashes to test: each point's last occurrence and two commits, or more in the long run."""
-    for point in sorted(named_in(SOURCE / "lite")):
+    for point in sorted(named_in(SOURCE / "features/lite")):
         times = reached_points()[point]
         yield from (f"{point}:{nth}" for nth in (range(1, times + 1) if LONG else [times]))
     for point in AROUND if LONG else AROUND[1:2]:
@@ -58,7 +58,7 @@ def crash_points() -> Iterator[str]:
 
 def test_scenario_reaches_every_crash_point() -> None:
     """The scenario reaches every lite crash point."""
-    assert {point for point in named_in(SOURCE / "lite") if not reached_points()[point]} == set()
+    assert {point for point in named_in(SOURCE / "features/lite") if not reached_points()[point]} == set()
 
 
 @pytest.mark.parametrize("stop", list(crash_points()))

@@ -19,8 +19,7 @@ from tessera.features.retention.other_removal import (
     remove_records,
 )
 from tessera.features.retention.sweeps import Sweep
-from tessera.features.retention.task_removal import remove_outputs, remove_tasks
-from tessera.features.retention.transcript_removal import remove_transcripts
+from tessera.features.retention.task_removal import remove_outputs, remove_tasks, remove_transcripts
 from tessera.storage.port import Overdue, Transaction
 
 _REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, Sweep], int]]] = {

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Final
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import REMOVED_STEPS_PAGE, REMOVED_TASKS_PAGE
+from tessera.core.limits import REMOVED_STEPS_PAGE, REMOVED_TASKS_PAGE, REMOVED_TRANSCRIPTS_PAGE
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.features.queue import removed_tasks
@@ -253,3 +253,24 @@ def _unlink(tx: Transaction, neighbours: Sequence[Neighbour], lineages: Lineages
 
 def _serials(tasks: Iterable[EndedTask]) -> str:
     return json_text([task.serial for task in tasks])
+
+
+def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
+    """Delete a batch of one queue's expired transcripts.
+
+    Return the number of tasks whose transcripts were deleted.
+    """
+    page, place, is_finished = expired_page(tx, sweep)
+    candidates = json_text([task.serial for task in page])
+    serials = [row.value for row in tx.all("tasks_with_transcripts", serials=candidates)] if page else []
+    if len(serials) > REMOVED_TRANSCRIPTS_PAGE:
+        serials = serials[:REMOVED_TRANSCRIPTS_PAGE]
+        place, is_finished = str(serials[-1]), False
+    runtime.reach("remove_transcripts.read")
+
+    if serials:
+        tx.write("remove_transcripts", serials=json_text(serials))
+        sweeps.log_removal(tx, sweep, len(serials))
+    sweeps.save_progress(tx, sweep, place, len(serials), is_finished=is_finished)
+    runtime.reach("remove_transcripts.written")
+    return len(serials)

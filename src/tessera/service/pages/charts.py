@@ -1,4 +1,4 @@
-"""Geometry for the web UI's bar charts. The templates draw them as SVG."""
+"""Geometry for the web UI's bar charts and sparklines. The templates draw them as SVG."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from tessera.core.limits import SAMPLES_MAX
+from tessera.features.statistics.models import Series
 
 CHART_WIDTH: Final = 240
 CHART_HEIGHT: Final = 40
+SPARKLINE_HEIGHT: Final = 20
 
 
 def bars(minutes: Sequence[int]) -> str:
@@ -26,3 +28,19 @@ def bars(minutes: Sequence[int]) -> str:
             x = left + place * step
             parts.append(f"M{x:g} {CHART_HEIGHT}v-{height}h{step - 1:g}v{height}z")
     return "".join(parts)
+
+
+def sparkline(series: Series) -> tuple[str, str]:
+    """Return two SVG paths for a small stacked bar chart: tasks done, and failed attempts.
+
+    Each time interval is one unit wide.
+    """
+    highest = max(map(sum, zip(series.done, series.failed, strict=True)), default=0)
+    lower, upper = [], []
+    for place, counts in enumerate(zip(series.done, series.failed, strict=True)):
+        done, failed = (max(1, (SPARKLINE_HEIGHT - 1) * count // highest) if count else 0 for count in counts)
+        if done:
+            lower.append(f"M{place}.5 {SPARKLINE_HEIGHT}v-{done}")
+        if failed:
+            upper.append(f"M{place}.5 {SPARKLINE_HEIGHT - done}v-{failed}")
+    return "".join(lower), "".join(upper)

@@ -16,7 +16,6 @@ from tessera.features.statistics import report
 from tessera.features.statistics.models import AskStatistics, Statistics
 from tessera.features.triage.filters import parse_time
 from tessera.service.pages.page_request import PageActions, PageRequest
-from tessera.service.pages.time_ranges import SPANS
 
 MINUTE: Final = 60
 HOUR: Final = 3_600
@@ -29,6 +28,8 @@ _BUCKETS: Final = ((2 * HOUR, MINUTE), (3 * DAY, HOUR), (10 * DAY, 3 * HOUR))
 _LONGEST_DAYS: Final = 366
 _TABLE: Final = Guarded(report.table)
 _COUNTERS: Final = Guarded(report.counters)
+SPANS: Final = {"1h": "last hour", "1d": "last day", "7d": "last 7 days", "30d": "last 30 days"}
+_SECONDS: Final = {"1h": 3_600, "1d": DAY_SECONDS, "7d": 7 * DAY_SECONDS, "30d": 30 * DAY_SECONDS}
 
 
 class Period(Struct, frozen=True):
@@ -145,3 +146,12 @@ async def read_counters(
 def _params(period: Period, options: dict[str, str | int]) -> AskStatistics:
     fields = {"since": stamp(period.since), "until": stamp(period.until), "bucket_seconds": period.bucket}
     return models.convert({name: str(value) for name, value in (fields | options).items()}, AskStatistics)
+
+
+def since(span: str | None, now_us: int) -> str | None:
+    """Return the RFC 3339 start of a time range that ends now, or None if no range is given."""
+    if not span:
+        return None
+    if span not in _SECONDS:
+        raise InvalidRequest(f"within: the time range must be one of {', '.join(SPANS)}")
+    return rfc3339(now_us - _SECONDS[span] * SECOND_US)

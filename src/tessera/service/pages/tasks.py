@@ -30,8 +30,8 @@ from tessera.service.pages.attention import totals_by_state
 from tessera.service.pages.changes import UNFINISHED, Progress
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
+from tessera.service.pages.periods import SPANS, since
 from tessera.service.pages.templates_rendering import path_of
-from tessera.service.pages.time_ranges import SPANS, since
 from tessera.service.responses import Response
 
 _DETAILS = Guarded(list_details, None)

@@ -22,7 +22,7 @@ from tessera.core.timestamps import instant_us, rfc3339
 from tessera.features.triage.causes import error_summary
 from tessera.features.user_tasks.reviews import display, highlighting
 from tessera.features.user_tasks.work import work_in
-from tessera.service.pages.sparklines import sparkline
+from tessera.service.pages.charts import sparkline
 from tessera.service.pages.time_axis import span
 from tessera.service.pages.wording import readable_error, readable_title, state_name, yes_or_no
 
