@@ -5,7 +5,7 @@ from io import BytesIO
 from pathlib import Path
 from zipfile import ZipFile
 
-LAST_RELEASE = "3f1cb8f7a1d2d0377f2db82141a164bcdf359932"  # 0.3.0
+LAST_RELEASE = "ce57eb98d66c0b11b3b061608f1b30e9b8a28529"  # 0.4.0
 
 
 def released_source(directory: Path) -> Path:

@@ -10,7 +10,7 @@ import sys
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
-from typing import Final
+from typing import Any, Final, cast
 
 # The old parent, the new parent, and the modules or packages that moved from one to the other.
 _MOVES: Final = (
@@ -63,7 +63,7 @@ class MovedModules:
             return None
         from importlib.util import find_spec  # imported lazily, for the start-up of commands
 
-        return find_spec(current) and ModuleSpec(name, self)  # type: ignore[arg-type]
+        return find_spec(current) and ModuleSpec(name, cast(Any, self))  # `importlib.abc` is slow to import
 
     def create_module(self, spec: ModuleSpec) -> None:
         """Let Python create a placeholder."""

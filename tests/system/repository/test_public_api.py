@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
+from pkgutil import resolve_name
 
 import griffe
 import pytest
@@ -21,12 +22,7 @@ PAGE = (ROOT / "docs/reference/compatibility.md").read_text(encoding="utf-8")
 MODULES = re.findall(r"^\| `(tessera[\w.]*)` \|[^|]*\|$", PAGE, re.MULTILINE)
 OLDER_PATHS = re.findall(r"^\| `(tessera[\w.]*)` \| (.*) \| `(.*)` \|$", PAGE, re.MULTILINE)
 # Changes since the last release that Griffe reports, but that cannot break a program.
-HARMLESS = {
-    "tessera.durable.context.BaseContext.__init__",  # only Tessera creates contexts
-    "tessera.durable.handle.Handle.__init__",  # and handles
-    # Now inherited from Pydantic AI, which Griffe does not load.
-    "tessera.durable.pydantic_ai.capability.TesseraDurability.get_run_clock",
-}
+HARMLESS: set[str] = set()
 IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tessera(?:\.\w+)+)")
 
 
@@ -54,9 +50,20 @@ def public_modules(module: griffe.Module) -> Iterator[griffe.Module]:
             yield from public_modules(member)
 
 
+def has_only_moved(change: griffe.Breakage) -> bool:
+    """Return True if a class still has the bases that Griffe reports as removed."""
+    return change.kind is griffe.BreakageKind.CLASS_REMOVED_BASE and all(
+        issubclass(resolve_name(change.obj.path), resolve_name(str(base))) for base in change.old_value
+    )
+
+
 def breaking_changes(old: griffe.Module, new: griffe.Module) -> dict[str, str]:
     """Return the explanation of each breaking change, by the path of the changed object."""
-    changes = {change.obj.path: change.explain() for change in griffe.find_breaking_changes(old, new)}
+    changes = {
+        change.obj.path: change.explain()
+        for change in griffe.find_breaking_changes(old, new)
+        if not has_only_moved(change)
+    }
     changes.pop("tessera.core.names.VERSION", None)
     return changes
 

@@ -1,4 +1,4 @@
-"""Remove expired tasks with all their data, or only their outputs.
+"""Remove expired tasks with all their data, or only their outputs or transcripts.
 
 See docs/decisions/retention.md#what-is-removed-with-a-task
 """

@@ -1,0 +1,96 @@
+"""The module paths of the last release still work: in imports, pickles and stored histories."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from importlib import import_module
+from importlib.util import find_spec
+
+import pytest
+
+from tessera.core.moved_modules import current_name
+from tests.support.last_release import released_source
+
+# Internal modules whose mechanisms were replaced.
+REMOVED = {
+    "tessera.durable.inputs.dataflow",
+    "tessera.plans.formats.markdown.background",
+    "tessera.plans.formats.markdown.openspec",
+    "tessera.plans.formats.markdown.ralph",
+    "tessera.service.response_writers",
+    "tessera.swarm.forges.cache",
+    "tessera.swarm.gates.weakened_tests",
+    "tessera.swarm.runners.agent_limits.queue_budgets",
+    "tessera.wake.event_bridge",
+}
+PROGRAM = """
+import pickle, sys
+import tessera
+
+app, is_old = tessera.App("store.db"), sys.argv[1] == "old"
+
+def read():
+    assert is_old, "a recorded step ran again"
+    counts = tessera.models.QueueCounts(done=7)
+    return [counts, pickle.dumps(counts)]
+
+def fail():
+    assert is_old, "a recorded step ran again"
+    from tessera.alerts.webhook_channel import NotDelivered
+    raise NotDelivered("no route")
+
+@app.task(retries=0)
+def report(context: tessera.SyncTaskContext) -> list:
+    counts, pickled = context.step("read", read)
+    context.step("use", lambda given: given.done if is_old else 1 / 0, counts)
+    try:
+        context.step("fail", fail)
+    except Exception as error:
+        raised = type(error)
+    context.receive(str)
+    from tessera.alerts.webhook_channel import NotDelivered
+    from tessera.queue.models import QueueCounts
+    return [counts == pickle.loads(pickled) == QueueCounts(done=7), raised is NotDelivered]
+
+handle = report.options(task_id="t").enqueue() if is_old else report.handle("t")
+if not is_old:
+    handle.send("continue")
+app.work(once=True)
+if not is_old:
+    print(handle.result(timeout=0))
+"""
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory):
+    return released_source(tmp_path_factory.mktemp("release"))
+
+
+def test_every_module_is_found(source) -> None:
+    paths = (path.relative_to(source).with_suffix("") for path in source.rglob("*.py"))
+    names = {".".join(path.parts).removesuffix(".__init__") for path in paths}
+    assert {name for name in names if find_spec(name) is None} == REMOVED
+
+
+@pytest.mark.parametrize(
+    "old", ["queue.models", "lineage.lineages", "durable.task", "plans.formats.markdown"]
+)
+def test_an_old_path_yields_the_current_module(old) -> None:
+    name = f"tessera.{old}"
+    parent, _, child = name.rpartition(".")
+    module = getattr(__import__(parent, fromlist=[child]), child)
+    assert module is import_module(name) is import_module(current_name(name))
+    assert module.__spec__.name == current_name(name) != name
+
+
+def test_a_history_with_moved_classes_is_replayed(source, tmp_path) -> None:
+    (tmp_path / "program.py").write_text(PROGRAM)
+    for version, environment in (("old", os.environ | {"PYTHONPATH": str(source)}), ("new", None)):
+        command = [sys.executable, "program.py", version]
+        run = subprocess.run(
+            command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+        )
+        assert run.returncode == 0, run.stderr
+    assert run.stdout == "[True, True]\n"
