@@ -18,9 +18,9 @@ def page() -> str:
     lines = [
         "# HTTP API",
         NOTE,
-        "The routes of [`tessera serve`](../guides/service.md). Each links to its [operation](verbs.md), which",
-        "lists the fields and the permission. A running service has the full reference at `/docs`, and its",
-        "OpenAPI 3.1 description at `/openapi.json`; `tessera openapi` prints that too.",
+        "The routes of [`tessera serve`](../guides/service.md). Each links to its [operation](verbs.md),",
+        "which lists the fields and the permission. A running service has the full reference at `/docs`, and",
+        "its OpenAPI 3.1 description at `/openapi.json`; `tessera openapi` prints that too.",
         "",
         api["info"]["description"],
         "",

@@ -53,7 +53,8 @@ OTHERS: Final = {
 
 def source() -> str:
     """Return the generated module's source code."""
-    names = {path.parent.name: sorted(_public(path)) for path in sorted(PACKAGE.glob("*/models.py"))}
+    paths = sorted([*PACKAGE.glob("*/models.py"), *PACKAGE.glob("features/**/models.py")])
+    names = {".".join(path.parent.relative_to(PACKAGE).parts): sorted(_public(path)) for path in paths}
     imports = "\n".join(
         f"    from tessera.{feature}.models import {', '.join(members)}" for feature, members in names.items()
     )

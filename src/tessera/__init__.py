@@ -77,7 +77,7 @@ _MODULE_OF = {
 }
 
 
-# The public submodules (see docs/reference/compatibility.md). They are available as attributes after `import tessera`.
+# The public submodules (see docs/reference/compatibility.md), which are attributes after `import tessera`.
 _MODULES = {
     "canonical",
     "client",

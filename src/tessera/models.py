@@ -412,27 +412,33 @@ __all__ = [
     "WorkspaceSecret", "WorkspaceView", "Workspaces", "Written", "convert", "decode",
 ]  # fmt: skip
 _NAMES = {
+    "core": [
+        "Answer", "AnyModel", "EffectClass", "ListNames", "Model", "NULL", "Nothing", "convert", "decode",
+    ],
     "features.access": [
         "Approval", "ApprovalBody", "IssueKeyBody", "IssuedKey", "KeyGrant", "KeyRef", "Keys",
     ],
     "features.alerts": [
         "Alert", "AlertRef", "AlertSent", "Alerts", "ListAlerts",
     ],
-    "core": [
-        "Answer", "AnyModel", "EffectClass", "ListNames", "Model", "NULL", "Nothing", "convert", "decode",
-    ],
     "features.data.files": [
         "Blob", "BlobRef", "BucketConfig", "BucketInfo", "Buckets", "Content", "GetBlob", "GetObject",
         "ListObjects", "OCTETS", "ObjectMeta", "ObjectRef", "ObjectVersions", "Objects", "PutBlob",
         "PutObject", "Versions",
     ],
+    "features.data.recall": [
+        "DeadEnd", "MatchReflex", "Noun", "NounRef", "NounScent", "NounText", "NounVersion", "Nouns",
+        "ReadNoun", "Recalled", "ReflexMatch", "SearchNouns",
+    ],
+    "features.data.records": [
+        "FeedHead", "FeedItem", "FeedPage", "Feeds", "History", "ListRecords", "PollFeed", "PublishFeed",
+        "Published", "PutRecord", "PutRecords", "RecordRef", "RecordVersion", "RecordVersions", "Records",
+        "Stores", "Written",
+    ],
     "features.handover": [
         "AddNote", "AnswerQuestion", "AskInstructions", "AskQuestion", "ListNotes", "ListOverview",
         "ListQuestions", "Notes", "Overview", "QuestionRef", "Questions", "QueueInstructions",
         "SetInstructions", "TaskLine",
-    ],
-    "features.queue.limits": [
-        "AskBudgets", "Budget", "BudgetRule", "Budgets", "CheckBudget", "DefineBudget", "LabelBudget",
     ],
     "features.lite": [
         "Agent", "AppendMessage", "AssignQueue", "ChunkInfo", "ClaimAnswer", "ClaimNext", "ClaimTask",
@@ -441,6 +447,9 @@ _NAMES = {
         "ReadTopic", "Recovered", "Rejected", "Role", "TopicMessage", "TopicMessages", "TopicRows",
         "TopicVerified", "TopicsVerified", "Workspace", "WorkspaceQueue", "WorkspaceRef", "WorkspaceSecret",
         "WorkspaceView", "Workspaces",
+    ],
+    "features.queue.limits": [
+        "AskBudgets", "Budget", "BudgetRule", "Budgets", "CheckBudget", "DefineBudget", "LabelBudget",
     ],
     "features.queue": [
         "AnnounceWorker", "Announced", "AskBacklog", "AskCounts", "AskLimits", "AskSharedLimits", "AskTask",
@@ -457,14 +466,9 @@ _NAMES = {
         "SubmitBatch", "Submitted", "SubmittedAndClaimed", "Successor", "TaskBatch", "TaskRef", "TaskSpec",
         "TaskView", "Tasks", "UpdateJob",
     ],
-    "features.data.recall": [
-        "DeadEnd", "MatchReflex", "Noun", "NounRef", "NounScent", "NounText", "NounVersion", "Nouns",
-        "ReadNoun", "Recalled", "ReflexMatch", "SearchNouns",
-    ],
-    "features.data.records": [
-        "FeedHead", "FeedItem", "FeedPage", "Feeds", "History", "ListRecords", "PollFeed", "PublishFeed",
-        "Published", "PutRecord", "PutRecords", "RecordRef", "RecordVersion", "RecordVersions", "Records",
-        "Stores", "Written",
+    "features.queue.waits": [
+        "GroupChild", "ListTaskMessages", "MessageSent", "SendMessage", "TaskMessage", "TaskMessages",
+        "UpdateWaits", "WaitAnswer", "WaitGroup", "WaitMailbox", "WaitMessage", "WaitQuestion", "Waits",
     ],
     "features.retention": [
         "AskExpired", "Expired", "KeptReceipt", "Removed", "RemovedRef", "RemovedTaskView", "Retention",
@@ -496,10 +500,6 @@ _NAMES = {
     "features.upkeep": [
         "Advice", "BackedUp", "Check", "Diagnosis", "Epoch", "ExportEntries", "Exported", "FileFigures",
         "Finding", "ImportEntries", "Imported", "LateQueue", "Moved", "Restored", "TimeFigures", "Verified",
-    ],
-    "features.queue.waits": [
-        "GroupChild", "ListTaskMessages", "MessageSent", "SendMessage", "TaskMessage", "TaskMessages",
-        "UpdateWaits", "WaitAnswer", "WaitGroup", "WaitMailbox", "WaitMessage", "WaitQuestion", "Waits",
     ],
 }  # fmt: skip
 _HOMES = {name: f"tessera.{feature}.models" for feature, names in _NAMES.items() for name in names}

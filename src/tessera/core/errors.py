@@ -1,7 +1,7 @@
 """The exception classes for Tessera's error codes.
 
-The first line of each docstring is the default error message and appears in docs/reference/errors.md. Code must
-distinguish errors by class or by `code`, never by message text.
+The first line of each docstring is the default error message and appears in docs/reference/errors.md.
+Code must distinguish errors by class or by `code`, never by message text.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Reason codes that say why a wake-up prompt was delayed or failed, each with an explanation.
 
-A code may be followed by a colon and details from the system. The table in docs/reference/states.md is generated from
-this module.
+A code may be followed by a colon and details from the system. The table in docs/reference/states.md is
+generated from this module.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The modules in docs/reference/compatibility.md stay compatible with the last release, and examples use only them."""
+"""The public modules stay compatible with the last release, and examples use only them."""
 
 from __future__ import annotations
 

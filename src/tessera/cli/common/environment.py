@@ -9,7 +9,7 @@ from typing import Final
 from tessera.core.text_decoding import setting
 
 PREFIX: Final = "TESSERA_"
-# Variables other than settings, without the prefix. Their descriptions appear in docs/reference/environment.md.
+# Variables other than settings, without the prefix. They are described in docs/reference/environment.md.
 STORE_ACCESS: Final = {
     "KEY": "The API key for a service. A store that is opened directly ignores it.",
     "KEY_FILE": "A file that holds the API key, as with `--key-file`.",
