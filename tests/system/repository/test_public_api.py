@@ -22,7 +22,7 @@ PAGE = (ROOT / "docs/reference/compatibility.md").read_text(encoding="utf-8")
 MODULES = re.findall(r"^\| `(tessera[\w.]*)` \|[^|]*\|$", PAGE, re.MULTILINE)
 OLDER_PATHS = re.findall(r"^\| `(tessera[\w.]*)` \| (.*) \| `(.*)` \|$", PAGE, re.MULTILINE)
 # Changes since the last release that Griffe reports, but that cannot break a program.
-HARMLESS: set[str] = set()
+HARMLESS = {"tessera.durable.handle.Handle.__init__"}  # only Tessera creates handles
 IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tessera(?:\.\w+)+)")
 
 
@@ -53,7 +53,7 @@ def public_modules(module: griffe.Module) -> Iterator[griffe.Module]:
 def has_only_moved(change: griffe.Breakage) -> bool:
     """Return True if a class still has the bases that Griffe reports as removed."""
     return change.kind is griffe.BreakageKind.CLASS_REMOVED_BASE and all(
-        issubclass(resolve_name(change.obj.path), resolve_name(str(base))) for base in change.old_value
+        issubclass(resolve_name(change.obj.path), resolve_name(base.canonical_path)) for base in change.old_value
     )
 
 

@@ -1,4 +1,4 @@
-"""A task's history, and the rules by which a replay follows it. Nothing here does I/O.
+"""A task's history, and the rules by which a replay follows it. Only `journal` does I/O.
 
 Why: docs/decisions/replay.md
 """
