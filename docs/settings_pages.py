@@ -27,7 +27,7 @@ _GUIDES = {
     "sandbox": "[Security](../explanations/security.md)",
     "review": "[Review](../guides/review.md)",
     "forge": "[Pull requests](../guides/pull-requests.md)",
-    "provenance": "[Review](../guides/review.md)",
+    "provenance": "[Provenance](../guides/provenance.md)",
     "budgets": "[Swarm settings](../guides/swarm-settings.md)",
 }
 _SCALARS = {

@@ -6,7 +6,7 @@ new field a default, so that older files can still be read.
 Format 1 covers only tasks, notes and records. Fields added in format 2 default to `UNSET`, which omits them
 from the file.
 
-See docs/guides/export.md.
+See docs/reference/export-format.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Produce an export as JSON Lines: a header, the pages of `export_entries`, and an end marker.
 
-Only one page and one blob are in memory at a time. docs/guides/export.md describes the format.
+Only one page and one blob are in memory at a time. docs/reference/export-format.md describes the format.
 """
 
 from __future__ import annotations
