@@ -24,7 +24,9 @@ def sources() -> set[str]:
 
 
 def test_the_changelog_starts_with_this_version_and_its_date() -> None:
-    heading = re.findall(r"(?m)^## (.*)", git("show", "HEAD:CHANGELOG.md"))[0]
+    # Only an empty "Unreleased" section may come first.
+    changelog = git("show", "HEAD:CHANGELOG.md").replace("## Unreleased\n\n## ", "## ")
+    heading = re.findall(r"(?m)^## (.*)", changelog)[0]
     dated = re.fullmatch(rf"{re.escape(VERSION)} \((\d{{4}}-\d\d-\d\d)\)", heading)
 
     assert dated, f"the first heading must be '## {VERSION} (YYYY-MM-DD)'"
