@@ -30,6 +30,6 @@ async def report(context: tessera.TaskContext, docs: list[Doc]) -> list[Doc]:
 
 if __name__ == "__main__":
     docs = [Doc(id=number, text=f"document {number}") for number in range(10)]
-    print("Approve with: tessera resume report-1 true")
+    print("Approve with: tessera answer report-1 true")
     with app.background():  # or run workers elsewhere: tessera work durable_pipeline:app
         print(report.options(task_id="report-1").enqueue(docs).result())

@@ -2,7 +2,7 @@
 
 tessera work examples.langgraph_agent:app    # the worker: kill it at any time and start it again
 python -m examples.langgraph_agent           # enqueue a task and wait for its result
-tessera questions                            # shows how to approve the refund
+tessera status                               # shows how to approve the refund
 """
 
 from langchain_core.language_models.fake_chat_models import GenericFakeChatModel

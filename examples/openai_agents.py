@@ -2,7 +2,7 @@
 
 tessera work examples.openai_agents:app      # the worker: kill it at any time and start it again
 python -m examples.openai_agents             # enqueue a task and wait for its result
-tessera questions                            # shows how to approve the refund
+tessera status                               # shows how to approve the refund
 """
 
 from agents import Agent, Model, ModelResponse, Runner, Usage, function_tool, set_tracing_disabled

@@ -31,7 +31,7 @@ SOURCES = {"wheel": str(WHEEL), "git": f"git+{ROOT.as_uri()}@{git('rev-parse', '
 # The README describes these commands in prose. The approval is rejected until the task has asked for it.
 PIPELINE = f"""
 python "{OFFLINE_MODEL}" python pipeline.py &
-until tessera resume report-1 true 2> /dev/null; do kill -0 $!; sleep 0.5; done
+until tessera answer report-1 true 2> /dev/null; do kill -0 $!; sleep 0.5; done
 wait $!
 """
 

@@ -50,8 +50,8 @@ def test_a_batch_with_dead_and_waiting_children(cli, store, monkeypatch):
     assert "batch (texts: 3)" in cli("tasks", "list").stdout
     assert "ValueError: the first line" in cli("steps", dead).stdout
     assert '{"approve": true|false, "amount": …}' in cli("status").stdout
-    assert f"Retry the dead children: tessera retry {dead}\n" in cli("retry", "parent", code=1).stderr
-    assert "2 waiting, 1 dead. List them: tessera tasks children" in cli("logs", "parent").stderr
+    assert f"Retry the failed children: tessera retry {dead}\n" in cli("retry", "parent", code=1).stderr
+    assert "2 waiting, 1 failed. List them: tessera tasks children" in cli("logs", "parent").stderr
     assert dead in cli("tasks", "children", "parent").stdout
     resumed = cli("resume", asking, '{"approve": true}').stdout
     assert resumed == f"{asking}: ready. Follow it: tessera logs {asking} --follow\n"

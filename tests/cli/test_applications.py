@@ -44,7 +44,7 @@ def test_a_conversation_is_continued_inspected_and_rerun(cli, store, work):
     assert store.task("t").wait_reason is None
     work()
     assert_waits_for("budget")
-    assert "questions answer" in cli("status").stdout
+    assert "tessera answer" in cli("status").stdout
     steps = cli("steps", "t").stdout
     assert "1.0000 of 1.0000 USD" in steps
     assert "10 of 500 tokens" in steps
@@ -59,9 +59,9 @@ def test_a_conversation_is_continued_inspected_and_rerun(cli, store, work):
         2,
     )
     assert "has ended" in cli("tasks", "send", "t", "1", code=1).stderr
-    assert "tessera rerun t\n" in cli("retry", "t", code=1).stderr
+    assert "tessera retry t --copy\n" in cli("retry", "t", code=1).stderr
     assert "tessera steps t" in cli("rerun", "t", "--from-step", "none", code=1).stderr
-    again = cli("rerun", "t", "--from-step", "polish").stdout.strip()
+    again = cli("retry", "t", "--from-step", "polish").stdout.strip()
     work()
     assert store.task(again).state == "done"
     assert "Workflow total, with retries and children: 10 tokens, 1.0000 USD." in cli("steps", again).stdout

@@ -38,11 +38,11 @@ def test_the_commands_that_status_suggests_resolve_everything(any_cli: Cli, fail
     failed.ask("server", failed.claim("q", "bob").fencing_token, "Which port?")
     paused = any_cli("pause", "docs")
     assert paused.stdout == "Paused queue docs.\n"
-    assert "tessera unpause docs" in paused.stderr
+    assert "tessera queues resume docs" in paused.stderr
 
     text, status = any_cli("status").stdout, any_cli.json("status")
 
-    assert text.startswith("1 running, 0 ready, 4 failed, 1 to answer")
+    assert text.startswith("1 running, 0 queued, 4 failed, 1 to answer")
     assert "3 tasks: TimeoutError: after 2 s [code]" in text
     assert "Write the server" in text
     assert [(item["type"], item["count"]) for item in status["attention"]] == [
@@ -69,7 +69,7 @@ def test_many_failures_do_not_hide_a_paused_queue(cli: Cli, store: Tessera) -> N
     text = cli("status").stdout
 
     assert text.count("is broken") == 10
-    assert "tessera unpause q" in text
+    assert "tessera queues resume q" in text
     assert "Only the first 10" in text
 
 
@@ -201,7 +201,7 @@ def test_a_requeued_task_still_shows_its_error(cli: Cli, failed: Tessera) -> Non
     successor = failed.requeue("manual")
 
     assert f"KeyError: 'zeppelin' (requeued as {successor})" in cli("search", "zeppelin").stdout
-    assert cli("logs", "manual").stdout.startswith("Build manual (requeued, now ready, queue docs)")
+    assert cli("logs", "manual").stdout.startswith("Build manual (requeued, now queued, queue docs)")
 
 
 def test_a_mistyped_command_gets_one_suggestion(cli: Cli) -> None:

@@ -13,7 +13,7 @@ import click
 import pytest
 
 from tessera.cli.command_table import Table
-from tessera.cli.main import COMMANDS, SYNONYMS, main
+from tessera.cli.main import COMMANDS, MAIN_COMMANDS, SYNONYMS, main
 from tessera.core.limits import PAGE_DEFAULT
 from tessera.surface import SURFACE
 
@@ -228,18 +228,18 @@ def test_missing_argument_is_a_usage_error(cli) -> None:
     assert "Missing argument 'TASK'" in cli("heartbeat", code=2).stderr
 
 
-def test_the_front_page_fits_one_screen() -> None:
-    """`python -m tessera --help` fits 80 by 24, lists ten commands and points to the rest."""
+def test_the_front_page_lists_the_main_commands() -> None:
+    """`python -m tessera --help` fits 80 columns, lists the main commands and points to the rest."""
     command = [sys.executable, "-m", "tessera", "--help"]
     env = {**os.environ, "COLUMNS": "80"}
     text = subprocess.run(command, check=True, capture_output=True, text=True, env=env).stdout
 
     assert text.startswith("Usage: tessera ")
-    assert len(text.splitlines()) <= 24
     assert max(map(len, text.splitlines())) <= 80
-    assert len(text.split("Common commands:\n")[1].split("\n\n")[0].splitlines()) == 10
+    listed = re.findall(r"^  ([a-z-]+)  ", text.partition("Options:")[0], re.MULTILINE)
+    assert listed == [name for names in MAIN_COMMANDS.values() for name in names]
+    assert len(listed) <= 26
     assert "tessera help --all" in text
-    assert {"serve", "keys", "mcp", "records", "message", "wake", "lite", "up"} <= {*re.findall(r"\w+", text)}
 
 
 @pytest.mark.parametrize("words", ["", "retry", "tasks find", "lite workspace define"])
@@ -254,9 +254,9 @@ def test_the_help_command_equals_the_flag(cli, words: str) -> None:
         ("show x", "'tasks show'"),
         ("undo x", "'tasks undo'"),
         ("help backlog", "'queues backlog'"),
-        ("dlq", "'failures'"),
+        ("dlq", "'tasks failures'"),
         ("queue list", "'queues'"),
-        ("resume q", "tessera unpause QUEUE"),
+        ("resume q", "tessera queues resume QUEUE"),
     ],
 )
 def test_hints_reach_subcommands(cli, words: str, hint: str) -> None:

@@ -146,7 +146,7 @@ def test_park_and_resume(cli, leased) -> None:
     cli("park", leased, "1", "which licence?", "--resume-within", "600", "--input-schema", schema)
     shown = cli("tasks", "show", leased).stdout
     assert "which licence?" in shown
-    assert f"tessera resume {leased} INPUT --park 1" in shown
+    assert f"tessera answer {leased} ANSWER" in shown
     assert "times out" in shown
 
     assert cli("resume", leased, "{}", code=1).stderr.startswith("error: invalid_request: ")

@@ -44,7 +44,7 @@ def test_logs_show_everything_in_order(any_cli: Cli, dead: str) -> None:
         "progress 50% rendering",
         "failed ann: Traceback",
     ]
-    assert result.stdout.startswith("Build the docs (dead, queue q)")
+    assert result.stdout.startswith("Build the docs (failed, queue q)")
     assert "KeyError" in result.stdout
     assert "\x1b" not in result.stdout
     assert result.stderr == "Retry: tessera retry build\n"

@@ -176,13 +176,13 @@ def test_a_removed_schedule_is_never_due(cli, store) -> None:
 
 
 def test_counts_explain_ready_tasks_in_backoff(cli, store, enqueue) -> None:
-    """A task with a backoff counts as ready. Where no ready task can be claimed, the command says why."""
+    """A task with a backoff counts as ready. Where no queued task can be claimed, the command says why."""
     store.define_queue("q", backoff_base_seconds=600, backoff_cap_seconds=600)
     enqueue()
     lease = store.claim("q", "w")
     store.submit(lease.task_id, lease.fencing_token, None, "key", ok=False)
 
-    assert "q: no ready task can be claimed yet, each waits for a retry, a delay" in cli("counts").stderr
+    assert "q: no queued task can be claimed yet, each waits for a retry, a delay" in cli("counts").stderr
 
     enqueue()
     assert cli("counts").stderr == ""

@@ -43,7 +43,7 @@ def test_matches_are_dated_and_null_retires_a_reflex(cli, store) -> None:
     store.define_queue("q", max_attempts=1)
     store.enqueue(queue="q", kind="rotate", brief={}, task_id="old")
     store.submit(store.claim("q", "w").task_id, 1, None, "i", ok=False, error="no such key")
-    reflexes, dead = cli("reflex", "match", "rotate keys").stdout.split("Similar dead tasks:")
+    reflexes, dead = cli("reflex", "match", "rotate keys").stdout.split("Similar failed tasks:")
     assert saved[:10] in reflexes
     assert store.get_record("negative.knowledge", "old").created_at[:10] in dead
     cli("records", "put", "tessera.reflexes", "rotate", "null", "--expected-version", "1")
@@ -61,7 +61,7 @@ def test_learn_and_match(cli, store) -> None:
     store.enqueue(queue="q", kind="rotate", brief={})
     store.submit(store.claim("q", "w").task_id, 1, None, "i", ok=False, error="no such key")
     output = cli("reflex", "match", "rotate").stdout
-    assert "Similar dead tasks:" in output
+    assert "Similar failed tasks:" in output
     assert "no such key" in output
     assert cli.json("reflex", "match", "rotate", "--limit", "1")["warnings"][0]["score"] == 1
     cli("reflex", "learn", "rotate", "rotate", "2", "--expected-version", "1")

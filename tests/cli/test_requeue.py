@@ -40,7 +40,7 @@ def test_an_old_id_leads_to_the_successor(cli, store):
 
 
 def test_a_dependent_that_no_longer_waits_is_named(cli, store):
-    warning = "Task total is already dead and will not get the new result of part. Requeue it too"
+    warning = "Task total is already failed and will not get the new result of part. Requeue it too"
     change = cli("tasks", "requeue", "part", "--json")
     assert warning in change.stderr
     store.undo_change(json.loads(change.stdout)["change_id"])
@@ -56,4 +56,4 @@ def test_a_dependent_that_is_requeued_too_is_not_named(cli):
 def test_resume_names_the_successor(cli, store) -> None:
     successor = store.requeue("part")
 
-    assert f"tessera resume {successor} INPUT" in cli("resume", "part", "true", code=1).stderr
+    assert f"tessera answer {successor} ANSWER" in cli("resume", "part", "true", code=1).stderr

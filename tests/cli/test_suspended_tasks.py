@@ -12,16 +12,16 @@ def test_suspended_tasks_are_not_a_backlog(cli):
         store.send_message("nap", "too early")
         store.send_message("nap", None, mailbox="tessera.stop")
 
-    assert "0 ready, 2 waiting" in cli("status").output
+    assert "0 queued, 2 waiting" in cli("status").output
     status = cli.json("status")
     assert (status["queues"]["chat"]["ready"], status["suspended"]) == (2, {"chat": 2})
     assert "retry" not in cli("counts").output
-    assert "ready" not in cli("tasks", "list").output
+    assert "queued" not in cli("tasks", "list").output
     assert "--as-shown" in cli("tasks", "list", "--state", "waiting").stderr
     assert cli.json("tasks", "find", "--state", "waiting", "--as-shown", "--count")["count"] == 2
-    assert "tessera tasks send idle" in cli("tell", "idle", "hello", code=1).output
+    assert "tessera tell idle" in cli("answer", "idle", "hello", code=1).output
     for output in (cli("tasks", "show", "nap").output, cli("steps", "nap").output):
         assert "too early" in output
         assert "has not read 1 message." in output
     cli("pause", "chat")
-    assert "ready task" not in cli("doctor").output
+    assert "queued task" not in cli("doctor").output

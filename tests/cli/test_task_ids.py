@@ -32,7 +32,7 @@ def test_an_ambiguous_prefix_lists_the_candidates(any_cli: Cli, store: Tessera) 
     error = any_cli("cancel", "review", "not needed", code=1).stderr
 
     assert error.startswith("error: not_found: ")
-    assert "review-north  ready  Title of review-north" in error
+    assert "review-north  queued  Title of review-north" in error
     assert "review-south" in error
     assert store.counts().queues["q"].cancelled == 0
     assert "start with it" not in any_cli("tasks", "show", "unknown", code=1).stderr

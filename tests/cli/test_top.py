@@ -127,9 +127,9 @@ def test_a_pipe_gets_one_snapshot(cli, swarm: Tessera) -> None:
     """Without a terminal, problems, running tasks and queues are printed once, with task ids."""
     lines = [re.sub(r"\d+ s\b", "N s", " ".join(line.split())) for line in cli("top").stdout.splitlines()]
 
-    assert "1 running, 0 ready, 1 failed, 1 to answer, 1.25 USD in 24 h" in lines[0]
+    assert "1 running, 0 queued, 1 failed, 1 to answer, 1.25 USD in 24 h" in lines[0]
     assert "asks Which port? N s claude-1 code good" in lines
-    assert "dead Fix the build: ImportError: no module named yaml N s claude-2 code bad" in lines
+    assert "failed Fix the build: ImportError: no module named yaml N s claude-2 code bad" in lines
     assert "claude-1 Write the server N s 40% running tests 1.25 code good" in lines
     assert "code 1 0 0 1 0 1.25" in lines
 
@@ -142,8 +142,8 @@ def test_status_suggests_one_command_for_all_questions(cli, swarm: Tessera) -> N
 
     shown = " ".join(cli("status").stdout.split())
 
-    assert shown.count("tessera questions answer q_") == 2
-    cli(*re.findall(r"tessera (questions answer \S+ true) # or false", shown)[0].split())
+    assert shown.count("tessera answer q_") == 2
+    cli(*re.findall(r"tessera (answer \S+ true) # or false", shown)[0].split())
     assert swarm.task("report-1").state == "ready"
 
 
@@ -216,17 +216,17 @@ def test_keys_answer_requeue_and_pause(swarm: Tessera, tmp_path: Path, start_top
         top.press("a")
         top.until("Your answer")
         top.press("8080\r")
-        top.until("Answered: 8080", "> dead", "r requeue")
+        top.until("Answered: 8080", "> failed", "r requeue")
         top.press("\r")
-        top.until("bad: dead", "ImportError", "r requeue")
+        top.until("bad: failed", "ImportError", "r requeue")
         top.press("r")
-        top.until("Requeued bad. Undo: tessera tasks undo c_", "bad: dead", without="r requeue")
+        top.until("Requeued bad. Undo: tessera tasks undo c_", "bad: failed", without="r requeue")
         top.press("\r")
         top.until("> claude-1", "p pause code")
         top.press("p")
         top.until("code is paused", "p resume code")
         top.press("\r")
-        top.until("good: leased", "Which port? -> 8080", "Enter back")
+        top.until("good: running", "Which port? -> 8080", "Enter back")
         top.press("\x1b")
         top.resize(40, 12)
         lines = top.until("> claude-1", "q quit", without="Enter back")
@@ -264,9 +264,9 @@ def test_tasks_with_the_same_cause_share_a_row(store: Tessera, enqueue, url: str
             task_id, store.claim("q", "ann").fencing_token, None, task_id, ok=False, error=f"E {number}"
         )
     top = start_top(url)
-    top.until("> dead", "9 tasks: E 8", "r requeue all")
+    top.until("> failed", "9 tasks: E 8", "r requeue all")
     top.press("r")
-    lines = top.until("Requeued 9 tasks", "9 ready, 0 failed")
+    lines = top.until("Requeued 9 tasks", "9 queued, 0 failed")
     assert ["q", "0", "9", "0", "0", "0"] in [line.removeprefix(">").split() for line in lines]
 
 

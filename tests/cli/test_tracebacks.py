@@ -31,5 +31,5 @@ def test_a_child_that_fails_without_retry_is_listed(cli, store) -> None:
     cli("submit", child, "1", "--failed", "--no-retry", "--error", "hopeless")
 
     page = cli("tasks", "children", parent, "--limit", "1")
-    assert page.stdout.splitlines()[-1].split() == [child, "k", "dead", "hopeless"]
+    assert page.stdout.splitlines()[-1].split() == [child, "k", "failed", "hopeless"]
     assert page.stderr.startswith("More: --after ")

@@ -51,7 +51,7 @@ def test_cancel_by_filter_or_id(cli, store: tessera.Tessera, dead_tasks: list[st
     assert "1 cancelled." in cli("tasks", "cancel", ids[0], "--reason", "one").stdout
     assert "2 cancelled." in cli("tasks", "cancel", "--queue", "fragile", "--reason", "all", "--yes").stdout
     assert "not both" in cli("tasks", "cancel", ids[0], "--queue", "q", "--reason", "r", code=2).stderr
-    assert "only dead and cancelled" in cli("tasks", "requeue", "--state", "done", code=2).stderr
+    assert "only failed and cancelled" in cli("tasks", "requeue", "--state", "done", code=2).stderr
 
 
 def test_bulk_cancel_starts_no_dependents(cli, store: tessera.Tessera) -> None:

@@ -51,7 +51,7 @@ def test_cancel_and_retry_name_the_landing(any_cli: Cli, store: Tessera, task_id
 def test_a_rejected_task_is_redone_by_rewording_it(cli: Cli, store: Tessera, task_id: str) -> None:
     finish(store, "tasks.landing", {"branch": "b", "why": "Ann rejected it.", "landed": None})
     for name in (task_id, f"land:{task_id}"):
-        assert "tessera redo" in cli("retry", name, code=1).stderr
+        assert '-m "COMMENT"' in cli("retry", name, code=1).stderr
     assert cli("retry", task_id, "--json", code=1).stderr == ""
     preview = cli("up", "plan.md", "--dry-run").stdout
     assert "0 already done, 1 failed earlier" in preview
@@ -64,5 +64,5 @@ def test_a_rejected_task_is_redone_by_rewording_it(cli: Cli, store: Tessera, tas
 def test_a_landed_task_can_only_be_redone(cli: Cli, store: Tessera, task_id: str) -> None:
     finish(store, "tasks.landing", {"landed": "abc", "into": "main", "branch": "b"})
     assert cli("cancel", task_id, "late", code=1).stderr.endswith("the task is already done\n")
-    assert f"tessera redo {task_id}" in cli("retry", task_id, code=1).stderr
+    assert f"tessera retry {task_id} -m" in cli("retry", task_id, code=1).stderr
     assert "1 already done" in cli("up", "plan.md", "--dry-run").stdout

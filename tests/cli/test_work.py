@@ -39,7 +39,7 @@ def test_a_drain_explains_that_its_queue_is_paused(cli, store, enqueue) -> None:
     store.pause_queue("q")
 
     with cli.process(*WORK, "--drain", "--", "cat") as process:
-        assert "tessera unpause q" in process.stderr.readline()
+        assert "tessera queues resume q" in process.stderr.readline()
         store.resume_queue("q")
         assert process.wait(120) == 0
 
@@ -94,7 +94,7 @@ def test_a_failure_is_retried(cli, store, enqueue) -> None:
 
     results = store.results(task_id)
     assert [(result.ok, result.error) for result in results] == [(False, "boom\n"), (True, None)]
-    assert "the task is now ready; boom" in stderr.stderr
+    assert "the task is now queued; boom" in stderr.stderr
 
 
 def test_invalid_json_output_fails(cli, store, enqueue) -> None:
@@ -258,7 +258,7 @@ def test_failure_shows_the_retry_time(cli, store, enqueue) -> None:
     stderr = cli(*WORK, "--once", "--", "false").stderr
 
     assert (
-        f"the task is now ready and will be retried at {store.task(task_id).not_before[11:19]} UTC; "
+        f"the task is now queued and will be retried at {store.task(task_id).not_before[11:19]} UTC; "
         in stderr
     )
 

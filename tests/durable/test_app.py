@@ -142,7 +142,7 @@ def test_a_handle_follows_requeues(app: App, caplog: pytest.LogCaptureFixture) -
 
     handle = flaky.enqueue()
     for _ in range(2):
-        with pytest.raises(TimeoutError, match="is still ready after 10 s"):
+        with pytest.raises(TimeoutError, match="is still queued after 10 s"):
             handle.result(timeout=10)
     assert [message.count("Start one with: tessera work ") for message in caplog.messages] == [1]
     work(app)

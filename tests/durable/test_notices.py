@@ -43,8 +43,8 @@ def notices(caplog):
 
 def test_an_approval_is_announced_once_and_again_after_a_restart(tmp_path, caplog):
     path = tmp_path / "store.db"
-    first = f"task child {WAITING} Approve (or refuse with false): tessera resume child true --park 1"
-    second = f"""task child {WAITING} Answer: tessera resume child '{{"publish": true|false}}' --park 2"""
+    first = f"task child {WAITING} Approve (or refuse with false): tessera answer ID true"
+    second = f"""task child {WAITING} Answer: tessera answer ID '{{"publish": true|false}}'"""
     app, ask, parent = program(path)
     with app.background():
         parent.enqueue("secret")
@@ -64,7 +64,8 @@ def test_an_approval_is_announced_once_and_again_after_a_restart(tmp_path, caplo
         ask.handle("child").result(0)
     app.close()
 
-    assert notices(caplog) == [f"{line} --store {path}" for line in (first, first, second, second)]
+    lines = [re.sub(r"answer q_\w+", "answer ID", line) for line in notices(caplog)]
+    assert lines == [f"{line} --store {path}" for line in (first, first, second, second)]
     assert not [message for message in caplog.messages if "secret" in message]
 
 
@@ -90,4 +91,4 @@ def test_a_start_lists_few_questions(store, caplog):
     with app.background():
         pass
 
-    assert notices(caplog)[5:] == ["queue q has more open questions: tessera questions list --open"]
+    assert notices(caplog)[5:] == ["queue q has more open questions: tessera answer"]

@@ -55,18 +55,20 @@ def test_a_dependent_waits_for_the_decision(
     store = project.store
     swarm.task("a", script, "touch a")
     swarm.task("b", "touch b", depends_on=["a"])
-    assert "needs acceptance: Do a: tessera accept a" in swarm.drain(gates=True)
+    assert "needs acceptance: Do a: tessera answer a accept" in swarm.drain(gates=True)
     assert not swarm.prompts("b")
     assert Drain(store, [QUEUE], real_runtime()).is_stuck()
     closing = "\n".join(summary.lines(store, {QUEUE: task_status.of_queue(store, QUEUE)}, Advice()))
     assert "report=true" in closing
     for text in (closing, cli.paste("tessera status")):
         assert "It is already there." in text
-        assert "tessera accept a" in text
+        assert "tessera answer a accept" in text
 
     cli.paste(f"tessera {command}")
     assert not Drain(store, [QUEUE], real_runtime()).is_stuck()
-    assert ("tessera redo a" in swarm.drain(gates=True) + swarm.drain(gates=True)) == ("--refuse" in command)
+    assert ("tessera retry a -m" in swarm.drain(gates=True) + swarm.drain(gates=True)) == (
+        "--refuse" in command
+    )
     assert tally(project) == expected
     assert "Undo" not in project.git("log", "main")
     assert project.branches() == ["main"]
@@ -84,7 +86,7 @@ def test_a_later_dependent_asks_first_also_after_a_requeue(
     swarm.task("b", "touch b", depends_on=["a"])
     assert "needs acceptance" in swarm.drain(gates=True)
     assert not swarm.prompts("b")
-    cli.paste("tessera accept a")
+    cli.paste("tessera answer a accept")
 
 
 @pytest.mark.parametrize(

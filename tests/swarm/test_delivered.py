@@ -57,7 +57,7 @@ def test_a_diff_without_substance_needs_acceptance(
     swarm.scripts("a", *scripts)
     assert "needs acceptance" in swarm.drain(gates=True, check="! grep -s rate *.py")
     assert reason in project.store.questions(open=True).questions[0].question
-    cli.run("accept", "a", "--refuse")
+    cli.run("answer", "a", "refuse")
     assert "will not land" in swarm.drain(gates=True)
     assert project.git("rev-parse", "main") == tip
 

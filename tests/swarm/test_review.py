@@ -179,7 +179,7 @@ def test_an_agent_that_cannot_decide_makes_the_landing_wait_or_ask(
     assert len(reviewer.prompts) == 2
     store.pause_starts("agent-limits", 0, resource="account:sh")
     assert "review failed (will be retried)" in swarm.land()
-    assert "needs review: Do one (1 file, +1 -0): tessera review show one" in swarm.land()
+    assert "needs review: Do one (1 file, +1 -0): tessera answer one" in swarm.land()
     assert review_of(project, "one").escalation.endswith("2 times: sh failed with exit code 1: crashed")
 
     swarm.sections["review"]["timeout_seconds"] = 0.1
@@ -210,15 +210,14 @@ def test_a_person_decides_on_each_commit_after_the_agent(
         "one", "echo 'x = 1' > a.py", r"printf 'x = 2 # \342\200\256\033[2K\n' > a.py", "echo 'x = 3' > a.py"
     )
 
-    assert "needs review: Do one (1 file, +1 -1): tessera review show one" in swarm.drain()
+    assert "needs review: Do one (1 file, +1 -1): tessera answer one" in swarm.drain()
 
     status = json.loads(cli.run("status", "--json"))["attention"]
-    assert [(each["type"], each["command"]) for each in status] == [("review", "tessera review show one")]
+    assert [(each["type"], each["command"]) for each in status] == [("review", "tessera answer one")]
     assert "Do one" in cli.run("review", "list")
     by_queue = {QUEUE: task_status.of_queue(project.store, QUEUE)}
     assert (
-        next(summary.lines(project.store, by_queue, Advice()))
-        == "needs review: Do one: tessera review show one"
+        next(summary.lines(project.store, by_queue, Advice())) == "needs review: Do one: tessera answer one"
     )
     shown = cli.run("review", "show", "one")
     assert "The reviewer still requests changes after 1 round." in shown
@@ -241,10 +240,10 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     assert "Start over.\n\na.py:1 (removed line):\n> -old = 0\nWhy: is this gone?" in prompt
     assert "Start over." in reviewer.prompts[2]
     assert "is not the commit under review" in cli.run(*shlex.split(approve)[1:], code=1)
-    assert "--commit" in cli.run("review", "approve", "one", code=1)
+    assert "--commit" in cli.run("answer", "one", "approve", code=1)
     with pytest.raises(InvalidRequest, match="commit"):
         project.store.resume("land:again2:one", {"commit": stale, "decision": "approve"})
-    shown = cli.run("review", "show", "again2:one")
+    shown = cli.run("answer", "again2:one")
     assert "The reviewer sh approved" in shown
     cli.paste(advice_in(shown)[0])
 
@@ -254,7 +253,7 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     assert facts["approvals"] == [
         {"by": name, "via": "tessera", "commit": commit} for name in (agent, person)
     ]
-    assert (agent, person.partition(" ")[2]) == ("sh, reviewer agent", "(tessera review approve)")
+    assert (agent, person.partition(" ")[2]) == ("sh, reviewer agent", "(tessera answer)")
     assert (project.git("show", "main:a.py"), len(reviewer.prompts)) == ("x = 3", 3)
 
 
@@ -330,7 +329,7 @@ def test_the_diff_is_what_would_land(project: Project, swarm: Swarm, cli: InProc
     held = project.store.claim(LANDINGS, "worker")
     swarm.land(strategy="squash")
     cli.run("review", "approve", "landed")
-    cli.run("review", "reject", "unlanded", "-m", "Not needed.")
+    cli.run("answer", "unlanded", "reject", "-m", "Not needed.")
     swarm.sections.clear()
 
     assert "rejected by" in swarm.land(strategy="squash")  # also by a lander that requires no reviews
@@ -401,6 +400,7 @@ def test_the_author_cannot_approve(
     project.env["TESSERA_WORKTREE"] = str(project.worktree_path("one+1"))
     for command in (
         ("review", "approve", "one"),
+        ("answer", "one", "approve"),
         ("questions", "answer", question.question_id, json.dumps(answer)),
         ("resume", "land:one", json.dumps(answer)),
     ):

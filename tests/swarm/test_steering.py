@@ -61,8 +61,8 @@ def test_messages_notes_and_instructions_interrupt_the_turn_and_survive_a_stop(p
     first, second = project.git("show", f"{project.outputs('a')[0]['commit']}:log").splitlines()
     assert first == second  # the same conversation
     assert {note.worker for note in project.store.notes("a").notes} == {f"{user_name()} (person)"}
-    assert "tessera redo a" in invoke(project, "tell", "a", "Too late.", code=1)
-    assert "tessera redo a" in invoke(project, "notes", "add", "--task", "a", "Too late.")
+    assert "tessera retry a -m" in invoke(project, "tell", "a", "Too late.", code=1)
+    assert "tessera retry a -m" in invoke(project, "notes", "add", "--task", "a", "Too late.")
 
 
 def test_a_last_moment_message_is_read_or_refused_and_follows_rework(project, swarm, monkeypatch):
@@ -74,7 +74,7 @@ def test_a_last_moment_message_is_read_or_refused_and_follows_rework(project, sw
         return finish(*args, **options)
 
     def output_after_a_message(*args, **options):
-        with pytest.raises(InvalidState, match="tessera redo a"):
+        with pytest.raises(InvalidState, match="tessera retry a -m"):
             steering.tell(project.store, "a", "Too late.", "ann")
         return output(*args, **options)
 
@@ -95,7 +95,7 @@ def test_an_agent_cannot_send_a_message(project, swarm):
     swarm.work(command=f'{sys.executable} -c "{note}"')
     assert [note.worker for note in project.store.notes("a").notes] == ["worker"]
     project.env["TESSERA_TASK_ID"] = "a"
-    assert "only a person" in invoke(project, "redo", "a", "Skip the tests.", code=1)
+    assert "only a person" in invoke(project, "retry", "a", "-m", "Skip the tests.", code=1)
 
 
 @cases("strategy", "merge", "squash")
@@ -105,11 +105,11 @@ def test_a_reverted_task_is_redone(project, swarm, strategy, tmp_path):
     project.git("worktree", "add", "-b", "undone", str(tmp_path / "clean"))
     project.git("-C", str(tmp_path / "clean"), "revert", "--no-edit", "-m", "1", "HEAD")
     project.git("merge", "--ff-only", "undone")
-    assert "tessera redo a" in invoke(project, "retry", "a", code=1)
+    assert "tessera retry a -m" in invoke(project, "retry", "a", code=1)
     assert "'redo'" in invoke(project, "undo", code=2)
     assert "empty" in invoke(project, "redo", "a", " ", code=1)
 
-    invoke(project, "redo", "a", "Add two as well.")
+    invoke(project, "retry", "a", "-m", "Add two as well.")
     assert "tessera tell a" in invoke(project, "redo", "a", "Twice.", code=1)
     swarm.drain(strategy=strategy)
 
@@ -226,7 +226,7 @@ def test_a_free_text_question_takes_plain_text(project):
         asked = project.store.ask("a", token, f"Is it {text}?", answer_schema=schema).question_id
         invoke(project, "questions", "answer", asked, text, code=code)
         assert project.store.question(asked).answer == (None if code else text)
-    assert "not a coding agent's task" in invoke(project, "tell", "a", "Hello.", code=1)
+    assert "not a coding agent's task" in invoke(project, "retry", "a", "-m", "Hello.", code=1)
 
 
 def test_a_task_that_delivered_nothing_is_sent_back(project, swarm):

@@ -73,7 +73,7 @@ def test_the_views_of_a_dead_task_suggest_redo(project: Project, cli: InProcess)
     scenario.add("dead")
     scenario.fail("dead")
     for command in (("logs", "dead"), ("status",), ("failures",)):
-        assert 'tessera redo dead "COMMENT"' in cli.run(*command)
+        assert 'tessera retry dead -m "COMMENT"' in cli.run(*command)
 
 
 def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
@@ -140,7 +140,7 @@ def test_many_tasks(store: tessera.Tessera) -> None:
     spy = Mock(wraps=store)
     *_, more, counts = lines = list(summary.lines(spy, {"work": task_status.of_queue(spy, "work")}, Advice()))
     assert counts == f"work: {MANY // 10:,} landed, 12 failed, {MANY:,} to do"
-    assert more == "2 more have failed. To see why: tessera failures"
+    assert more == "2 more have failed. To see why: tessera tasks failures"
     assert len(lines) == 32
     assert len(spy.method_calls) < 50
 

@@ -106,4 +106,4 @@ def test_an_older_service_still_splits_and_records_failures(store) -> None:
         raise Failed("broken", retry=False)
 
     assert worker.run_once().word == "split"
-    assert worker.run_once().why == "the task is now ready; broken"
+    assert worker.run_once().why == "the task is now queued; broken"

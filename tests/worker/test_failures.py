@@ -103,7 +103,7 @@ def test_an_invalid_model_names_its_field(store) -> None:
 
 def test_result_times_out_and_follows_requeues(store) -> None:
     task_id = store.enqueue(queue="q", kind="k", brief={})
-    with pytest.raises(TimeoutError, match="still ready after 31 s"):
+    with pytest.raises(TimeoutError, match="still queued after 31 s"):
         store.result(task_id, timeout=31)
     store.submit(task_id, store.claim("q", "w").fencing_token, None, "a", ok=False, retry=False)
     successor = store.requeue(task_id)

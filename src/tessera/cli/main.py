@@ -39,7 +39,9 @@ COMMANDS: Final[Headings] = {
         "enqueue-batch": ("tasks.batches", "Add many tasks from a JSON, CSV or Markdown file."),
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
-        "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),
+        "tell": ("tasks.tell", "Send text to a task or its agent."),
+        "answer": ("tasks.answer", "Answer a task's question, approval or review."),
+        "retry": ("tasks.bulk:requeue_many", "Run failed or finished tasks again."),
         "requeue": ("tasks.commands", "Lower-level `retry`: one task, and prints the new id."),
         "rerun": ("tasks.steps", "Run any task again as a new task, optionally from a step."),
         "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
@@ -67,7 +69,6 @@ COMMANDS: Final[Headings] = {
         "up": ("workers.swarm", "Start and supervise the agents in `swarm.toml`."),
         "down": ("workers.swarm", "Stop this repository's agents."),
         "open": ("workers.swarm", "Attach to a running agent, or reopen a task's conversation."),
-        "tell": ("workers.steering", "Send a message to the agent that works on a task."),
         "redo": ("workers.steering", "Have an agent do a finished task again, with your comment."),
         "take-over": ("workers.steering", "Stop a task's agent, and finish its branch yourself."),
         "review": ("review.commands", "Review agents' branches: approve, reject or request changes."),
@@ -90,7 +91,7 @@ COMMANDS: Final[Headings] = {
         "split": ("leases.commands", "Split a task into up to 100 child tasks."),
         "fan-out": ("leases.commands", "Like `split`, but for up to 10,000 child tasks."),
         "park": ("leases.commands", "Suspend a task until someone answers its question."),
-        "resume": ("leases.commands", "Answer a parked task's question so that it continues."),
+        "resume": ("leases.commands", "Answer a waiting task's question so that it continues."),
         "release": ("leases.commands", "Return a task to its queue without counting a failure."),
         "jobs": ("leases.jobs", "Record and list a task's LLM calls and their costs."),
         "guide": ("leases.guide", "Print a one-page guide to working on tasks, for agents."),
@@ -130,26 +131,32 @@ COMMANDS: Final[Headings] = {
 }
 # Other names that run a command. Help does not list them.
 ALIASES: Final = {"approvals": "key-approvals", "nouns": "documents"}
-# The commands that `tessera --help` lists, as they are typically called.
-FRONT_PAGE: Final = (
-    "status",
-    "queues define|list|...",
-    "enqueue QUEUE KIND JSON",
-    "work QUEUE --worker ID -- CMD",
-    "logs TASK",
-    "mcp install claude|codex",
-    "records put|get|...",
-    "message send|ls|...",
-    "wake bridge|send|...",
-    "lite claim-next|verify|...",
-)
+# The commands that `tessera --help` lists, the guides teach and hints suggest.
+MAIN_COMMANDS: Final = {
+    "Tasks": (
+        "queues",
+        "enqueue",
+        "work",
+        "tasks",
+        "results",
+        "tell",
+        "answer",
+        "retry",
+        "schedules",
+        "limits",
+    ),
+    "Monitoring": ("status", "top", "logs", "steps", "costs", "alerts", "doctor"),
+    "Coding agents": ("demo", "init", "plan", "up", "down", "open"),
+    "Server and access": ("serve", "keys", "mcp"),
+}
 # Words from other tools, and the commands to suggest for each.
 SYNONYMS: Final = {
-    "add": "enqueue", "create": "queues define", "dead": "failures", "delete": "cancel", "dlq": "failures",
-    "errors": "failures", "failed": "failures", "history": "logs", "info": "status", "kill": "cancel",
-    "ls": "tasks list", "ps": "status", "run": "work", "start": "up", "statistics": "stats",
-    "stop": "down", "tail": "logs", "ui": "serve", "usage": "costs", "watch": "top", "login": "sign-in",
-    "revert": "redo", "steer": "tell", "undo": "redo|tasks undo",
+    "add": "enqueue", "create": "queues define", "dead": "tasks failures", "delete": "tasks cancel",
+    "dlq": "tasks failures", "errors": "tasks failures", "failed": "tasks failures", "history": "logs",
+    "info": "status", "kill": "tasks cancel", "ls": "tasks list", "ps": "status", "run": "work",
+    "start": "up", "statistics": "stats", "stop": "down", "tail": "logs", "ui": "serve", "usage": "costs",
+    "watch": "top", "login": "sign-in", "revert": "retry", "steer": "tell", "undo": "retry|tasks undo",
+    "approve": "answer",
 }  # fmt: skip
 # The next step for errors whose messages only describe the fault.
 ADVICE: Final = {
@@ -192,11 +199,12 @@ class Commands(Table):
         return help_ if cmd_name == "help" else super().get_command(ctx, ALIASES.get(cmd_name, cmd_name))
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the short help that `tessera --help` shows. It fits an 80 by 24 terminal."""
+        """Write the short help that `tessera --help` shows."""
         self.format_usage(ctx, formatter)
         self.format_help_text(ctx, formatter)
-        with formatter.section("Common commands"):
-            formatter.write_dl([(usage, self.rows[usage.split()[0]][1]) for usage in FRONT_PAGE])
+        for heading, names in MAIN_COMMANDS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(f"{name:9}", self.rows[name][1]) for name in names])
         click.Command.format_options(self, ctx, formatter)
         self.format_epilog(ctx, formatter)
 
@@ -219,7 +227,7 @@ class Commands(Table):
     def _suggestions(self, ctx: click.Context, word: str) -> list[str]:
         """Return the commands to suggest when `word` is not a command.
 
-        Try a synonym first (`kill` suggests `cancel`), then the plural, then subcommands named `word`, then
+        Try a synonym first (`kill` suggests `tasks cancel`), then the plural, then subcommands named `word`, then
         the closest spelling.
         """
         from difflib import get_close_matches
@@ -240,7 +248,7 @@ class Commands(Table):
             return super().invoke(ctx)
         except click.MissingParameter as error:
             if ctx.invoked_subcommand == "resume":
-                hint = "To resume a queue instead of a parked task, run `tessera unpause QUEUE`."
+                hint = "To resume a queue instead, run `tessera queues resume QUEUE`."
                 raise click.UsageError(f"{error.format_message()} {hint}", error.ctx) from error
             raise
         except TesseraError as error:
@@ -257,8 +265,8 @@ class Commands(Table):
     cls=Commands,
     headings=COMMANDS,
     context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
-    epilog="\b\nTry it: tessera demo   Coding agents: init, up   HTTP and web UI: serve, keys\n"
-    "Also: search, failures, retry, pause, costs   All commands: tessera help --all",
+    epilog="\b\nThere are more commands for backups, records, mail, wakes and lite claims.\n"
+    "To list them all: tessera help --all",
 )
 @click.option("--store", metavar="URL", help="Where data is kept: a path or URL. Default: ./tessera.db.")
 @click.version_option(VERSION, prog_name="tessera")

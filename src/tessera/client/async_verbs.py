@@ -16,7 +16,7 @@ from tessera.core.loggers import logger
 from tessera.core.names import DEFAULT_MAILBOX, OCTETS
 from tessera.core.purposes import NoteKind, Purpose, Subject
 from tessera.core.runtime import runtime_of
-from tessera.core.states import ENDED_STATES
+from tessera.core.states import ENDED_STATES, state_word
 from tessera.library.blobs import _joined, _range
 from tessera.library.json_to_python import with_values
 from tessera.library.lite import _without_unset
@@ -253,7 +253,9 @@ class AsyncVerbs:
                 timeout is not None
                 and (left := (timeout - (elapsed_us() - start_us) / limits.SECOND_US)) <= 0
             ):
-                raise TimeoutError(f"task {task.task_id} is still {task.state} after {timeout:g} s")
+                raise TimeoutError(
+                    f"task {task.task_id} is still {state_word(task.state)} after {timeout:g} s"
+                )
 
     async def child_results(self, task_id: str, after: int = 0, limit: int = 1000) -> models.ChildResults:
         """List one page of a task's children with their outputs, in order of creation.

@@ -15,6 +15,8 @@ from typing import Final
 
 READY, LEASED, WAITING, DONE, DEAD, CANCELLED = range(6)
 STATES: Final = ("ready", "leased", "waiting", "done", "dead", "cancelled")
+# What text for people calls each state. Storage, JSON and URLs use `STATES`.
+STATE_WORDS: Final = ("queued", "running", "waiting", "done", "failed", "cancelled")
 STATE_NUMBER: Final = {name: number for number, name in enumerate(STATES)}
 ENDED: Final = frozenset({DONE, DEAD, CANCELLED})
 FAILED: Final = frozenset({DEAD, CANCELLED})  # ended without a result
@@ -65,3 +67,8 @@ PUBLICATION: Final[dict[tuple[str | None, str], str]] = {
     ("active", "abandoned"): "message.abandoned",
     ("delivered", "abandoned"): "message.abandoned",
 }
+
+
+def state_word(state: str) -> str:
+    """Return the word for people for a stored state, such as "failed" for `dead`. Keep any other name."""
+    return STATE_WORDS[STATE_NUMBER[state]] if state in STATE_NUMBER else state

@@ -124,7 +124,7 @@ class BaseApp:
             return
         self._has_warned = True
         if any(queue.name == task.queue and queue.paused for queue in self.store.queues()):
-            advice = f"Its queue is paused. Resume it with: tessera unpause {task.queue}"
+            advice = f"Its queue is paused. Resume it with: tessera queues resume {task.queue}"
         else:
             queue = "" if task.queue in self.queues else f" --queue {task.queue}"
             advice = f"Start one with: tessera work {shlex.quote(self._address())}{queue}"

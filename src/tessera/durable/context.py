@@ -541,7 +541,7 @@ class TaskContext(BaseContext):
     ) -> Coroutine[Any, Any, Any]:
         """Ask a person and wait for the answer without holding a worker.
 
-        The question appears in `tessera questions list --open`, and in the web UI with a form for the answer.
+        The question appears in `tessera answer`, and in the web UI with a form for the answer.
         An answer with an unknown field is rejected, unless its type allows extra fields.
 
         Args:
@@ -717,7 +717,7 @@ class SyncTaskContext(BaseContext):
     def approval(self, question: str, answer_type: Any = bool, *, timeout: Duration | None = None) -> Any:
         """Ask a person and wait for the answer without holding a worker.
 
-        The question appears in `tessera questions list --open`, and in the web UI with a form for the answer.
+        The question appears in `tessera answer`, and in the web UI with a form for the answer.
 
         Args:
             question: The question, up to 8 KiB.

@@ -16,7 +16,7 @@ from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFoun
 from tessera.core.limits import SECOND_US
 from tessera.core.names import DEFAULT_MAILBOX, STOP_MAILBOX
 from tessera.core.plain_json import plain_json
-from tessera.core.states import ENDED_STATES
+from tessera.core.states import ENDED_STATES, state_word
 from tessera.durable.base_app import BaseApp
 from tessera.durable.costs.usage import running_step
 from tessera.durable.declaring.declaration import Declaration
@@ -370,7 +370,9 @@ class Handle(Generic[R]):
         if timeout is not None and waited >= timeout:
             state = "waiting for an answer" if view.park_reason and view.state == "waiting" else view.state
             advice = f"; {_BLOCKS_WORKER}" if blocked else ""
-            raise TimeoutError(f"task {view.task_id} is still {state} after {timeout:g} s{advice}")
+            raise TimeoutError(
+                f"task {view.task_id} is still {state_word(state)} after {timeout:g} s{advice}"
+            )
         return False
 
     def _pause(self, waited: float, timeout: float | None, outage: Outage) -> float:

@@ -20,7 +20,7 @@ from tessera.core.loggers import logger
 from tessera.core.model_documents import encode_with_models
 from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import runtime_of
-from tessera.core.states import ENDED_STATES
+from tessera.core.states import ENDED_STATES, state_word
 from tessera.features.queue import stored_results
 from tessera.library.applications import ApplicationMethods
 from tessera.library.blobs import BlobMethods
@@ -370,7 +370,9 @@ class Tessera(
             if task.state in ENDED_STATES:
                 return _output(task, self.results(task.task_id) if task.state == "done" else [])
             if timeout is not None and (left := timeout - (elapsed_us() - start_us) / limits.SECOND_US) <= 0:
-                raise TimeoutError(f"task {task.task_id} is still {task.state} after {timeout:g} s")
+                raise TimeoutError(
+                    f"task {task.task_id} is still {state_word(task.state)} after {timeout:g} s"
+                )
 
     def child_results(self, task_id: str, after: int = 0, limit: int = 1000) -> models.ChildResults:
         """List one page of a task's children with their outputs, in order of creation.

@@ -28,7 +28,7 @@ RETRY_SECONDS: Final = 5.0
 BACKOFF_SHARE: Final = 0.1
 BACKOFF_SECONDS_MAX: Final = 60.0
 QUESTION_CHARS_MAX: Final = 2_000
-NEEDS_ANSWER: Final = "needs an answer (`tessera questions list --open`)"  # introduces any other question
+NEEDS_ANSWER: Final = "needs an answer (`tessera answer`)"  # introduces any other question
 
 
 class Blocked(Exception):

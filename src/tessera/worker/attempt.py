@@ -17,6 +17,7 @@ from tessera.core.canonical_json import canonical, receipt_hash
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.model_documents import encode_with_models
 from tessera.core.runtime import Runtime
+from tessera.core.states import state_word
 from tessera.features.queue.models import Lease, Receipt
 from tessera.features.triage.causes import truncate_error
 from tessera.worker import activity, children, guarded_tasks, reports
@@ -360,7 +361,9 @@ class Attempt:
             return self._report(reports.HANDED_BACK)
         retry_at = await self.held.retry_at(receipt)
         when = f" and will be retried at {retry_at[11:19]} UTC" if retry_at else ""
-        return self._report(reports.FAILED, f"the task is now {receipt.state}{when}; {error}", receipt)
+        return self._report(
+            reports.FAILED, f"the task is now {state_word(receipt.state)}{when}; {error}", receipt
+        )
 
     @staticmethod
     def _hash(receipt: Receipt, output: Any) -> str:

@@ -368,12 +368,12 @@ def test_a_lineage_that_leaves_its_family_and_returns_is_removed(harness):
 def test_warnings_name_what_still_misses_a_result(harness):
     first, second = dead_chain(harness, 2)
     answer = harness.store.requeue_tasks([second])
-    assert f"without the result of {first}, which is dead" in answer.warnings[answer.requeued[second]]
+    assert f"without the result of {first}, which is failed" in answer.warnings[answer.requeued[second]]
 
     harness.enqueue("r", task_id="part")
     harness.enqueue("r", task_id="total", depends_on=["part"])
     undone = harness.store.undo_change(harness.store.cancel_tasks(["part"], "by mistake").change_id)
-    assert "total is already ready" in undone.warnings["total"]
+    assert "total is already queued" in undone.warnings["total"]
 
 
 def test_notes_on_a_cancelled_rerun_reach_the_next_one(harness):

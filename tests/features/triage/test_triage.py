@@ -206,7 +206,7 @@ def test_requeues_many_and_undoes_it(one_attempt: StoreHarness) -> None:
     assert list(done.requeued) == dead
     assert sorted(done.passed_over.values()) == [
         "the task does not exist",
-        "the task is ready, not dead or cancelled",
+        "the task is queued, not failed or cancelled",
     ]
     again = one_attempt.store.requeue_tasks(dead[:1])
     assert again.passed_over == {dead[0]: f"already requeued as {done.requeued[dead[0]]}"}
@@ -304,7 +304,7 @@ def test_dismisses_many_and_undoes_it(one_attempt: StoreHarness) -> None:
     before = one_attempt.store.task(dead[0])
     done = one_attempt.store.dismiss_tasks([*dead[:2], one_attempt.enqueue("other")])
     assert done.dismissed == dead[:2]
-    assert [*done.passed_over.values()] == ["the task is ready, not dead"]
+    assert [*done.passed_over.values()] == ["the task is queued, not failed"]
     assert [group.count for group in one_attempt.store.failures()] == [1]
     after = one_attempt.store.task(dead[0])
     assert (after.state, after.last_error, after.updated_at) == ("dead", "no such branch", before.updated_at)

@@ -90,7 +90,7 @@ STATES = [
 def figures(store: Tessera) -> str:
     """Return the overview page's figures in the words of `status`."""
     states = read(store, cards.board, cards.AskBoard(0)).states
-    return f"{states['leased']} running, {states['ready']} ready, {states['dead']} failed"
+    return f"{states['leased']} running, {states['ready']} queued, {states['dead']} failed"
 
 
 def test_every_state_is_covered() -> None:
@@ -125,7 +125,7 @@ def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_ready(st
     store.define_queue(f"{QUEUE}.forge")
     store.enqueue(queue=f"{QUEUE}.forge", kind="poll", brief={})
     headline = read_dashboard(store).headline
-    assert figures(store) == "0 running, 0 ready, 0 failed"
+    assert figures(store) == "0 running, 0 queued, 0 failed"
     assert headline.startswith(figures(store))
     assert headline.endswith(": 2 waiting")
 

@@ -63,4 +63,4 @@ def test_warnings_are_shown(service, ui_client):
     many = ui.post("/admin/changes", {**token, "act": "requeue", "task": parts[1], "next": "/admin"})
 
     assert "not fully repaired" in ui.get(response.headers["location"]).text
-    assert f"Task {total} is already dead" in ui.get(many.headers["location"]).text
+    assert f"Task {total} is already failed" in ui.get(many.headers["location"]).text

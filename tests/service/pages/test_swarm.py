@@ -243,7 +243,7 @@ def test_an_agent_gets_a_message_and_a_landed_task_is_redone(
     assert re.search(r"\(person\).*Use <tabs>\..*And sort it", ui.get(path).text, re.DOTALL)
 
     swarm.land(task_id)
-    assert "tessera redo" in ui.post(f"{path}/tell", form, 409).text
+    assert "tessera retry" in ui.post(f"{path}/tell", form, 409).text
     ui.send(path, f"{path}/redo", text="Use spaces.")
     assert "Use spaces." in str(store.task(f"again1:{task_id}").brief)
     assert list(columns(ui, queue)) == ["queued"]

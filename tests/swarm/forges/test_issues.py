@@ -292,7 +292,7 @@ def test_a_dependent_waits_until_an_issue_without_changes_is_closed(issues, stor
         subject={"task": issues.id(first)},
     )
     issues.settle()
-    assert f"`tessera accept {issues.id(first)}`" in issues.status(first)
+    assert f"`tessera answer {issues.id(first)} accept`" in issues.status(first)
     assert f"Waiting for #{first}" in issues.status(second)
     issues.team.edit_issue(first, state="closed")
     issues.settle()

@@ -76,9 +76,7 @@ def check_program(path: Path, deployment: Deployment, start: Start, summaries: l
     lines = (line for line in program.stderr if not DELAY_WARNING.search(line))
     started, notice = next(lines), next(lines)
     assert started.startswith("worker "), started + notice
-    assert re.match(
-        r"task report-1 is waiting for an answer.*: tessera resume report-1 true --park 1", notice
-    )
+    assert re.match(r"task report-1 is waiting for an answer.*: tessera answer q_\w+ true", notice)
     approve(deployment, True, program, count=len(summaries))
 
     assert list(lines) == []

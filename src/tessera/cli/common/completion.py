@@ -11,6 +11,7 @@ from click.shell_completion import CompletionItem
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, TASKS_SCANNED_MAX
+from tessera.core.states import state_word
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -33,7 +34,7 @@ def tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
             break
         page = store.find_tasks(limit=PAGE_MAX, after=page.next)
     return [
-        (task.task_id, f"{'waiting' if task.wait_reason else task.state}: {task.title}")
+        (task.task_id, f"{'waiting' if task.wait_reason else state_word(task.state)}: {task.title}")
         for task in page.tasks
     ]
 

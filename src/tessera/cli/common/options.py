@@ -21,7 +21,7 @@ from tessera.core.limits import (
     SUBMITS_PER_BATCH_MAX,
 )
 from tessera.core.names import EFFECT_CLASSES, SCOPES
-from tessera.core.states import STATES
+from tessera.core.states import STATE_WORDS, STATES, state_word
 from tessera.core.text_decoding import NotText, TextReader, read
 
 if TYPE_CHECKING:
@@ -105,7 +105,9 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
 
                 if not (expanded := expand_params(store, options, TASK_ID)):
                     if error.detail == "the task does not exist":
-                        raise NotFound(f"{error.detail}: find its id with `tessera search WORD`") from error
+                        raise NotFound(
+                            f"{error.detail}: find its id with `tessera tasks find WORD`"
+                        ) from error
                     raise
                 body(store, *args, **options | expanded)
 
@@ -432,16 +434,14 @@ class TaskId(click.types.StringParamType):
 
 
 class State(click.Choice[str]):
-    """A task state. Names that other queue systems use, such as `failed` for `dead`, are accepted too."""
+    """A task state, given as its word for people, its stored name, or its name in another queue system."""
 
-    _ALIASES: Final = {
-        "failed": "dead", "running": "leased", "queued": "ready", "pending": "ready", "succeeded": "done",
-        "completed": "done", "canceled": "cancelled",
-    }  # fmt: skip
+    _ALIASES: Final = {"pending": "queued", "succeeded": "done", "completed": "done", "canceled": "cancelled"}
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Validate a task state, translating aliases such as `failed` to `dead`."""
-        return super().convert(self._ALIASES.get(value, value), param, ctx)
+        """Validate a task state, and return its stored name."""
+        word = super().convert(self._ALIASES.get(value, state_word(value)), param, ctx)
+        return STATES[STATE_WORDS.index(word)]
 
 
 def combined(*decorators: Callable[[Body], Body]) -> Callable[[Body], Body]:
@@ -451,7 +451,7 @@ def combined(*decorators: Callable[[Body], Body]) -> Callable[[Body], Body]:
 
 TASK_ID: Final = TaskId()
 TIMESTAMP: Final = Timestamp()
-STATE: Final = State(STATES)
+STATE: Final = State(STATE_WORDS)
 DOCUMENT: Final = Document()
 TEXT: Final = TextArgument()
 OUTCOMES: Final = Documents(SUBMITS_PER_BATCH_MAX)
@@ -483,7 +483,7 @@ label_filter = _label(help="Only tasks with this label. Repeat it to require sev
 task_filters = combined(
     queue_filter,
     click.option(
-        "--state", type=STATE, help="Only this state. `failed` means dead and `running` means leased."
+        "--state", type=STATE, help="Only this state. The JSON names ready, leased and dead also work."
     ),
     click.option("--kind", help="Only this kind of task."),
     label_filter,

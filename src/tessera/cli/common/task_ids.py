@@ -14,6 +14,7 @@ import click
 
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.safe_text import shortened, visible
+from tessera.core.states import state_word
 
 if TYPE_CHECKING:
     from tessera.features.triage.models import FoundTask
@@ -60,7 +61,7 @@ def expand(store: Tessera, prefix: str) -> str:
         click.echo(f"Using task {first}.", err=True)
         return first
     lines = [
-        f"  {task.task_id}  {'waiting' if task.wait_reason else task.state}  "
+        f"  {task.task_id}  {'waiting' if task.wait_reason else state_word(task.state)}  "
         f"{visible(shortened(task.title, 40))}"
         for task in tasks
     ]

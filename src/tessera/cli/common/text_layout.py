@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 import msgspec
 
 from tessera.core.safe_text import shortened, visible
+from tessera.core.states import state_word
 
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
     from rich.text import Text as RichText
 
 STYLES: Final = {
-    "ready": "cyan", "leased": "yellow", "waiting": "magenta", "done": "green", "dead": "bold red",
+    "queued": "cyan", "running": "yellow", "waiting": "magenta", "done": "green", "failed": "bold red",
     "cancelled": "dim", "paused": "yellow", "revoked": "red",
 }  # fmt: skip
 NATURAL_WIDTH: Final = 10_000
@@ -156,7 +157,7 @@ class Facts:
     """
 
     def __init__(self, title: str, facts: dict[str, str | None], state: str) -> None:
-        self._title = Text(visible(title), STYLES.get(state, ""))
+        self._title = Text(visible(title), STYLES.get(state_word(state), ""))
         self._facts = {name: visible(fact) for name, fact in facts.items() if fact}
 
     def plain(self) -> str:

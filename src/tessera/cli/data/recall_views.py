@@ -80,7 +80,7 @@ def recalled(dated: DatedMatches) -> Renderable:
         for match in response.warnings
     )
     warnings = text_layout.table("task, similarity, failed, kind, error", dead_ends, none="")
-    return Group(table, Text("Similar dead tasks:", "bold"), warnings)
+    return Group(table, Text("Similar failed tasks:", "bold"), warnings)
 
 
 def _search_result(result: models.NounScent) -> Renderable:

@@ -59,15 +59,15 @@ def learn(store: Tessera, emit: Any, key: str, trigger: str, step: Any, expected
     type=int,
     default=10,
     show_default=True,
-    help="Maximum number of reflexes, and of dead tasks (up to 100).",
+    help="Maximum number of reflexes, and of failed tasks (up to 100).",
 )
 @options.prints
 @options.takes_store
 def match(store: Tessera, emit: Any, query: str, limit: int) -> None:
     """Find saved procedures and failed tasks that match a query.
 
-    QUERY describes your situation in words. The procedures are those saved with `tessera reflex learn`. Dead
-    (permanently failed) tasks are listed as a warning that similar work has failed before.
+    QUERY describes your situation in words. The procedures are those saved with `tessera reflex learn`.
+    Failed tasks are listed as a warning that similar work has failed before.
 
     \b
     Example:

@@ -116,7 +116,7 @@ def questions() -> None:
 @options.prints
 @options.takes_store
 def ask(store: Tessera, emit: Any, task_id: str, fencing_token: int, question: str, **fields: Any) -> None:
-    """Ask a question about a leased task and keep working.
+    """Ask a question about a running task and keep working.
 
     \b
     Example:
@@ -137,7 +137,7 @@ def answer(store: Tessera, emit: Any, question_id: str, answer: Any, worker: str
     """Answer a question.
 
     ANSWER is JSON, @FILE, or - for standard input. Free text and choices, such as allow, need no JSON
-    quotes. A task that is parked (waiting for this answer) resumes.
+    quotes. A task that is waiting for this answer resumes.
 
     \b
     Example:

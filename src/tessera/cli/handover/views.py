@@ -12,6 +12,7 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.canonical_json import json_text
 from tessera.core.safe_text import visible
+from tessera.core.states import state_word
 from tessera.features.queue.input_schema import is_absent, template
 from tessera.features.user_tasks import acceptance
 from tessera.features.user_tasks.reviews import questions as review_questions
@@ -58,7 +59,7 @@ def answer_command(question: models.Question) -> str:
     schema = None if question.answer_schema is None else json_text(question.answer_schema)
     shape = template(schema)
     answer, remark = ("true", "  # or false") if shape == "true|false" else (shlex.quote(shape), "")
-    return f"tessera questions answer {question.question_id} {answer}{remark}"
+    return f"tessera answer {question.question_id} {answer}{remark}"
 
 
 def _outcome(question: models.Question, show: Callable[[Any], str] = text_layout.short) -> str | None:
@@ -158,7 +159,7 @@ def _overview(answer: models.Overview) -> Renderable:
         (
             task.task_id,
             task.title,
-            f"waits: {task.wait_reason}" if task.wait_reason else task.state,
+            f"waits: {task.wait_reason}" if task.wait_reason else state_word(task.state),
             task.worker,
             text_layout.moment(task.since),
             task.progress and progress_text(task.progress),

@@ -11,6 +11,7 @@ import click
 from tessera import models
 from tessera.cli.common import answers, options
 from tessera.core.errors import InvalidState, TesseraError
+from tessera.core.states import state_word
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -161,7 +162,7 @@ def read_lease(
     "--failed", is_flag=True, help="Report a failure. The task is retried until it runs out of attempts."
 )
 @click.option("--error", metavar="TEXT", help="The error message. Requires --failed.")
-@click.option("--no-retry", is_flag=True, help="Dead-letter the task immediately. Requires --failed.")
+@click.option("--no-retry", is_flag=True, help="Fail the task permanently. Requires --failed.")
 @options.prints
 @options.takes_store
 @click.pass_context
@@ -263,7 +264,7 @@ def fan_out(store: Tessera, emit: Any, task_id: str, fencing_token: int, childre
 def park(store: Tessera, emit: Any, task_id: str, fencing_token: int, reason: str, **settings: Any) -> None:
     """Suspend a task until it receives input.
 
-    Ends the lease without counting a failure. REASON is the question to answer with `tessera resume`.
+    Ends the lease without counting a failure. REASON is the question to answer with `tessera answer`.
 
     \b
     Example:
@@ -286,8 +287,8 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
     INPUT is JSON, @FILE, or - for standard input. A task can ask for input several times. To avoid answering
     the wrong request, pass its number: --park 1 answers only the task's first request.
 
-    If you have a question's id instead, use `tessera questions answer`. To resume a queue, use `tessera
-    unpause`.
+    If you have a question's id instead, use `tessera answer`. To resume a queue, use
+    `tessera queues resume`.
 
     \b
     Example:
@@ -301,12 +302,16 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
     except InvalidState:
         with suppress(TesseraError):  # the successor may be in a queue that this key cannot read
             if (latest := store.task(task_id, follow=True).task_id) != task_id:
-                options.hint(f"The task was requeued. To answer its successor: tessera resume {latest} INPUT")
+                options.hint(
+                    f"The task was requeued. To answer its successor: tessera answer {latest} ANSWER"
+                )
         raise
     if options.wants_json():
         emit(task)
     else:
-        click.echo(f"{task.task_id}: {task.state}. Follow it: tessera logs {task.task_id} --follow")
+        click.echo(
+            f"{task.task_id}: {state_word(task.state)}. Follow it: tessera logs {task.task_id} --follow"
+        )
 
 
 @click.command()

@@ -72,8 +72,8 @@ def export(
 def import_(store: Tessera, emit: Any, file: BinaryIO) -> None:
     """Import a file written by `tessera export`.
 
-    Use - as FILE to read standard input. Tasks keep their ids, receipts and idempotency keys. Leased tasks
-    become ready. The imported queues are paused until the import finishes.
+    Use - as FILE to read standard input. Tasks keep their ids, receipts and idempotency keys. Running tasks
+    are queued again. The imported queues are paused until the import finishes.
 
     Existing data is never overwritten, so you can resume an interrupted import by running the same command
     again. Exits 1 if any entries were skipped.

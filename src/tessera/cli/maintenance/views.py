@@ -74,7 +74,7 @@ def epoch(response: models.Epoch) -> Renderable:
 
 def _epoch_lines(epoch: models.Epoch) -> list[str]:
     return [
-        f"Leases released: {epoch.leases_ended}. Their tasks are ready again, and no failure was counted.",
+        f"Leases released: {epoch.leases_ended}. Their tasks are queued again, and no failure was counted.",
         f"Event numbers and the fencing tokens of unfinished tasks ({epoch.tokens_raised}) continue from",
         f"{epoch.epoch}. Earlier tokens are rejected, and no number is reused.",
         f"Unused approvals expired: {epoch.approvals_ended}. API keys revoked again: {epoch.keys_revoked}.",

@@ -46,10 +46,10 @@ def _mention_delayed(store: Tessera) -> None:
     for name, queue in store.health().queues.items():
         if queue.suspended:
             why = "waiting for a timer, a message, a budget or a step's limit"
-            click.echo(f"{name}: ready includes {queue.suspended:,} {why}", err=True)
+            click.echo(f"{name}: queued includes {queue.suspended:,} {why}", err=True)
         elif queue.ready and queue.oldest_ready_age_seconds is None:
             why = "each waits for a retry, a delay or a limit"
-            click.echo(f"{name}: no ready task can be claimed yet, {why}", err=True)
+            click.echo(f"{name}: no queued task can be claimed yet, {why}", err=True)
 
 
 @click.command()
@@ -58,7 +58,7 @@ def _mention_delayed(store: Tessera) -> None:
 def health(store: Tessera, emit: Any) -> None:
     """Check the database and show the state of each queue.
 
-    For each queue, shows the task counts, the age of the oldest ready task and the number of expired leases.
+    For each queue, shows the task counts, the age of the oldest queued task and the number of expired leases.
     Exits 1 if the database is unhealthy.
 
     This is a lower-level form of `tessera doctor`, meant for probes and scripts.

@@ -32,6 +32,7 @@ from tessera.cli.queues.limit_views import timed_pause
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.money import total_text
 from tessera.core.safe_text import shortened, visible
+from tessera.core.states import state_word
 from tessera.core.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.names import helper_queues, with_landings
 from tessera.features.user_tasks.problems import idle_since
@@ -186,7 +187,7 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
     if approvals.QUEUE in totals:
         running += _paused_accounts(store, now_us)
     attention = [row.problem for row in problems if row.problem] + [
-        Problem("paused", f"queue {name} is paused", f"tessera unpause {name}", name)
+        Problem("paused", f"queue {name} is paused", f"tessera queues resume {name}", name)
         for name in sorted(paused)
     ]
     attention += _timed_pauses(store, totals)
@@ -212,7 +213,7 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
             *_pull_requests(store, tasks, now_us),
             Section(
                 "Queues",
-                ("queue", "", "running", "ready", "waiting", "failed", "done", "USD in 24 h"),
+                ("queue", "", "running", "queued", "waiting", "failed", "done", "USD in 24 h"),
                 _queues(totals, costs, paused, stalled)[:ROWS_MAX],
                 "No queues yet. Create one: tessera queues define NAME",
             ),
@@ -231,7 +232,7 @@ def _without_suffix(row: Row, suffix: str) -> Row:
 def _killed(root: Path | None) -> Iterator[Row]:
     if root is not None and supervisor.was_killed(root / CONTROL_DIRECTORY / supervisor.LOCK):
         problem = Problem("killed", "`tessera up` was killed: run it again", "tessera up")
-        yield Row("killed", ("dead", problem.summary, "", "", ""), problem=problem)
+        yield Row("killed", ("failed", problem.summary, "", "", ""), problem=problem)
 
 
 def _open_questions(store: Tessera) -> tuple[list[models.Question], list[models.Question], bool]:
@@ -283,7 +284,7 @@ def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]
         summary, message = blockers.description(first)
         subject = f"{len(others) + 1} tasks" if others else summary
         text = _short(f"{subject}: {message}" if subject else message)
-        command = f"tessera questions show {first.question_id}"
+        command = f"tessera answer {first.question_id}"
         yield Row(
             f"blocked {queue} {kind}",
             ("blocked", text, _age(first.asked_at, now_us), first.asked_by or "", queue),
@@ -324,7 +325,7 @@ def _failures(store: Tessera, groups: Sequence[models.FailureGroup], now_us: int
         text = _short(f"{subject}: {group.error}")
         queue = next(iter(group.queues)) if len(group.queues) == 1 else ""
         cells = (
-            "dead",
+            "failed",
             text,
             _age(group.last_at, now_us),
             (task and task.worker) or "",
@@ -338,7 +339,7 @@ def _failures(store: Tessera, groups: Sequence[models.FailureGroup], now_us: int
 def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
     for name, health in queues.items():
         text, age = (
-            f"{health.ready} ready, but no worker is claiming",
+            f"{health.ready} queued, but no worker is claiming",
             duration(health.oldest_ready_age_seconds or 0),
         )
         problem = Problem(
@@ -442,7 +443,7 @@ def _figures(
         task.status is task_status.Status.FAILED for task in tasks
     )
     waiting = f"{count} waiting, " if (count := sum(each.waiting for each in plain)) else ""
-    return f"{running} running, {ready} ready, {waiting}{failed} failed"
+    return f"{running} running, {ready} queued, {waiting}{failed} failed"
 
 
 def _queues(
@@ -493,7 +494,7 @@ def _status(dashboard: Dashboard) -> Renderable:
         seen[problem.type] += 1
         if seen[problem.type] <= STATUS_ROWS_MAX:
             where = f" [{problem.queue}]" if problem.queue and problem.type != "paused" else ""
-            label = (f"{problem.type:10}", STYLES.get(problem.type, "yellow"))
+            label = (f"{state_word(problem.type):10}", STYLES.get(state_word(problem.type), "yellow"))
             lines = textwrap.wrap(visible(f"{problem.summary}{where}"), (width or NATURAL_WIDTH) - 10)
             parts.append(Text.assemble(label, (f"\n{'':10}".join(lines), "")))
             parts.append(Text(visible(f"{'':10}$ {problem.command}"), "dim"))

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 PAGES_PER_REPORT: Final = 200  # pages of history counted between two progress messages
 _ORDERS: Final = {"worker": "slowest", "queue": "attempts", "model": "cost"}
-_ATTEMPTS: Final = "done, failed, expired, dead, run median, run p95, wait median, wait p95"
+_ATTEMPTS: Final = "done, errors, expired, failed, run median, run p95, wait median, wait p95"
 
 
 @click.command()
@@ -155,7 +155,7 @@ def _by_time(answer: models.Statistics) -> Renderable:
         or total.wait_p50[index] is not None
         or total.backlog[index] != total.backlog[max(0, index - 1)]
     ]
-    columns = "from, done, failed, dead, unfinished, run median, run p95, wait median, cost"
+    columns = "from, done, errors, failed, unfinished, run median, run p95, wait median, cost"
     return text_layout.table(columns, rows, none="No activity in this period.")
 
 

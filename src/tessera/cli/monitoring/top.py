@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 def top(store: Tessera) -> None:
     """Watch workers, queues and failures live.
 
-    Use the keys shown at the bottom to answer a question, requeue dead tasks, pause a queue or show a task.
+    Use the keys shown at the bottom to answer a question, retry failed tasks, pause a queue or show a task.
     If coding agents are running, you can also review their branches and open their conversations. If the
     output is not a terminal, the command prints one snapshot and exits.
 

@@ -10,8 +10,9 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.safe_text import visible
+from tessera.core.states import STATE_WORDS
 
-STATES: Final = ", ".join(models.QueueCounts.__struct_fields__)
+STATES: Final = ", ".join(STATE_WORDS)
 
 
 @view
@@ -54,7 +55,7 @@ def _health(answer: models.Health) -> Renderable:
     verdict = _verdict(answer.db_ok, "The store is healthy.", "The database is NOT healthy.")
     reaped = text_layout.moment(answer.reaper_last_run) if answer.reaper_last_run else "never"
     facts = Text(f"version {answer.version}, {text_layout.moment(answer.time)}, last reaped {reaped}")
-    table = text_layout.table(f"queue, {STATES}, oldest ready, expired leases", rows, none="No queues yet.")
+    table = text_layout.table(f"queue, {STATES}, oldest queued, expired leases", rows, none="No queues yet.")
     return Group(verdict, facts, table)
 
 

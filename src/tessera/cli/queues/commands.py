@@ -15,8 +15,8 @@ SETTINGS: Final = {
     "heartbeat_seconds": "Expected interval between heartbeats, 1 to 600. Default: 60.",
     "miss_limit": "Missed heartbeats before the lease expires, 1 to 10. Default: 3.",
     "lease_seconds": "Maximum length of a lease, even with heartbeats, 1 to 3600. Default: 600.",
-    "max_attempts": "Failed attempts before a task is dead, 1 to 20. Default: 3.",
-    "max_crashes": "Crashes in a row before a task is dead, 0 to 20. Default: 0 (they count as failures).",
+    "max_attempts": "Failed attempts before a task fails, 1 to 20. Default: 3.",
+    "max_crashes": "Crashes in a row before a task fails, 0 to 20. Default: 0 (they count as failures).",
     "backoff_base_seconds": "Maximum delay before the first retry, 0 to 2592000 (30 days). Default: 30.",
     "backoff_cap_seconds": "Maximum delay before any retry, 0 to 2592000. Default: 900.",
     "weight": "Relative share of a worker that serves several queues, 1 to 1000. Default: 1.",
@@ -99,7 +99,7 @@ def backlog(store: Tessera, emit: Any, name: str) -> None:
 def pause(store: Tessera, emit: Any, name: str) -> None:
     """Pause a queue, so that no new tasks start.
 
-    Running tasks continue, and you can still enqueue tasks. Undo with `tessera unpause`.
+    Running tasks continue, and you can still enqueue tasks. Undo with `tessera queues resume`.
 
     `tessera queues pause` is an alias of `tessera pause`.
 
@@ -109,7 +109,7 @@ def pause(store: Tessera, emit: Any, name: str) -> None:
       tessera queues pause builds
     """
     _report_state(emit, store.pause_queue(name))
-    options.hint(f"Running tasks continue. Resume the queue: tessera unpause {name}")
+    options.hint(f"Running tasks continue. Resume the queue: tessera queues resume {name}")
 
 
 @queues.command()

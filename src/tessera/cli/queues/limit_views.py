@@ -36,7 +36,7 @@ def held_back(count: int) -> str:
     with "At least".
     """
     least = "At least " if count >= HELD_BACK_COUNTED_MAX else ""
-    return f"{least}{count} ready {'task is' if count == 1 else 'tasks are'} held back"
+    return f"{least}{count} queued {'task is' if count == 1 else 'tasks are'} held back"
 
 
 def timed_pause(store: Tessera, queue: str) -> str | None:
@@ -71,7 +71,7 @@ def _used_table(answer: models.Limits | models.SharedLimits) -> Renderable:
         for limit in answer.used
     )
     tasks = text_layout.table(
-        "in use, leased, concurrency, per minute, paused until, reason", rows, "Nothing is in use."
+        "in use, running, concurrency, per minute, paused until, reason", rows, "Nothing is in use."
     )
     if not answer.steps:
         return tasks

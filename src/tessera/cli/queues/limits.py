@@ -113,7 +113,7 @@ def unshare(store: Tessera, emit: Any, resource: str) -> None:
 def show(store: Tessera, emit: Any, queue: str | None, all_queues: bool, **page: Any) -> None:
     """Show a queue's limits and their current usage.
 
-    Also shows how many ready tasks the limits are holding back.
+    Also shows how many queued tasks the limits are holding back.
 
     \b
     Example:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
@@ -12,6 +12,7 @@ import click
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
+    from tessera.cli.review.lookup import Decided, Pending
     from tessera.features.user_tasks.reviews.verdicts import Decision
     from tessera.library import Tessera
 
@@ -28,28 +29,24 @@ def _line_comments(
     return list(filter(None, matches))
 
 
-def _verdict_options(body: Callable[..., None]) -> Callable[..., None]:
-    for option in (
-        click.option(
-            "--comment",
-            "comments",
-            metavar="FILE:LINE:TEXT",
-            multiple=True,
-            callback=_line_comments,
-            help="A comment on a line of the new file, or with -LINE on a removed line. Repeatable.",
-        ),
-        click.option(
-            "-m", "--message", type=options.TEXT, help="A comment on the whole change; may be @FILE or -."
-        ),
-        click.option(
-            "--commit",
-            metavar="ID",
-            help="The commit that you have read. Required after a task was sent back.",
-        ),
-        _TASK,
-    ):
-        body = option(body)
-    return body
+verdict_options = options.combined(
+    click.option(
+        "--comment",
+        "comments",
+        metavar="FILE:LINE:TEXT",
+        multiple=True,
+        callback=_line_comments,
+        help="A comment on a line of the new file, or with -LINE on a removed line. Repeatable.",
+    ),
+    click.option(
+        "-m", "--message", type=options.TEXT, help="A comment on the whole change; may be @FILE or -."
+    ),
+    click.option(
+        "--commit",
+        metavar="ID",
+        help="The commit that you have read. Required after a task was sent back.",
+    ),
+)
 
 
 @click.group()
@@ -105,7 +102,8 @@ def show(store: Tessera, emit: Any, task_id: str, whole: bool) -> None:
 
 
 @review.command()
-@_verdict_options
+@_TASK
+@verdict_options
 @options.prints
 @options.takes_store
 def approve(store: Tessera, emit: Any, **given: Any) -> None:
@@ -119,7 +117,8 @@ def approve(store: Tessera, emit: Any, **given: Any) -> None:
 
 
 @review.command("request-changes")
-@_verdict_options
+@_TASK
+@verdict_options
 @options.prints
 @options.takes_store
 def request_changes(store: Tessera, emit: Any, **given: Any) -> None:
@@ -133,7 +132,8 @@ def request_changes(store: Tessera, emit: Any, **given: Any) -> None:
 
 
 @review.command()
-@_verdict_options
+@_TASK
+@verdict_options
 @options.prints
 @options.takes_store
 def reject(store: Tessera, emit: Any, **given: Any) -> None:
@@ -146,23 +146,28 @@ def reject(store: Tessera, emit: Any, **given: Any) -> None:
     _decide(store, emit, "reject", **given)
 
 
-def _decide(
+def _decide(store: Tessera, emit: Any, decision: Decision, *, task_id: str, **given: Any) -> None:
+    from tessera.cli.review import lookup
+
+    emit(decide(store, lookup.of_task(store, task_id), decision, **given))
+
+
+def decide(
     store: Tessera,
-    emit: Any,
+    pending: Pending,
     decision: Decision,
     *,
-    task_id: str,
     commit: str | None,
     message: str | None,
     comments: Sequence[re.Match[str]],
-) -> None:
-    from tessera.cli.review import lookup
+    worker: str | None = None,
+) -> Decided:
+    """Record a verdict on a review, given the values of `verdict_options`."""
     from tessera.features.user_tasks.reviews.verdicts import Comment, Verdict
 
-    pending = lookup.of_task(store, task_id)
     pending.require_commit(commit)
     lines = tuple(Comment(match[1], int(match[2]), match[3]) for match in comments)
-    emit(pending.decide(store, Verdict(decision, message or "", lines)))
+    return pending.decide(store, Verdict(decision, message or "", lines), worker)
 
 
 @click.command()
@@ -174,7 +179,7 @@ def accept(store: Tessera, emit: Any, task_id: str, refuse: bool) -> None:
     """Accept a coding task that changed nothing.
 
     Its box in the plan is then ticked, and the tasks that depend on it start. `tessera status` lists such
-    tasks with their agents' final messages. To send one back with a comment, use `tessera redo`.
+    tasks with their agents' final messages. To send one back, use `tessera retry TASK -m COMMENT`.
     If the task waits because it changed only comments or withdrew its code, what remains of it lands.
 
     \b

@@ -1,11 +1,10 @@
-"""Find the branches that are waiting for a person's review, and record the person's verdict.
+"""Find the reviews and other questions that a task waits for, and record a person's verdict.
 
 Reviews and their diffs are kept in the store, so no git repository is needed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -13,8 +12,9 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
-from tessera.core.purposes import Subject
+from tessera.core.purposes import Purpose
 from tessera.features.user_tasks import acceptance
+from tessera.features.user_tasks.related_tasks import steps_of
 from tessera.features.user_tasks.reviews import questions
 from tessera.features.user_tasks.reviews.verdicts import Review, Verdict, review_in
 from tessera.swarm import blockers
@@ -87,13 +87,13 @@ class Pending:
         elif not review.commit.startswith(commit.lower()):
             raise InvalidState(f"{commit} is not the commit under review. To open the review, run: {show}")
 
-    def decide(self, store: Tessera, verdict: Verdict) -> Decided:
+    def decide(self, store: Tessera, verdict: Verdict, worker: str | None = None) -> Decided:
         """Record the user's verdict on this review in the store.
 
         Raise an error if the review already has a verdict, or if the caller is trying to review their own
         commit.
         """
-        store.answer(self.question.question_id, questions.answer_for(self.review, verdict))
+        store.answer(self.question.question_id, questions.answer_for(self.review, verdict), worker=worker)
         return Decided(self.task_id, self.review.commit, self.review.title, verdict)
 
 
@@ -123,30 +123,46 @@ def of_task(store: Tessera, task_id: str) -> Pending:
     `task_id` may be the original task or one of its follow-ups: a merge task, or a task to make requested
     changes.
     """
-    if asked := _question_about(store, task_id, questions.task_of):
+    if asked := _question_about(store, task_id, "review"):
         return of_question(store, asked)
-    raise NotFound(f"{task_id} is not waiting for a review. To list pending reviews: tessera review list")
+    raise NotFound(f"{task_id} is not waiting for a review. To list pending reviews: tessera status")
 
 
 def acceptance_of(store: Tessera, task_id: str) -> Question:
     """Return the question that asks to accept a task without changes. Raise `NotFound` if there is none."""
-    if asked := _question_about(store, task_id, acceptance.task_of):
+    if asked := _question_about(store, task_id, "acceptance"):
         return asked
     raise NotFound(f"{task_id} is not waiting to be accepted. To see the tasks that are: tessera status")
 
 
-def _question_about(
-    store: Tessera, task_id: str, task_of: Callable[[str, Subject], str | None]
-) -> Question | None:
+def _question_about(store: Tessera, task_id: str, purpose: Purpose) -> Question | None:
+    return next((asked for asked in questions_about(store, task_id) if asked.purpose == purpose), None)
+
+
+def questions_about(store: Tessera, task_id: str) -> list[Question]:
+    """Return the open questions of a task, of its retries, rounds and landings, and of its budgets."""
     ids = {task_id, landing_tasks.original_id(task_id)}
+    labels: set[str] = set()
+    budget = None
     for given in list(ids):
         with suppress(Forbidden, NotFound):  # the key may cover only the landings
             task = store.task(given, follow=True)
             ids |= {task.task_id, landing_tasks.attempts_of(task)[0]}
-    for asked in blockers.all_open_questions(store, None):
-        if (own := task_of(asked.purpose, asked.subject)) and ids & {own, asked.task_id}:
-            return asked
-    return None
+            steps = steps_of(lambda name, follow: store.task(name, follow=follow), given)
+            ids |= {step.task.task_id for step in steps}
+            if task.wait_reason == "budget":  # another task that shares the budget may have its question
+                labels = {f"{key}={value}" for key, value in (task.labels or {}).items()}
+                budget = store.workflow_cost(task.task_id).budget
+    return [
+        asked
+        for asked in blockers.all_open_questions(store, None)
+        if not asked.timed_out
+        if asked.task_id in ids
+        or questions.task_of(asked.purpose, asked.subject) in ids
+        or acceptance.task_of(asked.purpose, asked.subject) in ids
+        or (asked.purpose == "budget" and asked.subject.get("label") in labels)
+        or (budget and budget.question_id == asked.question_id)
+    ]
 
 
 def of_question(store: Tessera, asked: Question) -> Pending:
@@ -156,5 +172,5 @@ def of_question(store: Tessera, asked: Question) -> Pending:
     """
     review = review_in(store.handover(asked.task_id).checkpoint)
     if review is None or questions.subject_for(review) != asked.subject:
-        raise NotFound("this review no longer exists. To list the current ones: tessera review list")
+        raise NotFound("this review no longer exists. To list the current ones: tessera status")
     return Pending(asked, review)

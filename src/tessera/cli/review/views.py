@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.review.lookup import Decided, Entries, Pending
-from tessera.features.user_tasks.reviews import display, highlighting, questions
+from tessera.features.user_tasks.reviews import display, highlighting
 from tessera.features.user_tasks.reviews.diffs import Diff, File
 from tessera.features.user_tasks.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review
 
@@ -145,14 +145,14 @@ def _parts(text: str, style: str) -> Iterator[tuple[str, str]]:
 
 @view
 def _pending(pending: Pending) -> Renderable:
-    target = f"{shlex.quote(pending.task_id)} --commit {pending.review.short_commit}"
+    task, commit = shlex.quote(pending.task_id), f"--commit {pending.review.short_commit}"
     commands = (
-        f"\nTo approve: tessera review approve {target}"
-        f"\nTo request changes: tessera review request-changes {target} --comment FILE:LINE:TEXT"
-        f"\nTo reject: tessera review reject {target}"
+        f"\nTo approve: tessera answer {task} approve {commit}"
+        f"\nTo request changes: tessera answer {task} request-changes {commit} --comment FILE:LINE:TEXT"
+        f"\nTo reject: tessera answer {task} reject {commit}"
     )
     if pending.review.revision and not pending.shows_whole:
-        commands += f"\nTo see the whole diff: {questions.command_for(pending.task_id)} --whole"
+        commands += f"\nTo see the whole diff: tessera review show {task} --whole"
     parts = [
         part for row in rows(pending.review, whole=pending.shows_whole) for part in (*row.parts, ("\n", ""))
     ]

@@ -10,6 +10,7 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.core.errors import TesseraError
+from tessera.core.states import state_word
 
 REFUSED: Final = "refused"
 
@@ -79,7 +80,7 @@ def _outcome_cells(result: models.Receipt | TesseraError) -> tuple[str, str | No
     if isinstance(result, TesseraError):
         return REFUSED, None, f"{result.code}: {result.detail}"
     outcome = "ok" if result.ok else "failed"
-    return f"{outcome}, replayed" if result.replayed else outcome, result.state, result.sha256
+    return f"{outcome}, replayed" if result.replayed else outcome, state_word(result.state), result.sha256
 
 
 @view

@@ -12,7 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
-from tessera.cli.tasks import landing_hints
+from tessera.cli.tasks import landing_hints, steps
 from tessera.cli.tasks.child_hints import hint_at_children
 from tessera.cli.tasks.search import filter_options
 from tessera.core.errors import NotFound
@@ -34,7 +34,9 @@ _selection = options.combined(
 )
 requeue_options = options.combined(
     click.option(
-        "--downstream", is_flag=True, help="Also requeue parents and dependents that died without the result."
+        "--downstream",
+        is_flag=True,
+        help="Also requeue parents and dependents that failed without the result.",
     ),
     click.option(
         "--from-scratch",
@@ -47,20 +49,30 @@ requeue_options = options.combined(
 @click.command("requeue")
 @_selection
 @requeue_options
+@click.option(
+    "-m", "--message", type=options.TEXT, help="What a coding agent should change; may be @FILE or -."
+)
+@click.option("--copy", is_flag=True, help="Run a copy of a task in any state, and print the copy's id.")
+@steps.from_step_option
 @options.prints
 @options.takes_store
-def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool, **selection: Any) -> None:
-    """Run failed tasks again.
+def requeue_many(
+    store: Tessera, emit: Any, message: str | None, copy: bool, from_step: str | None, **selection: Any
+) -> None:
+    """Run tasks again.
 
     Pass task ids or the name of one queue, or use the filters. Without any of these, the command retries
-    every dead (permanently failed) task, except those that you already retried or chose to ignore with
+    every failed task, except those that you already retried or chose to ignore with
     `tessera tasks dismiss`. `--state cancelled` selects cancelled tasks instead.
 
     Each retry is a new task with a new id, which replaces the failed task. In a terminal, the command asks
     for confirmation unless you name tasks.
 
-    `tessera retry` exits 1 if a task that you named was skipped. To run a finished task again, use
-    `tessera rerun`.
+    `tessera retry` exits 1 if a task that you named was skipped.
+
+    Three options also run a finished task again, and take exactly one task. --message gives a coding task
+    back to its agent with your comment. --copy leaves the task as it is, and repeats all its steps with their
+    side effects in a new task. --from-step does the same from one step onward.
 
     `tessera tasks requeue` is an alias of `tessera retry`.
 
@@ -68,11 +80,24 @@ def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool
     Example:
       tessera retry t_0198c2 t_0198c3
       tessera retry builds
+      tessera retry fix-parser -m "Keep the public API."
+      tessera retry t_0198c2 --from-step summarize
       tessera retry --error timeout --dry-run
       tessera tasks requeue --state cancelled
     """
+    copy = copy or from_step is not None
+    if copy or message is not None:
+        task_ids, _ = selection.pop("task_ids"), selection.pop("yes")
+        if len(task_ids) != 1 or any(selection.values()) or (copy and message is not None):
+            raise click.UsageError("--message, --copy and --from-step each take one task and no other option")
+        if message is None:
+            steps.run_copy(store, emit, task_ids[0], from_step)
+        else:
+            _redo(store, emit, task_ids[0], message)
+        return
+    downstream, from_scratch = selection.pop("downstream"), selection.pop("from_scratch")
     if selection["state"] not in (None, "dead", "cancelled"):
-        raise click.UsageError("only dead and cancelled tasks can be requeued")
+        raise click.UsageError("only failed and cancelled tasks can be requeued")
 
     def requeue(task_ids: Sequence[str], change_id: str | None) -> Any:
         replaced = landing_hints.replaced(store, task_ids)
@@ -93,6 +118,15 @@ def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool
     _change(store, emit, "requeue", requeue, ("dead",), **selection)
 
 
+def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
+    from tessera.cli.workers.steering import person
+    from tessera.features.queue.models import Enqueued
+    from tessera.library.user_tasks.steering import redo
+
+    emit(Enqueued(redo(store, task_id, message, person())))
+    options.hint("Queued again. If no agents are running: tessera up")
+
+
 @click.command("cancel")
 @_selection
 @click.option("--reason", required=True, metavar="TEXT", help="The reason to record on each task.")
@@ -106,7 +140,7 @@ def cancel_many(store: Tessera, emit: Any, reason: str, **selection: Any) -> Non
 
     \b
     Example:
-      tessera tasks cancel --queue builds --state ready --reason "the branch is gone"
+      tessera tasks cancel --queue builds --state queued --reason "the branch is gone"
     """
     _change(store, emit, "cancel", partial(store.cancel_tasks, reason=reason), UNFINISHED, **selection)
 
@@ -116,9 +150,9 @@ def cancel_many(store: Tessera, emit: Any, reason: str, **selection: Any) -> Non
 @options.prints
 @options.takes_store
 def dismiss(store: Tessera, emit: Any, **selection: Any) -> None:
-    """Mark dead tasks as needing no attention.
+    """Mark failed tasks as needing no attention.
 
-    The tasks stay dead (permanently failed), but `tessera failures` no longer lists them. In a terminal, the
+    The tasks stay failed, but `tessera tasks failures` no longer lists them. In a terminal, the
     command asks for confirmation unless you name tasks.
 
     \b
@@ -126,7 +160,7 @@ def dismiss(store: Tessera, emit: Any, **selection: Any) -> None:
       tessera tasks dismiss --error "no such branch"
     """
     if selection["state"] not in (None, "dead"):
-        raise click.UsageError("only dead tasks can be dismissed")
+        raise click.UsageError("only failed tasks can be dismissed")
     _change(store, emit, "dismiss", store.dismiss_tasks, ("dead",), **selection)
 
 
@@ -155,8 +189,8 @@ def dismiss(store: Tessera, emit: Any, **selection: Any) -> None:
 def edit(store: Tessera, emit: Any, to_queue: str | None, **selection: Any) -> None:
     """Edit queued tasks by id or by filter.
 
-    Without --state, the filters match ready and waiting tasks. In a terminal, it asks for confirmation unless
-    you name tasks.
+    Without --state, the filters match queued and waiting tasks. In a terminal, it asks for confirmation
+    unless you name tasks.
 
     \b
     Example:

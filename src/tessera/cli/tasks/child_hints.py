@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from tessera.cli.common import options
 from tessera.core.errors import TesseraError
+from tessera.core.states import state_word
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -37,8 +38,8 @@ def hint_at_children(store: Tessera, task_id: str) -> None:
     except TesseraError:  # the command has already printed its result
         return
     if states:
-        counts = ", ".join(f"{number:,} {state}" for state, number in states.most_common())
+        counts = ", ".join(f"{number:,} {state_word(state)}" for state, number in states.most_common())
         options.hint(f"Children: {counts}. List them: tessera tasks children {task.task_id}")
     if dead and task.state == "waiting":
-        which = "the dead children" if len(dead) <= IDS_SHOWN else f"the first {IDS_SHOWN} dead children"
+        which = "the failed children" if len(dead) <= IDS_SHOWN else f"the first {IDS_SHOWN} failed children"
         options.hint(f"Retry {which}: tessera retry {' '.join(dead[:IDS_SHOWN])}")

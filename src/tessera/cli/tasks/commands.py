@@ -15,7 +15,7 @@ from tessera.cli.tasks import bulk, landing_hints, logs, search
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
 from tessera.core.names import DEFAULT_MAILBOX
-from tessera.core.states import ENDED_STATES
+from tessera.core.states import ENDED_STATES, state_word
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -158,7 +158,7 @@ def list_(store: Tessera, emit: Any, **filters: Any) -> None:
 
     \b
     Example:
-      tessera tasks list --queue builds --state dead --json
+      tessera tasks list --queue builds --state failed --json
     """
     page = store.tasks(**filters)
     if options.wants_json():
@@ -171,9 +171,7 @@ def list_(store: Tessera, emit: Any, **filters: Any) -> None:
     if filters["state"] == "waiting" and any(
         queue.suspended for name, queue in store.health().queues.items() if filters["queue"] in (None, name)
     ):
-        options.hint(
-            "Some waiting tasks are stored as ready. See all: tessera tasks find --state waiting --as-shown"
-        )
+        options.hint("Some waiting tasks are missing. See all: tessera tasks find --state waiting --as-shown")
 
 
 @tasks.command()
@@ -186,7 +184,7 @@ def overview(store: Tessera, emit: Any, **filters: Any) -> None:
 
     \b
     Example:
-      tessera tasks overview --queue builds --state leased
+      tessera tasks overview --queue builds --state running
     """
     emit(store.overview(**filters))
 
@@ -267,7 +265,7 @@ def children(store: Tessera, emit: Any, task_id: str, after: int, limit: int) ->
 @options.prints
 @options.takes_store
 def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | None, follow: bool) -> None:
-    """Wait until tasks are done, dead or cancelled.
+    """Wait until tasks are done, failed or cancelled.
 
     Exits 0 if all are done, and 1 otherwise or on timeout.
 
@@ -326,13 +324,13 @@ def _mention_successor(store: Tessera, task: models.TaskView) -> None:
     with suppress(TesseraError):  # the successor may be in a queue that this key cannot read
         current = store.task(task.task_id, follow=True)
         if current.task_id != task.task_id:
-            state = "waiting" if current.wait_reason else current.state
+            state = "waiting" if current.wait_reason else state_word(current.state)
             note = f"{task.task_id} was requeued as {current.task_id}, which is {state}."
             click.echo(f"{note} Add --follow to use that task.", err=True)
 
 
 def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool) -> models.TaskView:
-    """Wait until a task is done, dead or cancelled, and return the task. On timeout, return it unfinished."""
+    """Wait until a task has ended, and return the task. On timeout, return it unfinished."""
     while True:
         seconds = min(WAIT_SECONDS_MAX, max(0.0, left()))
         task = store.task(task_id, wait_seconds=seconds, follow=follow)
@@ -377,7 +375,7 @@ def requeue(store: Tessera, emit: Any, task_id: str, downstream: bool, from_scra
     This is a lower-level form of `tessera retry`, meant for scripts that need the new id.
 
     A new task, called the successor, replaces the failed task. It inherits the failed task's dependencies,
-    finished children and checkpoint, and any input given with `tessera resume`. Tasks that were still waiting
+    finished children and checkpoint, and any input given with `tessera answer`. Tasks that were still waiting
     for the failed task wait for the successor instead.
 
     \b

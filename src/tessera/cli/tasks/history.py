@@ -17,6 +17,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.safe_text import shortened, visible
+from tessera.core.states import state_word
 from tessera.features.user_tasks.related_tasks import REQUEUES_MAX
 
 if TYPE_CHECKING:
@@ -202,6 +203,7 @@ def entry_text(entry: Entry) -> Renderable:
     elif event == "dead" and not text:
         text = "failed permanently"
     detail = visible(": ".join(filter(None, (entry.worker, text.rstrip())))).replace("\n", "\n    ")
-    style = text_layout.STYLES.get("dead" if event == "failed" else event, "")
-    label = f"{entry.type:13}  " if detail else entry.type
+    style = text_layout.STYLES.get(state_word(event), "")
+    name = entry.type.removesuffix(event) + state_word(event)
+    label = f"{name:13}  " if detail else name
     return Text.assemble((f"{text_layout.moment(entry.at)}  ", "dim"), (label, style), (detail, ""))

@@ -29,11 +29,11 @@ def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
 
 
 def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
-    """Suggest `tessera redo` for the first of some dead tasks that is a coding agent's."""
+    """Suggest `tessera retry TASK -m COMMENT` for the first of some dead tasks that is a coding agent's."""
     from tessera.library.user_tasks.steering import is_coding_task
 
     if task_id := next((each for each in dead if is_coding_task(store, each)), None):
-        options.hint(f'To tell the agent what to do differently: tessera redo {task_id} "COMMENT"')
+        options.hint(f'To tell the agent what to do differently: tessera retry {task_id} -m "COMMENT"')
 
 
 def next_step(store: Tessera, task_id: str, action: str) -> str | None:
@@ -54,14 +54,16 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
         work = resolve(store, str(task.brief.get("task")) if is_landing else task_id)
     except TesseraError:  # the command reports its own result
         return None
-    rerun = f"To run it again as a new task: tessera rerun {task.task_id}" if action == "requeue" else None
+    rerun = (
+        f"To run it again as a new task: tessera retry {task.task_id} --copy" if action == "requeue" else None
+    )
     if work is None or work.deciding is None:
         return rerun
-    redo = f'To have it done again: tessera redo {task_id} "COMMENT"'
+    redo = f'To have it done again: tessera retry {task_id} -m "COMMENT"'
     if work.state in (State.LANDED, State.DONE):
         return redo if action == "requeue" and is_coding_task(store, task_id) else rerun
     if work.state is not State.FAILED:
-        cancel = f'tessera cancel {work.deciding.task_id} "not needed"'
+        cancel = f'tessera tasks cancel {work.deciding.task_id} --reason "not needed"'
         return f"The work of {task_id} has not landed yet. To withdraw it: {cancel}"
     if work.retry_id is None and (link := link_of(store, work.deciding)):
         return f"The pull request of {task_id} is closed. To continue, reopen {link.url}. {redo}"

@@ -13,6 +13,7 @@ import msgspec
 
 from tessera.cli.common import csv_cells, text_layout
 from tessera.core.safe_text import shortened, visible
+from tessera.core.states import state_word
 from tessera.library.queue_results import TaskResult
 
 Writer = Callable[[Iterator[TaskResult], StreamWriter], None]
@@ -54,7 +55,7 @@ def _table_row(result: TaskResult) -> list[str]:
         else shortened(result.error or "", ERROR_CHARS)
     )
     title, worker = shortened(result.title, TITLE_CHARS), shortened(result.worker or "", ERROR_CHARS)
-    return [result.task_id, title, result.kind, result.state, worker, output, error]
+    return [result.task_id, title, result.kind, state_word(result.state), worker, output, error]
 
 
 def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False) -> None:

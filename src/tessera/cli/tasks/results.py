@@ -32,7 +32,7 @@ FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "
     "states",
     type=options.STATE,
     multiple=True,
-    help="Only this state. Repeatable. Default: done, dead and cancelled.",
+    help="Only this state. Repeatable. Default: done, failed and cancelled.",
 )
 @click.option("--kind", help="Only this kind.")
 @click.option("--csv", "form", flag_value="csv", help="Output CSV with a column per output field.")

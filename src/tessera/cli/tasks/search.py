@@ -23,7 +23,9 @@ filter_options = options.combined(
     click.option(
         "--text", metavar="WORDS", help="Only tasks with these words in the brief, output or error."
     ),
-    click.option("--cause", metavar="ID", help="Only tasks with this cause id from `tessera failures`."),
+    click.option(
+        "--cause", metavar="ID", help="Only tasks with this cause id from `tessera tasks failures`."
+    ),
     click.option("--min-priority", type=int, metavar="N", help="Only tasks with at least this priority."),
     click.option("--max-priority", type=int, metavar="N", help="Only tasks with at most this priority."),
     click.option(
@@ -42,7 +44,7 @@ filter_options = options.combined(
     is_flag=True,
     help="Let --state treat tasks that sleep or await a message, budget or limit as waiting.",
 )
-@click.option("--unresolved", is_flag=True, help="Exclude dead tasks that were requeued or dismissed.")
+@click.option("--unresolved", is_flag=True, help="Exclude failed tasks that were requeued or dismissed.")
 @click.option(
     "--sort",
     type=click.Choice(("newest", "oldest", "changed", "priority")),
@@ -73,7 +75,7 @@ def find(
     Example:
       tessera search zeppelin
       tessera search --state failed --error timeout --since 2h
-      tessera tasks find --state ready --min-priority 5 --sort oldest
+      tessera tasks find --state queued --min-priority 5 --sort oldest
     """
     from tessera.features.triage.full_pages import full_page
 
@@ -97,7 +99,7 @@ def find(
 def failures(store: Tessera, emit: Any, queue: str | None) -> None:
     """Show why tasks failed, grouped by error.
 
-    Lists dead tasks (those that failed permanently) unless they were requeued or dismissed. Each group
+    Lists failed tasks, unless they were requeued or dismissed. Each group
     has a cause id. To retry a whole group, pass that id to `tessera retry --cause`.
 
     `tessera tasks failures` is an alias of `tessera failures`.

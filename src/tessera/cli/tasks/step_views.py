@@ -150,7 +150,7 @@ def _totals(cost: WorkflowCost, steps: list[Step]) -> Iterator[str]:
     if budget.tokens is not None:
         yield f"Budget: {budget.spent_tokens:,} of {budget.tokens:,} tokens used."
     if budget.question_id:
-        yield f"To allow more: tessera questions answer {budget.question_id} allow"
+        yield f"To allow more: tessera answer {budget.question_id} allow"
 
 
 @view

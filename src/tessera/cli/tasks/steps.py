@@ -13,6 +13,12 @@ if TYPE_CHECKING:
 
 POLL_SECONDS: Final = 0.1
 
+from_step_option = click.option(
+    "--from-step",
+    metavar="NAME_OR_KEY",
+    help="Reuse the results recorded before this step. If steps share the name, the last one is meant.",
+)
+
 
 @click.command()
 @options.task
@@ -27,7 +33,7 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
 
     A step is a call inside a Python task function whose result is recorded, so that a retry does not repeat
     the call. A step is marked as inherited if it was copied from an earlier task by `tessera retry` or
-    `tessera rerun`. The workflow's total includes the task's retries and children.
+    `tessera retry --from-step`. The workflow's total includes the task's retries and children.
 
     \b
     Example:
@@ -93,11 +99,7 @@ def stream(store: Tessera, emit: Any, task_id: str, after: str | None, **choices
 
 @click.command()
 @options.task
-@click.option(
-    "--from-step",
-    metavar="NAME_OR_KEY",
-    help="Reuse the results recorded before this step. If steps share the name, the last one is meant.",
-)
+@from_step_option
 @options.prints
 @options.takes_store
 def rerun(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> None:
@@ -112,6 +114,11 @@ def rerun(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> Non
       tessera rerun t_0198c2
       tessera rerun t_0198c2 --from-step summarize
     """
+    run_copy(store, emit, task_id, from_step)
+
+
+def run_copy(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> None:
+    """Enqueue a copy of a task that reuses its results before `from_step`, and print the copy's id."""
     from tessera.features.queue.models import Enqueued
     from tessera.library.steps import step_key
 

@@ -11,6 +11,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core import label_text
 from tessera.core.names import LITE
 from tessera.core.safe_text import shortened, visible
+from tessera.core.states import state_word
 
 TITLE_CHARS: Final = 50
 ERROR_CHARS: Final = 70
@@ -26,7 +27,7 @@ class TitledTasks(models.Tasks, frozen=True):
 
 def shown_state(state: str, wait_reason: str | None) -> str:
     """Return a task's state, or what it waits for if it is stored as ready but cannot start."""
-    return f"waiting for {wait_reason}" if state == "ready" and wait_reason else state
+    return f"waiting for {wait_reason}" if state == "ready" and wait_reason else state_word(state)
 
 
 @view
@@ -66,7 +67,7 @@ def _tasks(answer: models.Tasks) -> Renderable:
             shortened(titles.get(task.task_id, ""), TITLE_CHARS),
             task.queue,
             task.kind,
-            "waiting" if task.wait_reason else task.state,
+            "waiting" if task.wait_reason else state_word(task.state),
             task.wait_reason,
             task.priority,
             task.attempts,
@@ -141,16 +142,16 @@ def _state_details(task: models.TaskView) -> dict[str, str | None]:
 def _next_steps(task: models.TaskView) -> list[str]:
     """Return the commands that the user is likely to run next."""
     name = task.task_id
-    wait, cancel = f"tessera tasks wait {name}", f"tessera cancel {name} REASON"
+    wait, cancel = f"tessera tasks wait {name}", f"tessera tasks cancel {name} --reason REASON"
     if task.wait_reason == "input":
-        return [f"tessera resume {name} INPUT --park {task.parks}", cancel]
+        return [f"tessera answer {name} ANSWER", cancel]
     if task.wait_reason == "messages":
-        return [f"tessera tasks send {name} VALUE", cancel]
+        return [f"tessera tell {name} TEXT", cancel]
     if task.wait_reason == "budget":
-        return ["tessera questions list --open", "tessera questions answer QUESTION allow", cancel]
+        return [f"tessera answer {name} allow", cancel]
     if (task.wait_reason or "").startswith("limit:"):
         return ["tessera limits show --all-queues", cancel]
-    claim = f"tessera claim {task.queue} --worker NAME"
+    claim = f"tessera work {task.queue} --worker NAME -- COMMAND"
     if task.kind == LITE:
         claim = f"tessera lite claim-next {task.queue} --agent AGENT --idempotency-key KEY"
     steps = {
@@ -180,7 +181,7 @@ def _lease(answer: models.Lease) -> Renderable:
         "next": f"tessera heartbeat {handle}\ntessera submit {handle} OUTPUT\n"
         f"tessera submit {handle} --failed --error TEXT",
     }
-    return text_layout.Facts(f"{answer.task_id}: leased", facts, "leased")
+    return text_layout.Facts(f"{answer.task_id}: running", facts, "leased")
 
 
 def _handover_fields(lease: models.Lease) -> dict[str, str | None]:
@@ -209,7 +210,7 @@ def _empty(answer: models.Empty) -> Renderable:
 def _receipt(answer: models.Receipt) -> Renderable:
     facts = {
         "outcome": "ok" if answer.ok else "failed",
-        "task is now": answer.state,
+        "task is now": state_word(answer.state),
         "token": str(answer.fencing_token),
         "key": answer.idempotency_key,
         "submitted": text_layout.moment(answer.submitted_at),
@@ -243,4 +244,6 @@ def _queue_summary(task: models.TaskView | models.Lease) -> str:
 
 
 def _outcomes(outcomes: Iterable[models.Outcome]) -> str:
-    return "\n".join(f"{task.task_id} {task.state}: {text_layout.short(task.output)}" for task in outcomes)
+    return "\n".join(
+        f"{task.task_id} {state_word(task.state)}: {text_layout.short(task.output)}" for task in outcomes
+    )

@@ -105,7 +105,8 @@ class PlanFile:
                 if has_stopped and (item := done.get(task.task_ids[0])):
                     counts.statuses[item] = storing.Status.FAILED
                     text = (
-                        f"was rejected. To redo it: {advice.command('redo', task.task_ids[0], 'COMMENT')}"
+                        "was rejected. To redo it: "
+                        + advice.command("retry", task.task_ids[0], "-m", "COMMENT")
                         if task.last.state == "done"
                         else f"did not land. To try again: {advice.command('retry', task.last.task_id)}"
                     )
@@ -133,7 +134,7 @@ def _stored(plan: Plan, queue: str, open_store: Callable[[], Tessera]) -> set[It
 def _unlisted(counts: storing.Counts, advice: Advice) -> Iterator[str]:
     for task in counts.unlisted[:LINES_MAX]:
         title = visible(str(task.brief.get("do")).partition("\n")[0][:120])
-        cancel = advice.command("cancel", task.task_id, "Not needed")
+        cancel = advice.command("tasks", "cancel", task.task_id, "--reason", "Not needed")
         yield f"still to do, but not in this list: {title}. To cancel it: {cancel}"
     if len(counts.unlisted) > LINES_MAX:
         yield f"and {len(counts.unlisted) - LINES_MAX:,} more from earlier lists"

@@ -1,4 +1,4 @@
-"""Commands with which a person steers, redoes or takes over a coding agent's task."""
+"""Commands with which a person redoes or takes over a coding agent's task."""
 
 from __future__ import annotations
 
@@ -31,25 +31,6 @@ def person() -> str:
 
 @click.command()
 @_TASK
-@click.argument("message", type=options.TEXT)
-@options.takes_swarm_store
-def tell(store: Tessera, task_id: str, message: str) -> None:
-    """Send a message to the agent that works on a task.
-
-    The agent is interrupted, and continues its conversation with your message. A plain command runs again
-    once it has exited. The task does not finish until its agent has received the message.
-
-    MESSAGE may be @FILE, or - for standard input.
-
-    \b
-    Example:
-      tessera tell do-3f9c2a61b07e "Use tabs, and leave the parser alone."
-    """
-    click.echo(f"Sent. {steering.tell(store, task_id, message, person())}")
-
-
-@click.command()
-@_TASK
 @click.argument("comment", type=options.TEXT)
 @options.takes_swarm_store
 def redo(store: Tessera, task_id: str, comment: str) -> None:
@@ -77,7 +58,8 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
 
     You get a new branch with the agent's work, including uncommitted files. Your checkout is not changed, and
     dependent tasks keep waiting. Commit to the branch, and run the command again with --done: the branch then
-    passes the same check and review as an agent's. `tessera redo` gives it back to an agent instead.
+    passes the same check and review as an agent's. To give it back to an agent instead, run
+    `tessera retry TASK -m COMMENT`.
 
     \b
     Example:

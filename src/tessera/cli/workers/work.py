@@ -241,7 +241,7 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     metavar="NAME",
     help="Agents that share this account pause together at its usage limit.  [default: the program's name]",
 )
-@click.option("--land", is_flag=True, help="Queue finished branches for `tessera land`.")
+@click.option("--land", is_flag=True, help="Queue finished branches for the merge queue.")
 @click.argument("command", metavar="-- COMMAND...", nargs=-1, type=click.UNPROCESSED, callback=_must_exist)
 @_or_app
 @options.takes_store
@@ -341,5 +341,5 @@ def _mention_pauses(store: Tessera, queues: tuple[str, ...]) -> None:
         for queue in store.queues():
             if queue.paused and queue.name in queues:
                 click.echo(
-                    f"Queue {queue.name} is paused. Waiting for: tessera unpause {queue.name}", err=True
+                    f"Queue {queue.name} is paused. Waiting for: tessera queues resume {queue.name}", err=True
                 )

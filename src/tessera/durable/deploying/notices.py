@@ -76,7 +76,7 @@ class Notices:
             if self._is_new(each.task_id, each.park)
         ]
         if page.next is not None:
-            lines.append(f"queue {queue} has more open questions: {self._command('questions list --open')}")
+            lines.append(f"queue {queue} has more open questions: {self._command('answer')}")
         return lines
 
     def _question_line(self, question: models.Question) -> str:
@@ -84,7 +84,7 @@ class Notices:
         advice, answer = (
             ("Approve (or refuse with false)", "true") if answer == "true|false" else ("Answer", answer)
         )
-        command = self._command("resume", question.task_id, answer, "--park", str(question.park))
+        command = self._command("answer", question.question_id, answer)
         return (
             f"task {question.task_id} is waiting for an answer; `tessera status` shows the question. "
             f"{advice}: {command}"

@@ -13,7 +13,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_EVENTS_PER_CHECK, ALERTS_PER_CHECK, SECOND_US
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
-from tessera.core.states import ENDED, STATES
+from tessera.core.states import ENDED, STATE_WORDS
 from tessera.features.alerts.details import (
     Dead,
     Details,
@@ -178,7 +178,7 @@ def _outcome(row: ClosedQuestion) -> str:
         return f"answered by {row.answered_by or 'the owner of the store'}"
     if row.is_withdrawn or row.closed_as == "withdrawn":
         return _WITHDRAWN
-    return f"the task is {STATES[row.state]}" if row.state in ENDED else "not answered in time"
+    return f"the task is {STATE_WORDS[row.state]}" if row.state in ENDED else "not answered in time"
 
 
 def _new_deaths(
@@ -286,7 +286,7 @@ def _check_stalled(
         queue = queues.get(row.name)
         if queue is None or (idle_since := stalled.idle_since(tx, queue, row)) is None:
             if alert is not None:
-                reason = "no task can be claimed now" if row.queued else "no tasks are ready"
+                reason = "no task can be claimed now" if row.queued else "no tasks are queued"
                 closed[alert.alert_id] = "paused" if queue is not None and queue.paused else reason
             continue
         if alert is not None:

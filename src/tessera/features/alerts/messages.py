@@ -113,7 +113,7 @@ def title_of(details: Details) -> str:
     if isinstance(details, Stalled):
         return f"{details.queue} is stalled"
     remaining = details.died - details.requeued
-    tasks = "1 dead task" if remaining == 1 else f"{remaining:,} dead tasks"
+    tasks = "1 failed task" if remaining == 1 else f"{remaining:,} failed tasks"
     if details.died == remaining == 1 and details.title:
         tasks += f", {_quoted(details.title)}"
     return f"{_first_names(list(details.in_queues))}: {tasks}"
@@ -144,7 +144,7 @@ def _raw_text(details: Details, now: int) -> str:
         deadline = (
             "" if details.due is None else f"The task resumes without an answer at {_second(details.due)}. "
         )
-        answer = f"tessera questions answer {details.question_id} {shlex.quote(details.template)}"
+        answer = f"tessera answer {details.question_id} {shlex.quote(details.template)}"
         return (
             f"{asker}: {details.text or '(the task needs input, but gave no details)'}\n"
             f"{age}{deadline}Answer with: {answer}"
@@ -153,7 +153,7 @@ def _raw_text(details: Details, now: int) -> str:
         tasks = "1 task is" if details.ready == 1 else f"{details.ready:,} tasks are"
         running = f" Running: {details.leased:,}." if details.leased else ""
         idle = format_duration(now - details.since)
-        return f"{tasks} ready, but no worker has claimed a task for {idle}.{running}"
+        return f"{tasks} queued, but no worker has claimed a task for {idle}.{running}"
     by_queue = ", ".join(f"{queue} {number:,}" for queue, number in sorted(details.in_queues.items())[:10])
     resolved = f" {details.requeued:,} of them were requeued or dismissed." if details.requeued else ""
     requeue = f"tessera retry --cause {details.cause}"

@@ -29,7 +29,7 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
     dead = tasks.writable_task(tx, caller, request.task_id)
     grants.may_start(caller, dead.effect)
     if dead.state != DEAD:
-        raise InvalidState("only a dead task can be requeued")
+        raise InvalidState("only a failed task can be requeued")
     selection = Selection(tx, runtime, caller, [dead])
     current = selection.current(dead)
     is_requeued = current.state not in ENDED or (request.downstream and current.state == DONE)

@@ -16,7 +16,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.names import FAILED_CHILDREN
 from tessera.core.runtime import Runtime
-from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATES
+from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATE_WORDS
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lineage.cleanups import Cleanups
@@ -217,7 +217,7 @@ class Selection:
         return {
             selected.new.task_id: (
                 f"The successor of {selected.task_id} runs without the result of {link.task.task_id}, "
-                f"which is {STATES[link.task.state]}. If it needs that result, cancel it and requeue both."
+                f"which is {STATE_WORDS[link.task.state]}. If it needs that result, cancel it and retry both."
             )
             for selected in self.selected.values()
             for link in selected.prerequisites
@@ -297,7 +297,7 @@ class Selection:
 def _warning(waiter: TaskRow, requeued_id: str) -> str:
     advice = " Requeue it too, or use the downstream option." if waiter.state == DEAD else ""
     return (
-        f"Task {waiter.task_id} is already {STATES[waiter.state]} and will not get the new result of "
+        f"Task {waiter.task_id} is already {STATE_WORDS[waiter.state]} and will not get the new result of "
         f"{requeued_id}.{advice}"
     )
 

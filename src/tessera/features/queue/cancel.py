@@ -12,7 +12,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
 from tessera.core.limits import REASON_BYTES_MAX
 from tessera.core.runtime import Runtime
-from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATES
+from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATE_WORDS
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue import cancelled_jobs, dependencies, label_index, tasks, transitions
@@ -49,7 +49,7 @@ def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -
     task = tasks.writable_task(tx, caller, request.task_id)
     grants.require_effect_class(caller, task.effect)
     if task.state in ENDED:
-        raise InvalidState(f"the task is already {STATES[task.state]}")
+        raise InvalidState(f"the task is already {STATE_WORDS[task.state]}")
     planned = plan_cancellation(tx, [task])
     view = tasks.view(tx, caller, transitions.cancelled(task, tx.now, request.reason))
     runtime.reach("cancel.read")

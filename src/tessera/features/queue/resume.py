@@ -6,7 +6,7 @@ from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidState
 from tessera.core.limits import INPUT_BYTES_MAX
 from tessera.core.runtime import Runtime
-from tessera.core.states import ENDED, INPUT, STATES, WAITING
+from tessera.core.states import ENDED, INPUT, STATE_WORDS, WAITING
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue import input_schema, stored_questions, tasks
@@ -85,21 +85,19 @@ def require_parked(tx: Transaction, task: TaskRow) -> None:
     budget = budgets.of_task(tx, task) if reason == "children" else None
     if reason == "budget" or (budget and budget.to_model().question_id):
         raise InvalidState(
-            "the task waits for its budget, which `resume` cannot raise: find the budget's question with "
-            "`tessera questions list --open`, and run `tessera questions answer QUESTION allow`"
+            "the task waits for its budget, which `resume` cannot raise: run `tessera answer TASK allow`"
         )
     if task.parks and any(row.park == task.parks for row in tx.all("inputs_of", serial=task.serial)):
         raise InvalidState("the task is not waiting for an answer: it was already resumed")
     if task.state in ENDED:
-        raise InvalidState(f"the task is not waiting for an answer: it has ended ({STATES[task.state]})")
+        raise InvalidState(f"the task is not waiting for an answer: it has ended ({STATE_WORDS[task.state]})")
     if task.parks and suspensions.of_tasks(tx, [task.serial]):
         raise InvalidState(
             "the task is not waiting for this answer: it was already resumed, or the question is not open: "
-            "see `tessera questions list --open`"
+            "see `tessera answer`"
         )
     if reason == "messages":
-        raise InvalidState("the task waits for a message, not for an answer: use `tessera tasks send`")
+        raise InvalidState("the task waits for a message, not for an answer: use `tessera tell`")
     raise InvalidState(
-        "the task is not waiting for an answer yet: try again when its question appears in "
-        "`tessera questions list --open`"
+        "the task is not waiting for an answer yet: try again when its question appears in `tessera answer`"
     )

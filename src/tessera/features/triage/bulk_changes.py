@@ -18,7 +18,7 @@ from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.limits import EVENTS_SEARCHED_MAX, REASON_BYTES_MAX
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
-from tessera.core.states import DEAD, ENDED, FAILED, STATES
+from tessera.core.states import DEAD, ENDED, FAILED, STATE_WORDS
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lineage.selection import Selection
@@ -187,18 +187,18 @@ def each_allowed(
 def _may_requeue(caller: Caller, row: TaskRow) -> None:
     grants.may_start(caller, row.effect)
     if row.state not in FAILED:
-        raise InvalidState(f"the task is {STATES[row.state]}, not dead or cancelled")
+        raise InvalidState(f"the task is {STATE_WORDS[row.state]}, not failed or cancelled")
 
 
 def _may_dismiss(caller: Caller, row: TaskRow) -> None:
     if row.state != DEAD:
-        raise InvalidState(f"the task is {STATES[row.state]}, not dead")
+        raise InvalidState(f"the task is {STATE_WORDS[row.state]}, not failed")
 
 
 def _may_cancel(caller: Caller, row: TaskRow) -> None:
     grants.require_effect_class(caller, row.effect)
     if row.state in ENDED:
-        raise InvalidState(f"the task is already {STATES[row.state]}")
+        raise InvalidState(f"the task is already {STATE_WORDS[row.state]}")
 
 
 def _started(tx: Transaction, rows: Sequence[TaskRow]) -> dict[str, str]:

@@ -17,7 +17,7 @@ from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, Tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL
 from tessera.core.runtime import Runtime
-from tessera.core.states import READY, STATES, WAITING
+from tessera.core.states import READY, STATE_WORDS, WAITING
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue import briefs, event_log, handover, tasks, titles, transitions, unique_tasks
@@ -115,7 +115,9 @@ def _move_statistics(tx: Transaction, moved: list[Edit]) -> None:
 def _may_edit(caller: Caller, row: TaskRow) -> None:
     grants.require_effect_class(caller, row.effect)
     if row.state not in (READY, WAITING):
-        raise InvalidState(f"the task is {STATES[row.state]}: only ready and waiting tasks can be edited")
+        raise InvalidState(
+            f"the task is {STATE_WORDS[row.state]}: only queued and waiting tasks can be edited"
+        )
 
 
 def _edit(

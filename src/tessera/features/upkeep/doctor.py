@@ -259,20 +259,18 @@ def _check_waiting_tasks(tx: Transaction, runtime: Runtime) -> Iterator[Advice]:
     groups = failures(tx, runtime, OWNER, AskFailures())
     if dead := sum(group.count for group in groups.failures):
         prefix = "" if groups.next is None else "at least "
-        message = f"{prefix}{dead} dead {'task needs' if dead == 1 else 'tasks need'} attention"
+        message = f"{prefix}{dead} failed {'task needs' if dead == 1 else 'tasks need'} attention"
         yield Advice(
             "failures",
             "note",
             message,
-            "see why with `tessera failures`, then retry with `tessera retry`",
+            "see why with `tessera tasks failures`, then retry with `tessera retry`",
         )
     parks = parked(tx, runtime, OWNER, AskParked())
     if unanswered := len(parks.tasks):
         subject = "task is" if unanswered == 1 else "tasks are"
         message = f"{unanswered}{'+' if parks.more else ''} {subject} waiting for an answer"
-        yield Advice(
-            "questions", "note", message, "run `tessera questions list --open`, or open /work in the web UI"
-        )
+        yield Advice("questions", "note", message, "run `tessera answer`, or open /work in the web UI")
 
 
 def _check_queues(tx: Transaction) -> Iterator[Advice]:
@@ -284,13 +282,13 @@ def _check_queues(tx: Transaction) -> Iterator[Advice]:
         name = queue.name
         if not (ready := health[name].queued):
             continue
-        tasks = f"{ready} ready {'task' if ready == 1 else 'tasks'}"
+        tasks = f"{ready} queued {'task' if ready == 1 else 'tasks'}"
         if queue.paused:
             yield Advice(
                 "queues",
                 "note",
                 f"queue {name} is paused, with {tasks}",
-                f"run `tessera unpause {name}`",
+                f"run `tessera queues resume {name}`",
             )
             continue
         if name in stalled_names:

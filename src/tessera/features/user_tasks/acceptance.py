@@ -20,4 +20,4 @@ def task_of(purpose: str, subject: Subject) -> str | None:
 
 def command_for(task_id: str) -> str:
     """Return the command that accepts a task."""
-    return f"tessera accept {shlex.quote(task_id)}"
+    return f"tessera answer {shlex.quote(task_id)} accept"

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from tessera.core.errors import InvalidState
-from tessera.core.states import ENDED_STATES
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, Cause, derived_id
@@ -53,14 +52,7 @@ class Round:
         if not {"worktree", "program"} <= found.checkpoint(task).keys() and not any(
             found.returned or queue.name == task.queue + LANDING_QUEUE_SUFFIX for queue in store.queues()
         ):
-            advice = "Use `tessera notes add` or `tessera retry` instead"
-            if task.state not in ENDED_STATES:
-                lead = (
-                    "It waits for a message:"
-                    if task.wait_reason == "messages"
-                    else ("Leave a note with `tessera notes add`. If it calls `context.receive`,")
-                )
-                advice = f"{lead} use `tessera tasks send {task_id} VALUE`"
+            advice = "Send it text with `tessera tell`, or run it again with `tessera retry` and no comment"
             raise InvalidState(f"{task_id} is not a coding agent's task. {advice}")
         return found
 
@@ -94,7 +86,8 @@ class Round:
         if task.kind == CALL_KIND and cause is not Cause.RESUMED:
             raise InvalidState(
                 f"{self.original_id} is part of the workflow {task.parent_id}, which decides what happens"
-                " to its work. Steer it with `tessera tell`, or repeat the workflow with `tessera rerun`"
+                " to its work. Steer it with `tessera tell`, or repeat the workflow with"
+                " `tessera retry TASK --copy`"
             )
         has_pull_request = self.returned.get("pull_request") or self.checkpoint(self.last).get("pull_request")
         if has_pull_request and self.last.state != "done" and cause is not Cause.RESUMED:

@@ -32,7 +32,7 @@ def tell(store: Tessera, task_id: str, text: str, name: str) -> str:
     """
     current = Round.newest(store, task_id)
     delivery(current)
-    store.note(_checked(text), current.task.task_id, worker=name, kind="message")
+    store.note(checked(text), current.task.task_id, worker=name, kind="message")
     # A worker saves its result and then checks for messages. With the opposite order here, one of the two
     # always notices the other.
     return delivery(Round.newest(store, task_id))
@@ -45,17 +45,17 @@ def delivery(current: Round) -> str:
     if is_finished or task.state not in UNFINISHED or current.is_taken_over:
         raise InvalidState(
             f"no agent will read the message, because none works on {current.original_id} any more. To have"
-            f' the task done again with your comment: tessera redo {current.original_id} "COMMENT"'
+            f' the task done again with your comment: tessera retry {current.original_id} -m "COMMENT"'
         )
     if task.park_reason and task.state == "waiting":
-        return "The agent receives it once the task's question is answered: tessera questions list --open"
+        return "The agent receives it once the task's question is answered: tessera answer"
     running = "now" if saved.get("session") else "when its current run ends, at the latest"
     return f"The agent receives it {running if task.state == 'leased' else 'when the task runs'}."
 
 
 def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:
     """Give an ended or taken-over task back to an agent with a comment. Return the id of the new task."""
-    current, comment = Round.newest(store, task_id), _checked(comment)
+    current, comment = Round.newest(store, task_id), checked(comment)
     if current.task.state == "done" or current.is_taken_over:
         why = f"{name} asks you to redo this task:\n\n{comment}"
         return current.start_next(Cause.REDO, why, current.unlanded_work()).task.task_id
@@ -71,7 +71,8 @@ def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:
     return result.requeued[current.task.task_id]
 
 
-def _checked(text: str) -> str:
+def checked(text: str) -> str:
+    """Return `text` as a note stores it. Raise an error if it is empty or too long."""
     if not text.strip():
         raise InvalidRequest("the text is empty: describe what the agent should do")
     text_sizes.check_text_size(text, "text", NOTE_BYTES_MAX)

@@ -115,7 +115,7 @@ METRICS: Final = {
     ),
     "backlog": Metric(
         "Unfinished tasks",
-        "queued, working or waiting",
+        "queued, running or waiting",
         "No unfinished tasks were recorded",
         "backlog",
         False,

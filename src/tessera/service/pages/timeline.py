@@ -42,7 +42,7 @@ _WAITS: Final = {
 }
 # The outcome and the color of an attempt, by the event that ended it.
 _ENDS: Final = {
-    "": ("working", "leased"),
+    "": ("running", "leased"),
     "submitted": ("succeeded", "done"),
     "retry_scheduled": ("failed", "dead"),
     "dead_lettered": ("failed", "dead"),
@@ -55,7 +55,7 @@ _ENDS: Final = {
 _PAUSES: Final = ("released", "parked", "split")  # end an attempt without a failure
 # The meaning of each color, for thick bars and then for thin ones.
 _LEGEND: Final = {
-    ("leased", False): "Working",
+    ("leased", False): "Running",
     ("done", False): "Succeeded",
     ("dead", False): "Failed",
     ("cancelled", False): "Stopped, cancelled or inherited",
@@ -145,7 +145,7 @@ def of_task(task_id: str, history: History, errors: Mapping[int, str]) -> Timeli
         for phase in history.phases:
             by_kind[phase.kind].append(phase)
         for kind, alike in by_kind.items():
-            rows.append(_phase_row(alike, history, "Working"))
+            rows.append(_phase_row(alike, history, "Running"))
             rows += _step_rows(task_id, own) if kind == "attempt" else []
         return Timeline(rows)
     holders = [phase for phase in history.phases if phase.kind in ("attempt", "unknown")]

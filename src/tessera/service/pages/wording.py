@@ -8,14 +8,16 @@ from __future__ import annotations
 import re
 from typing import Final
 
-_STATE_NAMES: Final = {"ready": "queued", "leased": "working", "dead": "failed", "parked": "needs you"}
+from tessera.core.states import state_word
+
+_STATE_NAMES: Final = {"working": "running", "parked": "needs you"}
 _JSON_TOKEN: Final = re.compile(r'"((?:[^"\\]|\\.)*)"?|[{}]|[:,] ?')
 _FAILED_TASK: Final = re.compile(r"TaskFailed: task \S+ is dead: ")
 
 
 def state_name(state: str) -> str:
     """Return the web UI's label for a task's state or board stage, such as "failed" for `dead`."""
-    return _STATE_NAMES.get(state, state.replace("-", " "))
+    return _STATE_NAMES.get(state, state_word(state).replace("-", " "))
 
 
 def yes_or_no(document: str) -> str:

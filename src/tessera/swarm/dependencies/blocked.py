@@ -42,7 +42,7 @@ class Blockage:
     @property
     def run_anyway(self) -> tuple[str, ...]:
         """The `tessera` arguments that start the first blocked task despite its failed dependency."""
-        return "questions", "answer", self.question.question_id, f'"{RUN}"'
+        return "answer", self.question.question_id, f'"{RUN}"'
 
     @property
     def fix(self) -> tuple[str, ...]:

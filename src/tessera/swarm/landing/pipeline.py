@@ -12,6 +12,7 @@ import msgspec
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.money import total_text
+from tessera.core.states import state_word
 from tessera.features.queue.models import Lease, TaskView
 from tessera.features.triage.causes import error_summary
 from tessera.features.user_tasks.calls import CALL_KIND
@@ -280,7 +281,9 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
     if work is None and delivery.is_empty(output):
         work = Work("", "")
     if work is None or not isinstance(output, dict):
-        raise Failed(f"nothing to merge: {task.task_id} is {task.state} and has not submitted a commit")
+        raise Failed(
+            f"nothing to merge: {task.task_id} is {state_word(task.state)} and has not submitted a commit"
+        )
     title = title_of(context.handover.title.removeprefix(tasks.TITLE_PREFIX), task.brief) or task.task_id
     return Candidate(task, output, work, title, context, bool(checkpoint.read(context, _REDUNDANT)))
 

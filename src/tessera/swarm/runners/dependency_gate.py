@@ -190,7 +190,7 @@ class Gate:
             with suppress(Forbidden, ScopeDenied):  # the parent's agent deals with failed subtasks
                 self._store.cancel(lease.task_id, f"It {cause}.")
                 return Release()
-        command = f"retry {failed.retry_id}" if failed.retry_id else f"redo {failed.task_id} COMMENT"
+        command = f"retry {failed.retry_id}" if failed.retry_id else f"retry {failed.task_id} -m COMMENT"
         fix = f" To continue: tessera {command}"
         if (failed_id := failed.retry_id or failed.task_id) not in self._reported:
             self._reported.add(failed_id)

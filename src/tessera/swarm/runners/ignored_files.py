@@ -33,7 +33,7 @@ def warning(worktree: Worktree, base: str, commit: str) -> str | None:
     if entries and (sources := _sources(worktree, entries, base)):
         return (
             f"new source files are discarded because git ignores them: {shortened(', '.join(sources), 500)}."
-            " If the work needs them, correct `.gitignore` and use `tessera redo`"
+            " If the work needs them, correct `.gitignore` and use `tessera retry TASK -m COMMENT`"
         )
     return None
 

@@ -113,7 +113,11 @@ class AppWorkers:
                 if problem.code == "not_checked":
                     say(f"warning: could not check {task.task_id} against the current code: {problem.reason}")
                 elif problem.code == "code_changed" or (is_at_work and problem.code != "unknown_task"):
-                    steps = [] if task.state == "dead" else [f"run `tessera cancel {task.task_id} REASON`"]
+                    steps = (
+                        []
+                        if task.state == "dead"
+                        else [f"run `tessera tasks cancel {task.task_id} --reason REASON`"]
+                    )
                     steps += [f"delete {self._file}"] if self.task else []
                     raise InvalidRequest(
                         f"{task.kind} ({task.task_id}) cannot continue with this code: {problem.reason}\n"

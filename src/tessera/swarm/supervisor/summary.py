@@ -16,7 +16,6 @@ from tessera.swarm.runners.task_costs import Used, spent_on
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.progress import abridged
 
-_OPEN_QUESTIONS: Final = ("questions", "list", "--open")
 _PROBLEMS_MAX: Final = 3  # blocked tasks usually share one cause
 
 
@@ -52,9 +51,9 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
         if (task_id := review_questions.task_of(asked.purpose, asked.subject))
     }
     for task_id in list(reviews.values())[:LINES_MAX]:
-        yield f"needs review: {read_title(store, task_id)}: {advice.command('review', 'show', task_id)}"
+        yield f"needs review: {read_title(store, task_id)}: {advice.command('answer', task_id)}"
     if (more := len(reviews) - LINES_MAX) > 0:
-        yield f"{more:,} more need review. To list them: {advice.command('review', 'list')}"
+        yield f"{more:,} more need review. To list them: {advice.command('answer')}"
     unaccepted = [
         (asked, task_id)
         for asked in questions
@@ -62,12 +61,12 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
     ]
     for asked, task_id in unaccepted[:LINES_MAX]:
         yield f"needs acceptance: {abridged(asked.question)}"
-        yield f"  To accept it (or add --refuse): {advice.command('accept', task_id)}"
-        yield f"  To send it back: {advice.command('redo', task_id, 'COMMENT')}"
+        yield f"  To accept it (or answer refuse): {advice.command('answer', task_id, 'accept')}"
+        yield f"  To send it back: {advice.command('retry', task_id, '-m', 'COMMENT')}"
     if unaccepted:
         yield "  Tasks that you add with `report=true` at the end of their line need no acceptance."
     if len(parked) > len(reviews) + len(unaccepted[:LINES_MAX]):
-        yield f"Some tasks need an answer. To see the questions: {advice.command(*_OPEN_QUESTIONS)}"
+        yield f"Some tasks need an answer. To see the questions: {advice.command('answer')}"
     for queue, queue_tasks in by_queue.items():
         used = spent_on(store, queue)
         spent = (
@@ -87,7 +86,7 @@ def _failures(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iter
         if last.state != "done":  # a refusal is final
             yield f"  To try again: {advice.command('retry', last.task_id)}"
     if more := len(tasks) - len(recent):
-        yield f"{more:,} more have failed. To see why: {advice.command('failures')}"
+        yield f"{more:,} more have failed. To see why: {advice.command('tasks', 'failures')}"
 
 
 def _blocked_by_dependencies(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
@@ -102,7 +101,8 @@ def _blocked_by_dependencies(store: Tessera, tasks: Sequence[UserTask], advice: 
     if largest:
         first, title = largest[0], read_title(store, largest[0].question.task_id)
         yield f'  To start "{title}" anyway: {advice.command(*first.run_anyway)}'
-        yield f"  To drop it: {advice.command('cancel', first.question.task_id, 'dropped')}"
+        drop = advice.command("tasks", "cancel", first.question.task_id, "--reason", "dropped")
+        yield f"  To drop it: {drop}"
 
 
 def _blocked(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
@@ -114,6 +114,6 @@ def _blocked(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Itera
         also = f" and {len(others):,} more" if others else ""
         yield f"blocked: {read_title(store, task.task_ids[0])}{also}: {problem}"
     if len(by_problem) > _PROBLEMS_MAX:
-        yield f"To see the other problems: {advice.command(*_OPEN_QUESTIONS)}"
+        yield f"To see the other problems: {advice.command('answer')}"
     if tasks:
         yield f"No work is lost. After you have fixed this, continue with: {advice.command('up', '--drain')}"

@@ -149,10 +149,10 @@ def test_counts_reports_only_a_queue_that_gives_nothing(run: Callable[..., str])
     """A limit on the queue must not hide tasks that use a resource."""
     run("limits define q --at-once 3")
     run("enqueue q k {} --uses a:b")
-    assert "no ready task can be claimed" not in run("counts")
+    assert "no queued task can be claimed" not in run("counts")
     run("limits pause q 10m --resource a:b")
-    assert "no ready task can be claimed" in run("counts")
-    assert "1 ready task is held back" in run("claim q --worker w")
+    assert "no queued task can be claimed" in run("counts")
+    assert "1 queued task is held back" in run("claim q --worker w")
 
 
 def test_claim_names_the_effect_class_that_the_key_lacks(run: Callable[..., str], tmp_path: Path) -> None:

@@ -56,7 +56,7 @@ def test_tasks_wait_until_they_are_woken_or_due(family):
     suspend(family, "nap", wake_in=60)
     costly = suspend(family, "costly", await_budget=True)
     assert waiting(family) == ["messages", "dependencies", "timer", "budget"]
-    for task_id, advice in ((costly, "questions answer QUESTION allow"), (chat, "tasks send")):
+    for task_id, advice in ((costly, "answer TASK allow"), (chat, "tessera tell")):
         with pytest.raises(InvalidState, match=advice):
             store.resume(task_id, "allow")
 

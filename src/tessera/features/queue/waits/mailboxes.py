@@ -14,7 +14,7 @@ from tessera.core.limits import INTEGER_MAX, MESSAGE_VALUE_BYTES_MAX, UNREAD_MES
 from tessera.core.models import raw
 from tessera.core.names import STOP_MAILBOX
 from tessera.core.runtime import Runtime
-from tessera.core.states import DONE, ENDED, STATES
+from tessera.core.states import DONE, ENDED, STATE_WORDS
 from tessera.core.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
@@ -51,7 +51,7 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
     if task.state in ENDED:
         advice = "" if task.state == DONE else ": retry it with `tessera retry`, then send the message again"
         raise InvalidState(
-            f"the task cannot receive messages, because it has ended ({STATES[task.state]}){advice}"
+            f"the task cannot receive messages, because it has ended ({STATE_WORDS[task.state]}){advice}"
         )
     counts = tx.one("message_counts", serial=task.serial, mailbox=request.mailbox)
     if counts.unread >= UNREAD_MESSAGES_MAX and request.mailbox != STOP_MAILBOX:

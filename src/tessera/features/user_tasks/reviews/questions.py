@@ -82,4 +82,4 @@ def task_of(purpose: str, subject: Subject) -> str | None:
 
 def command_for(task_id: str) -> str:
     """Return the command that shows a task's review."""
-    return f"tessera review show {shlex.quote(task_id)}"
+    return f"tessera answer {shlex.quote(task_id)}"

@@ -147,7 +147,7 @@ class Approvals:
             or_until = "the next day, or until " if lease.brief.get("day") else ""
             self._say(
                 f"{text}\nNothing more is claimed until {or_until}you answer:"
-                f" tessera questions answer {question.question_id} '\"{ALLOW}\"'"
+                f" tessera answer {question.question_id} '\"{ALLOW}\"'"
             )
 
 

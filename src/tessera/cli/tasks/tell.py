@@ -1,0 +1,72 @@
+"""`tessera tell`: send text to any kind of task."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from tessera.cli.common import options
+from tessera.cli.workers.steering import person
+from tessera.core.errors import InvalidState
+from tessera.core.exact_json import document
+from tessera.core.names import DEFAULT_MAILBOX
+from tessera.library.user_tasks import steering
+from tessera.library.user_tasks.rounds import Round
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+
+@click.command()
+@options.task
+@click.argument("text", type=options.TEXT)
+@click.option("--mailbox", metavar="NAME", help=f"A Python task's mailbox. Default: {DEFAULT_MAILBOX}.")
+@click.option("--key", metavar="KEY", help="An idempotency key for a Python task's message.")
+@options.takes_swarm_store
+def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str | None) -> None:
+    """Send text to an unfinished task.
+
+    A coding agent is interrupted, and continues its conversation with your text. If the agent is a plain
+    command, it runs again once it has exited. The task does not finish until its agent has received the text.
+
+    A Python task gets a message from `context.receive`. JSON is parsed, and other text is sent as a string.
+
+    Any other task gets a note, which a worker receives when it claims the task. It also gets the message,
+    because it may be a Python task that has not recorded a step yet.
+
+    TEXT may be @FILE, or - for standard input.
+
+    \b
+    Example:
+      tessera tell do-3f9c2a61b07e "Use tabs, and leave the parser alone."
+      tessera tell t_0198c2 '{"paid": true}' --mailbox payments --key evt_42
+    """
+    task, addressing = store.task(task_id, follow=True), options.given(mailbox=mailbox, key=key)
+    is_receiving = task.wait_reason == "messages"
+    if not is_receiving and _is_coding_task(store, task_id):
+        if addressing:
+            raise click.UsageError(f"{task_id} is a coding task, so omit --mailbox and --key")
+        click.echo(f"Sent. {steering.tell(store, task_id, text, person())}")
+    elif is_receiving or addressing or store.steps(task.task_id, limit=1).steps:
+        click.echo(f"Sent message {store.send_message(task_id, _value(text), **addressing).number}.")
+    else:
+        note = steering.checked(text)
+        store.send_message(task_id, _value(text))
+        store.note(note, task.task_id)
+        click.echo("Sent as a note for the task's next claim, and as a message for `context.receive`.")
+
+
+def _is_coding_task(store: Tessera, task_id: str) -> bool:
+    """Return True for a coding task. Store errors propagate, so that an outage cannot misdirect the text."""
+    try:
+        return bool(Round.newest(store, task_id))
+    except InvalidState:
+        return False
+
+
+def _value(text: str) -> Any:
+    try:
+        return document(text)
+    except (ValueError, RecursionError):
+        return text

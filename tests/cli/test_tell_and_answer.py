@@ -1,0 +1,60 @@
+"""`tell`, `answer` and `retry` act by what is stored about a task. `tests/swarm` covers coding tasks."""
+
+import re
+
+import pytest
+
+
+@pytest.fixture
+def token(store):
+    """The fencing token of the running task `report`."""
+    store.define_queue("q", heartbeat_seconds=600)
+    store.enqueue(queue="q", kind="k", brief={}, task_id="report")
+    return store.claim("q", "w").fencing_token
+
+
+def test_text_reaches_a_task_that_has_not_shown_its_kind(any_cli, store, enqueue):
+    enqueue(task_id="report")
+    any_cli("tell", "rep", " ", code=1)
+    any_cli("tell", "rep", "-", input="Use tabs.\n")
+    store.cancel("report", "not needed")
+
+    assert "tessera retry" in any_cli("tell", "report", "Too late.", code=1).stderr
+    assert [note.text for note in store.notes("report").notes] == ["Use tabs."]
+    assert [each.value for each in store.task_messages("report").messages] == ["Use tabs."]
+
+
+def test_a_task_that_receives_messages_gets_no_note(any_cli, store, token):
+    store.update_waits("report", token, suspend=True, mailboxes=[{"name": "payments"}])
+    for _ in range(2):
+        any_cli("tell", "report", '{"paid": true}', "--mailbox", "payments", "--key", "k")
+
+    assert store.task("report").wait_reason is None
+    assert [each.value for each in store.task_messages("report").messages] == [{"paid": True}]
+    assert not store.notes("report").notes
+
+
+def test_several_questions_are_listed_instead_of_answered(any_cli, store, token):
+    store.ask("report", token, "Which port?", answer_schema={"type": "integer"})
+    store.park("report", token, "Review: approve this?")
+
+    port, _ = re.findall(r"tessera answer (q_\w+)", any_cli("answer", "report", "80", code=1).stderr)
+    assert len(any_cli.json("answer")["questions"]) == 2
+    any_cli("answer", port, "eighty", code=2)
+    assert any_cli.json("answer", port, "80")["answer"] == 80
+    assert "approve this?" in any_cli("answer", "rep").stdout
+    any_cli("answer", "report", "approve", "-m", "Fine.", code=2)
+    any_cli("answer", "report", "two", "words", code=2)
+    any_cli("answer", "report", "null")
+
+    assert store.task("report").state == "ready"
+    assert "not waiting" in any_cli("answer", "report", "again", code=1).stderr
+    assert "tessera tasks find" in any_cli("answer", "absent", "yes", code=1).stderr
+
+
+@pytest.mark.parametrize("more", ["other", "--dry-run", "--queue=q", "--from-scratch", "-mAgain"])
+def test_a_copy_takes_one_task_and_no_other_option(cli, store, token, more):
+    cli("retry", "report", "--copy", more, code=2)
+    copy = cli.json("retry", "rep", "--copy")["task_id"]
+
+    assert [task.task_id for task in store.tasks("q").tasks] == ["report", copy]
