@@ -54,4 +54,4 @@ def test_a_batch_with_dead_and_waiting_children(cli, store, monkeypatch):
     assert "2 waiting, 1 failed. List them: tessera tasks children" in cli("logs", "parent").stderr
     assert dead in cli("tasks", "children", "parent").stdout
     resumed = cli("resume", asking, '{"approve": true}').stdout
-    assert resumed == f"{asking}: ready. Follow it: tessera logs {asking} --follow\n"
+    assert resumed == f"{asking}: queued. Follow it: tessera logs {asking} --follow\n"

@@ -23,11 +23,11 @@ def test_counts(cli, enqueue) -> None:
     assert cli.json("counts")["queues"]["q"]["ready"] == 1
     assert cli("counts").stdout.split() == [
         "queue",
-        "ready",
-        "leased",
+        "queued",
+        "running",
         "waiting",
         "done",
-        "dead",
+        "failed",
         "cancelled",
         "q",
         "1",

@@ -227,7 +227,7 @@ class Commands(Table):
     def _suggestions(self, ctx: click.Context, word: str) -> list[str]:
         """Return the commands to suggest when `word` is not a command.
 
-        Try a synonym first (`kill` suggests `tasks cancel`), then the plural, then subcommands named `word`, then
+        Try a synonym first (`stop` suggests `down`), then the plural, then subcommands named `word`, then
         the closest spelling.
         """
         from difflib import get_close_matches

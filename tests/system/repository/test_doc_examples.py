@@ -72,7 +72,7 @@ PASTED = [
     (
         "docs/tutorials/tasks.md",
         "",
-        ["pr-7: leased", '"verdict": "fine"', '"subject":"Signing keys, again"'],
+        ["pr-7: running", '"verdict": "fine"', '"subject":"Signing keys, again"'],
         ["replayed     yes", '"subject":"Signing keys, again"'],
     ),
     ("docs/guides/backup.md", BACKUP, ["Restored "], ["Restored "]),
@@ -92,8 +92,8 @@ PASTED = [
     (
         "docs/guides/recall.md",
         "",
-        ["nouns/keys.md", "Similar dead tasks:"],
-        ["nouns/keys.md", "Similar dead tasks:"],
+        ["nouns/keys.md", "Similar failed tasks:"],
+        ["nouns/keys.md", "Similar failed tasks:"],
     ),
     (
         "docs/guides/observability.md",

@@ -1,0 +1,73 @@
+"""Hints, tutorials and how-to guides name only the commands that users are meant to learn."""
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from tessera.cli.main import MAIN_COMMANDS, main
+
+ROOT = Path(__file__).parents[3]
+PACKAGE = ROOT / "src/tessera"
+
+# Commands for a job that no main command does. The guide on that job teaches them.
+TOPIC_COMMANDS = {
+    "backup", "restore", "export", "import", "migrate-store", "retention", "verify", "signing-key",
+    "new-epoch", "reap", "sign-in", "key-approvals", "replay", "take-over", "enqueue-batch", "review list",
+    "review show", "questions always", "questions revoke", "instructions", "message", "wake", "lite",
+    "records",
+}  # fmt: skip
+TAUGHT = TOPIC_COMMANDS.union(*MAIN_COMMANDS.values())
+REPLACED = {"tasks send", "tasks requeue"}  # subcommands of a taught group
+SOURCE_EXCEPTIONS = {
+    # Text for agents, and the API reference.
+    "bridge/rules.py": {"guide"},
+    "cli/workers/steering.py": {"notes"},
+    "swarm/runners/lessons.py": {"documents"},
+    "swarm/runners/tools_scope.py": {"documents", "reflex"},
+    "service/builtin_routes.py": {"guide", "openapi"},
+    # The next step after a low-level command.
+    "cli/lite/views.py": {"submit"},
+    "cli/tasks/commands.py": {"cancel"},
+    "cli/tasks/views.py": {"heartbeat", "submit"},
+    "features/data/files/buckets.py": {"buckets"},
+    # Only these commands page through a history that is too long for `logs`.
+    "cli/tasks/history.py": {"notes", "questions"},
+}
+
+
+def untaught(text: str) -> set[str]:
+    """Return the top-level name of each command in `text` that is not taught."""
+    found = set()
+    for match in re.finditer(r"(?<![\w/.-])(?<!from )tessera ([a-z-]+)( [a-z-]+)?", text):
+        names = {match[1], match[1] + (match[2] or "")}
+        if match[1] in main.rows and (names & REPLACED or not names & TAUGHT):
+            found.add(match[1])
+    return found
+
+
+def texts(path: Path) -> Iterator[str]:
+    """Yield a template, or a module's strings and the commands that it builds. Docstrings are reference."""
+    if path.suffix == ".html":
+        yield path.read_text()
+        return
+    docstrings = set()
+    for node in ast.walk(ast.parse(path.read_text())):
+        match node:
+            case ast.Expr(value):
+                docstrings.add(value)
+            case ast.Constant(str(text)) if node not in docstrings:
+                yield text
+            case ast.Call(ast.Attribute(ast.Name(owner))) if owner not in ("advice", "self"):
+                pass  # such as `click.command`
+            case ast.Call(ast.Attribute(attr="command" | "_command") | ast.Name("command"), words):
+                yield " ".join(["tessera", *(str(getattr(word, "value", "X")) for word in words)])
+
+
+def test_hints_name_taught_commands():
+    found = {
+        path.relative_to(PACKAGE).as_posix(): names
+        for path in (*PACKAGE.rglob("*.py"), *PACKAGE.rglob("*.html"))
+        if (names := untaught("\n".join(texts(path))))
+    }
+    assert found == SOURCE_EXCEPTIONS
