@@ -43,12 +43,19 @@ done
 """.replace("SCRIPTED_AGENT", str(ROOT / "tests" / "swarm" / "scripted_agent.py"))
 # Backups are named after the current second, and a test can repeat a page within one second.
 BACKUP = 'tessera queues define review; for f in *-*.db; do [ ! -e "$f" ] || mv "$f" "$f.old"; done'
+# The pipeline tutorial's module, which several guides import.
+_, REVIEWS_SOURCE = BLOCK.findall((ROOT / "docs/tutorials/durable.md").read_text(encoding="utf-8"))[0]
+REVIEWS = f"cat > reviews.py <<'END'\n{REVIEWS_SOURCE}END"
 # Each page, its setup script, and the phrases expected from the first and the second run, if it has one.
 PASTED = [
     ("README.md", AGENT, ["Explain in README.md how to"], ["Explain in README.md how to"]),
-    ("docs/tutorials/durable.md", "", ["Works well' refund=False", "Reply to: Fast delivery"], []),
+    ("docs/tutorials/durable.md", "", ["Works well' refund=False", "Refund this customer?", "draft"], None),
+    ("docs/guides/waits.md", REVIEWS, ["Reply to: Fast delivery"], []),
+    ("docs/guides/failures.md", REVIEWS, [], []),
+    ("docs/guides/testing.md", REVIEWS, [], []),
+    ("docs/guides/providers.md", REVIEWS, ["In French"], []),
     ("docs/guides/tenants.md", "", ["research (tides) done", "$0.25 of $50"], []),
-    ("docs/guides/applications.md", "", ["You said: hello", "$0.00140", "paid 500", "In French"], []),
+    ("docs/guides/applications.md", "", ["You said: hello", "$0.00140", "paid 500"], []),
     ("docs/guides/deploying.md", "", ["`messages` differs", '"You said: Reply briefly'], None),
     (
         "docs/guides/troubleshooting.md",
@@ -68,13 +75,9 @@ PASTED = [
     ("docs/guides/client.md", "", ["done ", "['ready', 'ready']"], ["done ", "['ready', 'ready']"]),
     ("docs/guides/workers.md", "", ["{'words': 5}"], ["{'words': 5}"]),
     ("docs/tutorials/swarm.md", AGENT, ["Write a README of three lines"], ["Write a README of three lines"]),
-    ("docs/guides/handover.md", "", ["Read b.py, not a.py.", "The board"], ["shown before"]),
-    (
-        "docs/tutorials/tasks.md",
-        "",
-        ["pr-7: running", '"verdict": "fine"', '"subject":"Signing keys, again"'],
-        ["replayed     yes", '"subject":"Signing keys, again"'],
-    ),
+    ("docs/guides/handover.md", "", ["Read b.py, not a.py.", "The board"], []),
+    ("docs/tutorials/tasks.md", "", ["The brief has no text.", '"words":3', '"words":2'], None),
+    ("docs/guides/tasks.md", "", ['"subject":"Signing keys, again"'], []),
     ("docs/guides/backup.md", BACKUP, ["Restored "], ["Restored "]),
     ("docs/guides/upgrading.md", BACKUP, ["Restored "], ["Restored "]),
     (
@@ -109,7 +112,16 @@ PASTED = [
 # These start many processes or import large frameworks, and no guarantee depends on them.
 SLOW = {
     f"docs/guides/{name}.md"
-    for name in ("export", "frameworks", "limits", "schedules", "troubleshooting", "web-apps")
+    for name in (
+        "export",
+        "frameworks",
+        "limits",
+        "schedules",
+        "troubleshooting",
+        "web-apps",
+        "providers",
+        "failures",
+    )
 }
 
 

@@ -112,19 +112,21 @@ def test_architecture_lists_every_package() -> None:
 
 
 def test_glossary_is_in_order() -> None:
-    """Glossary terms are sorted and unique."""
+    """The terms in each section of the glossary are sorted and unique."""
     page = (ROOT / "docs" / "reference" / "glossary.md").read_text(encoding="utf-8")
-    words = [word.lower() for word in re.findall(r"^- \*\*([^*]+)\*\*: ", page, re.MULTILINE)]
+    _, guides, specification = page.lower().split("\n## ")
+    for section in (guides, specification):
+        words = re.findall(r"^- \*\*([^*]+)\*\*: ", section, re.MULTILINE)
 
-    assert words
-    assert words == sorted(set(words))
+        assert words
+        assert words == sorted(set(words))
 
 
 @pytest.mark.parametrize(
     ("term", "guide"),
     [
         *(
-            (term, "tutorials/tasks")
+            (term, "guides/tasks")
             for term in ("retry", "backoff", "dead letter", "at-least-once", "idempotency", "deduplicate")
         ),
         ("rate limit", "guides/limits"),

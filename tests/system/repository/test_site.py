@@ -142,5 +142,5 @@ def test_diagrams_and_search_work_in_a_browser(page: Page) -> None:
         page.get_by_role("combobox").fill(term)
         first_results = page.locator("ol > li:nth-child(-n+3)")
         # A result's link includes the search term, so earlier results do not match.
-        link = f'a[href*="/{guide}.html?h={quote_plus(term)}"]'
+        link = f'a[href*="guides/{guide}.html?h={quote_plus(term)}"]'
         expect(first_results.locator(link).first, term).to_be_visible(timeout=WAIT_MS)
