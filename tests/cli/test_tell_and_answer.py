@@ -27,7 +27,7 @@ def test_text_reaches_a_task_that_has_not_shown_its_kind(any_cli, store, enqueue
 def test_a_task_that_receives_messages_gets_no_note(any_cli, store, token):
     store.update_waits("report", token, suspend=True, mailboxes=[{"name": "payments"}])
     for _ in range(2):
-        any_cli("tell", "report", '{"paid": true}', "--mailbox", "payments", "--key", "k")
+        any_cli("tell", "report", '{"paid": true}', "--mailbox", "payments", "--idempotency-key", "k")
 
     assert store.task("report").wait_reason is None
     assert [each.value for each in store.task_messages("report").messages] == [{"paid": True}]
@@ -58,3 +58,16 @@ def test_a_copy_takes_one_task_and_no_other_option(cli, store, token, more):
     copy = cli.json("retry", "rep", "--copy")["task_id"]
 
     assert [task.task_id for task in store.tasks("q").tasks] == ["report", copy]
+
+
+def test_a_shared_budget_is_raised_through_any_task_that_waits_for_it(any_cli, store, enqueue):
+    store.define_queue("q", heartbeat_seconds=600)
+    store.define_budget("tenant", usd=1)
+    names = [enqueue(labels={"tenant": "acme"}) for _ in range(2)]
+    for lease in [store.claim("q", name) for name in names]:
+        store.record_costs(lease.task_id, lease.fencing_token, [{"key": "call", "cost_usd": 1}])
+        store.update_waits(lease.task_id, lease.fencing_token, suspend=True, await_budget=True)
+
+    answered = any_cli.json("answer", names[1], "allow")
+
+    assert (answered["task_id"], answered["answer"]) == (names[0], "allow")

@@ -86,7 +86,7 @@ def test_an_idle_conversation_is_waiting_in_every_view(service, queue, ui_client
 
         for state in ("", "ready", "waiting"):
             page = ui.get(tab + state)
-            assert "Queued1Working0Waiting1" in "".join(page.text.split())
+            assert "Queued1Running0Waiting1" in "".join(page.text.split())
             assert (path in links(page)) == (state != "ready")
         ui.send(tab + "ready", "/admin/changes", act="cancel-all", reason="too late")
         assert (store.task(chat).state, store.task(fresh).state) == ("ready", "cancelled")

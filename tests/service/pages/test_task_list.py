@@ -32,7 +32,7 @@ def test_a_row_shows_its_cost_and_where_a_search_matched(
     )
     assert "$1.25" in html
     assert 'Output: <span dir="auto"><mark>Paid</mark></span>' in ui.http.get("/admin/tasks?text=paid").text
-    assert "All 2Queued 1Working 0Waiting 0Done 1Failed 0" in ui.get("/admin/tasks?state=done").text
+    assert "All 2Queued 1Running 0Waiting 0Done 1Failed 0" in ui.get("/admin/tasks?state=done").text
 
 
 def test_a_bulk_action_keeps_to_the_listed_period(

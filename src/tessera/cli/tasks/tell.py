@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 @options.task
 @click.argument("text", type=options.TEXT)
 @click.option("--mailbox", metavar="NAME", help=f"A Python task's mailbox. Default: {DEFAULT_MAILBOX}.")
-@click.option("--key", metavar="KEY", help="An idempotency key for a Python task's message.")
+@click.option("--idempotency-key", "key", metavar="KEY", help="A Python task receives one message per key.")
 @options.takes_swarm_store
 def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str | None) -> None:
     """Send text to an unfinished task.
@@ -40,13 +40,13 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
     \b
     Example:
       tessera tell do-3f9c2a61b07e "Use tabs, and leave the parser alone."
-      tessera tell t_0198c2 '{"paid": true}' --mailbox payments --key evt_42
+      tessera tell t_0198c2 '{"paid": true}' --mailbox payments --idempotency-key evt_42
     """
     task, addressing = store.task(task_id, follow=True), options.given(mailbox=mailbox, key=key)
     is_receiving = task.wait_reason == "messages"
     if not is_receiving and _is_coding_task(store, task_id):
         if addressing:
-            raise click.UsageError(f"{task_id} is a coding task, so omit --mailbox and --key")
+            raise click.UsageError(f"{task_id} is a coding task, so omit --mailbox and --idempotency-key")
         click.echo(f"Sent. {steering.tell(store, task_id, text, person())}")
     elif is_receiving or addressing or store.steps(task.task_id, limit=1).steps:
         click.echo(f"Sent message {store.send_message(task_id, _value(text), **addressing).number}.")
