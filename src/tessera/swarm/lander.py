@@ -24,7 +24,7 @@ from tessera.swarm.landing import called_checks, destinations, substance
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.merge_queue import MergeQueue
 from tessera.swarm.landing.pipeline import Hold, MergeTarget, Pipeline, Stage
-from tessera.swarm.landing.repairs import Repairs
+from tessera.swarm.landing.repair_order import Repairs
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
 from tessera.swarm.lifecycle import sharing, tasks, workflow_budget
