@@ -94,7 +94,7 @@ def test_code_names_decisions_that_exist() -> None:
     assert pages.keys() - {name.partition("#")[0] for name in named} == {"README.md"}
 
 
-@pytest.mark.parametrize("package", ["lite", "messages", "wake"])
+@pytest.mark.parametrize("package", ["features/lite", "messages", "wake"])
 def test_package_readme_lists_every_module(package: str) -> None:
     """A package's README lists all of its modules."""
     folder = ROOT / "src" / "tessera" / package
@@ -105,10 +105,13 @@ def test_package_readme_lists_every_module(package: str) -> None:
 
 
 def test_architecture_lists_every_package() -> None:
-    """Every package belongs to an area on the architecture page."""
-    page = (ROOT / "docs/architecture.md").read_text(encoding="utf-8").partition("## The swarm")[0]
-    packages = {path.parent.name for path in ROOT.glob("src/tessera/*/__init__.py")}
-    assert set(re.findall(r"\| `(\w+)` \|", page)) == packages
+    """The architecture page shows the top-level packages, and describes those in the three largest."""
+    page = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
+    tree = re.findall(r"^    (\w+)/ ", page.partition("Outside the package")[0], re.MULTILINE)
+    assert set(tree) == {path.parent.name for path in ROOT.glob("src/tessera/*/__init__.py")}
+    for parent in ("features", "durable", "swarm"):
+        for path in ROOT.glob(f"src/tessera/{parent}/*/__init__.py"):
+            assert f"`{path.parent.name}`" in page
 
 
 def test_glossary_is_in_order() -> None:
