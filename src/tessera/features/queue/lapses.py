@@ -1,5 +1,7 @@
 """What an expired lease (a lapse) costs its task, and what the task remembers about it.
 
+`overdue.py` finds expired leases, and writes what this module plans.
+
 A lapse is normally a failure. In a queue with `max_crashes`, missed heartbeats count as a *crash* instead.
 
 Why: docs/decisions/leases-and-claims.md#crashes-are-counted-apart-from-errors
