@@ -25,7 +25,7 @@ lease() { tessera claim "$1" --worker "$2" --json > lease.json; task=$(id task_i
 export TESSERA_STORE=$here/tessera.db
 tessera queues define builds --max-attempts 2 --backoff-base-seconds 0 --weight 3
 tessera queues define paused && tessera queues pause paused
-tessera enqueue builds compile '{"target": "docs", "text": "naïve 🙂", "number": 0.1}' --task-id done --priority 9
+tessera enqueue builds compile '{"target": "docs", "text": "naïve 🙂", "number": 0.1}' --task-id done --priority 9 --label tenant=first
 lease builds w1
 tessera jobs register "$task" "$token" job-1 --model some-model
 tessera submit "$task" "$token" '{"pages": 12}' --idempotency-key first > /dev/null
