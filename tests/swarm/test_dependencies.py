@@ -108,7 +108,7 @@ def test_a_blocked_task_can_run_anyway(store: tessera.Tessera, failure: str) -> 
     scenario.work()
     (blockage,) = blocked.read(store)
     assert failure in blockage.dependency.failure
-    assert (blockage.fix[0], scenario.started) == ("questions" if failure == "refused" else "retry", [])
+    assert (blockage.fix[0], scenario.started) == ("answer" if failure == "refused" else "retry", [])
 
     store.answer(blockage.question.question_id, "run")
     scenario.work()

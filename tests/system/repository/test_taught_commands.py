@@ -34,6 +34,15 @@ SOURCE_EXCEPTIONS = {
     # Only these commands page through a history that is too long for `logs`.
     "cli/tasks/history.py": {"notes", "questions"},
 }
+# Guides about stored files, and those whose examples act as a worker by hand.
+GUIDE_EXCEPTIONS = {
+    "lite.md": {"submit"},
+    "postgres.md": {"claim", "submit"},
+    "recall.md": {"buckets", "claim", "documents", "objects", "reflex", "submit"},
+    "retention.md": {"blobs"},
+    "store.md": {"blobs", "buckets", "feeds", "objects"},
+    "wake.md": {"claim"},
+}
 
 
 def untaught(text: str) -> set[str]:
@@ -71,3 +80,9 @@ def test_hints_name_taught_commands():
         if (names := untaught("\n".join(texts(path))))
     }
     assert found == SOURCE_EXCEPTIONS
+
+
+def test_guides_use_taught_commands():
+    for path in (ROOT / "README.md", *ROOT.glob("docs/tutorials/*.md"), *ROOT.glob("docs/guides/*.md")):
+        if path.name != "upgrading.md":  # it names the commands of earlier releases
+            assert untaught(path.read_text()) <= GUIDE_EXCEPTIONS.get(path.name, set()), path
