@@ -464,6 +464,11 @@ queues = click.argument("queues", metavar="QUEUE...", nargs=-1, required=True, s
 version = click.option("--version", type=int, metavar="N", help="The version to read. Default: the latest.")
 key_prefix = click.option("--prefix", default="", help="Only keys that start with this text (no wildcards).")
 task = click.argument("task_id", metavar="TASK", type=TASK_ID)
+from_step = click.option(
+    "--from-step",
+    metavar="NAME_OR_KEY",
+    help="Reuse the results recorded before this step. If steps share the name, the last one is meant.",
+)
 queue_filter = click.option(
     "--queue", metavar="QUEUE", shell_complete=complete_queues, help="Only this queue."
 )

@@ -12,7 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
-from tessera.cli.tasks import landing_hints, steps
+from tessera.cli.tasks import landing_hints
 from tessera.cli.tasks.child_hints import hint_at_children
 from tessera.cli.tasks.search import filter_options
 from tessera.core.errors import NotFound
@@ -53,7 +53,7 @@ requeue_options = options.combined(
     "-m", "--message", type=options.TEXT, help="What a coding agent should change; may be @FILE or -."
 )
 @click.option("--copy", is_flag=True, help="Run a copy of a task in any state, and print the copy's id.")
-@steps.from_step_option
+@options.from_step
 @options.prints
 @options.takes_store
 def requeue_many(
@@ -91,7 +91,9 @@ def requeue_many(
         if len(task_ids) != 1 or any(selection.values()) or (copy and message is not None):
             raise click.UsageError("--message, --copy and --from-step each take one task and no other option")
         if message is None:
-            steps.run_copy(store, emit, task_ids[0], from_step)
+            from tessera.cli.tasks.steps import run_copy
+
+            run_copy(store, emit, task_ids[0], from_step)
         else:
             _redo(store, emit, task_ids[0], message)
         return

@@ -13,12 +13,6 @@ if TYPE_CHECKING:
 
 POLL_SECONDS: Final = 0.1
 
-from_step_option = click.option(
-    "--from-step",
-    metavar="NAME_OR_KEY",
-    help="Reuse the results recorded before this step. If steps share the name, the last one is meant.",
-)
-
 
 @click.command()
 @options.task
@@ -99,7 +93,7 @@ def stream(store: Tessera, emit: Any, task_id: str, after: str | None, **choices
 
 @click.command()
 @options.task
-@from_step_option
+@options.from_step
 @options.prints
 @options.takes_store
 def rerun(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> None:

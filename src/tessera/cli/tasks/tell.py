@@ -9,7 +9,6 @@ import click
 from tessera.cli.common import options
 from tessera.cli.workers.steering import person
 from tessera.core.errors import InvalidState
-from tessera.core.exact_json import document
 from tessera.core.names import DEFAULT_MAILBOX
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import Round
@@ -66,6 +65,8 @@ def _is_coding_task(store: Tessera, task_id: str) -> bool:
 
 
 def _value(text: str) -> Any:
+    from tessera.core.exact_json import document
+
     try:
         return document(text)
     except (ValueError, RecursionError):
