@@ -174,6 +174,8 @@ tessera wake detach "$slow"
 until tessera wake history | grep -q endpoint_detached; do sleep 0.2; done
 printf '[[rule]]\nname = "builds"\nqueue = "builds"\nwake = "api"\n' > rules.toml
 tessera wake bridge --store tessera.db --rules rules.toml --once
+printf '[[rule]]\nname = "events"\non = "enqueued"\nwake = "api"\n' > events.toml # only such rules keep a cursor
+tessera wake bridge --store tessera.db --rules events.toml --once
 for _ in 1 2; do # the second run also replays what the first added to the capture
   cp wake/capture.jsonl copy.jsonl
   tessera wake replay copy.jsonl 2> /dev/null || true

@@ -53,7 +53,8 @@ def public_modules(module: griffe.Module) -> Iterator[griffe.Module]:
 def has_only_moved(change: griffe.Breakage) -> bool:
     """Return True if a class still has the bases that Griffe reports as removed."""
     return change.kind is griffe.BreakageKind.CLASS_REMOVED_BASE and all(
-        issubclass(resolve_name(change.obj.path), resolve_name(base.canonical_path)) for base in change.old_value
+        issubclass(resolve_name(change.obj.path), resolve_name(base.canonical_path))
+        for base in change.old_value
     )
 
 
