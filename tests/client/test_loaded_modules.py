@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 
@@ -16,7 +17,7 @@ SLOW = {
     "rapidfuzz", "rich", "ssl", "subprocess", "urllib.request", "uvicorn", "zoneinfo",
 }  # fmt: skip
 ALWAYS = {"cli", "core", "handover", "library", "queue"}  # includes the models that the library refers to
-ON_A_FILE = ALWAYS | {"limits", "lineage", "access", "lite", "records", "schedules", "storage", "waits"}
+ON_A_FILE = ALWAYS | {"access", "lite", "records", "schedules", "storage"}
 PRINT_MODULES = """
 import sys
 from tessera.cli.main import main
@@ -37,7 +38,8 @@ def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[s
         env={**os.environ, "TESSERA_STORE": store, **variables},
     )
     modules = done.stdout.splitlines()[-1].split()
-    features = {name.split(".")[1] for name in modules if name.count(".") > 1 and name.startswith("tessera.")}
+    paths = (re.sub(r"\.features(\.data)?", "", name).split(".") for name in modules)
+    features = {path[1] for path in paths if len(path) > 2 and path[0] == "tessera"}
     unwanted = SLOW | {"json"} if command[0] == "claim" else SLOW  # a claim has no JSON argument to parse
     return unwanted.intersection(modules), features
 

@@ -8,14 +8,14 @@ from pathlib import Path
 import tessera
 
 SOURCE = Path(tessera.__file__).parent
-SEPARATELY_TESTED_PACKAGES = ("lite", "messages", "retention", "wake")
+SEPARATELY_TESTED_PACKAGES = ("features/lite/", "features/retention/", "messages/", "wake/")
 
 
 def named_in(directory: Path = SOURCE) -> set[str]:
     """Return the crash points under a directory. Names must be literals, or tests could not list them."""
     points = set()
     for path in sorted(directory.rglob("*.py")):
-        if directory == SOURCE and path.relative_to(SOURCE).parts[0] in SEPARATELY_TESTED_PACKAGES:
+        if directory == SOURCE and str(path.relative_to(SOURCE)).startswith(SEPARATELY_TESTED_PACKAGES):
             continue  # these packages test their own crash points
         text = path.read_text(encoding="utf-8")
         for node in ast.walk(ast.parse(text)) if "reach(" in text else ():
