@@ -18,7 +18,7 @@ def test_hints_name_only_statements_that_exist(engine: str) -> None:
 
 
 def test_hints_of_several_features_are_merged() -> None:
-    assert {predict.__module__.split(".")[1] for predict in hints.load("D1").prefetch} == {
+    assert {predict.__module__.split(".")[-2] for predict in hints.load("D1").prefetch} == {
         "access",
         "queue",
         "files",

@@ -34,7 +34,6 @@ _MOVES: Final = (
 # The parent, the old module, and the module that now has its contents.
 _MERGES: Final = (
     (".durable", "task", "app"),
-    (".features.queue", "retry_delay", "transitions"),
     (".features.retention", "transcript_removal", "task_removal"),
     (".service.pages", "sparklines", "charts"),
     (".service.pages", "time_ranges", "periods"),

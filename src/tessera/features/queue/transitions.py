@@ -5,14 +5,12 @@
 
 from __future__ import annotations
 
-import math
-
 from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.limits import SECOND_US
 from tessera.core.states import CANCELLED, CHILDREN, DEAD, DEPENDENCIES, DONE, INPUT, LEASED, READY, WAITING
-from tessera.features.queue import lease_deadlines
+from tessera.features.queue import lease_deadlines, retry_delay
 from tessera.features.queue.rows import QueueRow, TaskRow
 
 
@@ -180,7 +178,7 @@ def failed(
     failures = task.failures + 1
     if failures >= queue.max_attempts or not retry:
         return replace(_with_state(task, now, DEAD), failures=failures, last_error=error)
-    start = _if_future(now + delay_us(queue, failures, u), now)
+    start = _if_future(now + retry_delay.delay_us(queue, failures, u), now)
     return replace(
         _with_state(task, now, READY), failures=failures, last_error=error, due=start, not_before=start
     )
@@ -364,21 +362,3 @@ def _wait_reason(task: TaskRow | NewTask) -> int | None:
 def _if_future(instant: int, now: int) -> int | None:
     """Return `instant` if it is in the future, otherwise None."""
     return instant if instant > now else None
-
-
-def delay_seconds(base: float, cap: float, failures: int, u: float) -> float:
-    """Return the backoff in seconds: `min(cap, base * 2 ** (failures - 1)) * u`, with `u` in [0.5, 1.0].
-
-    The calculation does not overflow for any input.
-    """
-    try:
-        ceiling = math.ldexp(base, failures - 1)
-    except OverflowError:
-        ceiling = cap
-    return min(cap, ceiling) * u
-
-
-def delay_us(queue: QueueRow, failures: int, u: float) -> int:
-    """Return the backoff in microseconds for a queue's settings."""
-    seconds = delay_seconds(queue.backoff_base_seconds, queue.backoff_cap_seconds, failures, u)
-    return int(seconds * SECOND_US)
