@@ -83,7 +83,7 @@ def test_only_parked_tasks(harness: StoreHarness) -> None:
     for task_id in ("ready", "dependent", "done", "dead", "cancelled", "parent", "leased"):
         error = refused(harness, "invalid_state", harness.store.resume, task_id, 1)
         has_ended = task_id in ("done", "dead", "cancelled")
-        advice = f": it has ended ({task_id})" if has_ended else " yet: try again"
+        advice = f": it has ended ({task_id.replace('dead', 'failed')})" if has_ended else " yet: try again"
         assert error.detail.startswith(f"the task is not waiting for an answer{advice}")
     resumed = harness.parked().task_id
     harness.store.resume(resumed, 1)
