@@ -75,6 +75,15 @@ def hang_up(service: Service, data: bytes, rng: random.Random) -> None:
         connection.sendall(data[: rng.choice([len(data), rng.randrange(len(data))])])
 
 
+def sockets_of(service: Service) -> set[str]:
+    """Return the service's sockets. Its other descriptors vary, because it opens readers on demand."""
+    targets = set()
+    for link in Path(f"/proc/{service.process.pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            targets.add(os.readlink(link))
+    return {target for target in targets if target.startswith("socket:")}
+
+
 def test_o08_clients_that_disconnect(served_store) -> None:
     """O08: a submit or split is atomic if its client disconnects at any point.
 
@@ -83,7 +92,7 @@ def test_o08_clients_that_disconnect(served_store) -> None:
     owner, service, key = served_store
     rng = random.Random(8)
     owner.define_queue("q", heartbeat_seconds=600, miss_limit=10, lease_seconds=3_600)
-    before = len(os.listdir(f"/proc/{service.process.pid}/fd"))
+    before = sockets_of(service)
     with tessera.Client(service.url, key) as client:
         for number in range(HANG_UPS):
             client.enqueue(queue="q", kind="k", brief={})
@@ -103,7 +112,7 @@ def test_o08_clients_that_disconnect(served_store) -> None:
             results = owner.results(task.task_id)
             assert len(results) == (task.state == "done")
             assert len(task.children) in (0, 3)
-    until(lambda: len(os.listdir(f"/proc/{service.process.pid}/fd")) <= before + 2)
+    until(lambda: sockets_of(service) <= before)
 
 
 def _finish(client: Tessera, handle: dict[str, Any], idempotency_key: str, number: int) -> None:
