@@ -57,8 +57,8 @@ def accept_stale_tokens(patch):
 def forget_the_last_step(patch):
     read = Journal.read
 
-    async def read_all_but_the_last(journal):
-        history = await read(journal)
+    async def read_all_but_the_last(journal, store):
+        history = await read(journal, store)
         return history[:-1] if history and isinstance(history[-1].event, entries.Returned) else history
 
     patch.setattr(Journal, "read", read_all_but_the_last)
