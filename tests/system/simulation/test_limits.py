@@ -67,6 +67,22 @@ def test_waiting_steps_give_up_their_workers(cluster, app, start_app, function):
     assert {each.cost().tokens for each in handles} == {1_000}
 
 
+def test_a_slow_store_does_not_prolong_the_polling(cluster, node, app, start_app):
+    store, requests = cluster.store, []
+    task = app.task(single)
+    app.limit("llm", at_once=1)
+    task.enqueue(1_000)
+    start_app()
+    cluster.sleep(10)
+    node.on_request = lambda operation: sleep(1)
+    cluster.observers.append(lambda operation, *_: requests.append(operation))
+
+    handle = task.enqueue()
+    cluster.until(lambda: store.task(handle.task_id).wait_reason == "limit:llm")
+
+    assert requests.count("start_step") <= 3
+
+
 @pytest.mark.parametrize("backlog", ["tasks", "steps"])
 def test_tenants_take_turns(cluster, app, start_app, backlog):
     task = app.task(gathered)

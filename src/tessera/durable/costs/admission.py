@@ -47,7 +47,8 @@ async def _take_turn(
     execution: Execution, line: Line, uses: Sequence[str], permit: str | None, rest: Callable[[], object]
 ) -> models.StepAdmission | None:
     """Ask until the step may start or the budget is spent. Return None if the run ends first."""
-    held, pause, idle_seconds, entries = execution.held, POLL_SECONDS_MIN, 0.0, execution.history.entries
+    held, pause, entries = execution.held, POLL_SECONDS_MIN, execution.history.entries
+    clock = asyncio.get_running_loop().time  # a test's fake clock would not advance while the step sleeps
     nested = bool(held.lease.labels and running_step.get())  # an older service has neither field
     ask = partial(held.link.store.start_step, held.lease.task_id, uses=uses, permit=permit, nested=nested)
 
@@ -57,14 +58,15 @@ async def _take_turn(
         return await ask(token)
 
     async with line.turn:
-        recorded = len(entries)
+        recorded, idle_since = len(entries), clock()
         while not (execution.must_stop() or execution.is_refusing):
             verdict: models.StepAdmission = await held.request(join if uses else ask)
             if verdict.may_start or verdict.is_over_budget:
                 return verdict
             held.checkpoint_saved()  # waiting here does not mean that a task is stuck
+            idle_seconds = clock() - idle_since
             if execution.worker.activity.steps or recorded != len(entries):
-                recorded, idle_seconds = len(entries), 0.0
+                recorded, idle_since = len(entries), clock()
             elif verdict.suspend_after_seconds is not None and idle_seconds >= verdict.suspend_after_seconds:
                 line.is_long = True
                 rest()
@@ -73,5 +75,5 @@ async def _take_turn(
                 await asyncio.sleep(seconds)
             finally:
                 line.is_long = False
-            idle_seconds, pause = idle_seconds + seconds, pause * 1.25
+            pause *= 1.25
     return None
