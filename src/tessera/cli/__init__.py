@@ -9,5 +9,5 @@ if sys.platform == "win32":
     sys.exit(f"error: the `tessera` command {USE_WSL}")
 
 # By default Python collects garbage after every 700 new objects. Imports create many objects that are never
-# freed, so raise the threshold before click is imported.
-gc.set_threshold(30_000)
+# freed, so raise the threshold before click is imported. A claim then needs no collection.
+gc.set_threshold(45_000)

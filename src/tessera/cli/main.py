@@ -186,6 +186,7 @@ class Commands(Table):
 
     def main(self, *args: Any, **options: Any) -> Any:
         """Run a command, or respond to a shell's completion request."""
+        atexit.register(gc.freeze)  # the final garbage collection would take a tenth of a command's time
         if "_TESSERA_COMPLETE" in os.environ:
             from click.shell_completion import add_completion_class
 
@@ -212,7 +213,6 @@ class Commands(Table):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Clean up the `TESSERA_*` environment variables, warn about typos, and find the command."""
-        atexit.register(gc.freeze)  # the final garbage collection would take a tenth of a command's time
         environment.clean(os.environ)
         if args[:2] != ["wake", "hook"]:  # an agent shows its user whatever a hook prints
             for name, intended in environment.misspelt(os.environ):
