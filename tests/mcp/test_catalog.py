@@ -8,8 +8,9 @@ from typing import Any
 import jsonschema_rs
 import pytest
 
+import tessera
 from tessera.core.errors import REGISTRY, InvalidRequest, StaleLease, TesseraError
-from tessera.features.queue.models import Empty
+from tessera.features.queue.models import NEWER, Empty, Queues
 from tessera.mcp import tool_server, tool_texts
 from tessera.mcp.tool_catalog import catalog, problem
 from tessera.surface import SURFACE
@@ -135,3 +136,13 @@ def test_an_optional_schema_can_be_null() -> None:
     (park,) = (tool for tool in json.loads(tool_server.tool_list("all")) if tool["name"] == "park")
 
     assert "null" in park["inputSchema"]["properties"]["input_schema"]["type"]
+
+
+def test_listing_a_queues_field_as_newer_hides_it(tmp_path, monkeypatch):
+    tool = catalog(False)["queues"]
+    monkeypatch.setitem(NEWER, "queues", NEWER["queues"] | {"queues.miss_limit"})
+    with tessera.open(tmp_path / "store.db") as store:
+        store.define_queue("q", max_crashes=3)
+        (queue,) = json.loads(tool.encode(Queues(store.queues(), None)))["queues"]
+
+    assert queue.keys() & {"max_attempts", "max_crashes", "miss_limit"} == {"max_attempts"}

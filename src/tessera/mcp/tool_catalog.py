@@ -109,9 +109,8 @@ class Tool(Struct, frozen=True):
             is_empty = isinstance(response, Empty)
             response = Claimed(None, response.retry_after_seconds) if is_empty else Claimed(response)
         if isinstance(response, Queues):
-            response = Queues(
-                [structs.replace(queue, max_crashes=UNSET) for queue in response.queues], response.next
-            )
+            unset = {path.removeprefix("queues."): UNSET for path in NEWER["queues"] if "." in path}
+            response = Queues([structs.replace(queue, **unset) for queue in response.queues], response.next)
         return _encode(response)
 
 
