@@ -220,7 +220,7 @@ def test_an_empty_claim_with_a_limit(cli) -> None:
 
     assert empty["leases"] == []
     assert 1 <= empty["retry_after_seconds"] <= 30
-    assert cli("claim", "q", "--worker", "w", "--limit", "3").stdout.startswith("No task is ready.")
+    assert cli("claim", "q", "--worker", "w", "--limit", "3").stdout.startswith("No task to claim.")
 
 
 def test_claim_with_a_limit_waits_for_the_first(cli, enqueue) -> None:

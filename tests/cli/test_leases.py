@@ -40,7 +40,7 @@ def test_empty_claim_exits_0(cli) -> None:
     assert list(empty) == ["lease", "retry_after_seconds"]
     assert empty["lease"] is None
     assert 1 <= empty["retry_after_seconds"] <= 30
-    assert cli("claim", "q", "--worker", "w1").stdout.startswith("No task is ready. Try again in ")
+    assert cli("claim", "q", "--worker", "w1").stdout.startswith("No task to claim. Try again in ")
 
 
 def test_claim_filters(cli, enqueue) -> None:

@@ -253,6 +253,7 @@ class TaskFailed(Exception):
         self.error = error
 
     def __str__(self) -> str:
+        # Keep the stored state's name: a replay fails if this text was a step's input and has changed.
         summary = f"task {self.task_id} is {self.state}"
         return f"{summary}: {self.error}" if self.error else summary
 

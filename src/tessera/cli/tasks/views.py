@@ -203,7 +203,7 @@ def _lease_text(answer: models.LeaseText) -> Renderable:
 
 @view
 def _empty(answer: models.Empty) -> Renderable:
-    return Text(f"No task is ready. Try again in {answer.retry_after_seconds} s.")
+    return Text(f"No task to claim. Try again in {answer.retry_after_seconds} s.")
 
 
 @view
