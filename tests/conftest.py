@@ -69,9 +69,10 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests that need PostgreSQL as `external`."""
+    """Mark the tests that need PostgreSQL or D1 as `external`."""
     for item in items:
-        if "postgres" in item.fixturenames:
+        arguments = item.callspec.params if hasattr(item, "callspec") else {}
+        if "postgres" in item.fixturenames or arguments.get("engine") in ("postgres", "d1"):
             item.add_marker("external")
 
 
