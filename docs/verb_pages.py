@@ -173,7 +173,7 @@ def _models_in(kind: Any) -> Iterator[type[models.Model]]:
 
 def _description(model: type[models.Model], field: msgspec.structs.FieldInfo) -> str:
     text = text_of(model, field.name)
-    return f"{text} Omitted unless requested.".strip() if field.default is msgspec.UNSET else text
+    return f"{text} May be absent.".strip() if field.default is msgspec.UNSET else text
 
 
 def _doc(thing: object) -> str:
