@@ -86,6 +86,27 @@ def test_a_slow_statement_is_not_interrupted(proxy: SilentProxy) -> None:
         assert connection.execute("select 1 from pg_sleep(1.7)").fetchone() == (1,)
 
 
+def slow_down_enqueues(dsn: str, seconds: float) -> None:
+    with connect(Dsn(dsn))[0] as connection:
+        connection.execute(f"alter table events add check (pg_sleep({seconds})::text = '') not valid")
+
+
+def test_a_slow_write_is_not_taken_for_a_missing_standby(proxy, store_dsn, monkeypatch) -> None:
+    with verified_store(proxy.dsn) as store:
+        slow_down_enqueues(store_dsn, 1.5)
+        monkeypatch.setattr("tessera.storage.postgres.durability.DATABASE_WAIT_SECONDS_MAX", 0.2)
+        assert store.task(store.enqueue(queue="q", kind="k", brief={})).state == "ready"
+
+
+def test_an_endless_write_is_cancelled(store_dsn, monkeypatch) -> None:
+    with verified_store(store_dsn) as store, monkeypatch.context() as patch:
+        slow_down_enqueues(store_dsn, 1_000)
+        for name in ("DATABASE_WAIT", "SILENCE", "STATEMENT"):
+            patch.setattr(f"tessera.storage.postgres.durability.{name}_SECONDS_MAX", 0.2)
+        with pytest.raises(Unavailable, match="user request"):
+            store.enqueue(queue="q", kind="k", brief={})
+
+
 def test_a_slow_statement_may_fill_the_pool(store_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The check then gets no connection, which proves nothing."""
     monkeypatch.setattr("tessera.storage.postgres.connection.PROBE_SECONDS_MAX", 0.1)

@@ -731,10 +731,11 @@ where d.dependent = :serial and d.is_child = 0 order by t.serial;
 -- name: child_ids
 -- row: ListedTask
 -- List a task's own and inherited children, oldest first.
-select t.serial, t.task_id, t.requeued_from
-from (select serial from tasks where parent = :serial
-      union all select dependency from task_deps where dependent = :serial and is_child = 1) c
-  cross join tasks t on t.serial = c.serial order by t.serial;
+select serial, task_id, requeued_from from tasks where parent = :serial
+union all
+select t.serial, t.task_id, t.requeued_from from task_deps d cross join tasks t on t.serial = d.dependency
+where d.dependent = :serial and d.is_child = 1
+order by 1;
 
 -- name: dependency_ids
 -- row: ListedTask

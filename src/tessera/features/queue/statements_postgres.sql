@@ -684,3 +684,29 @@ select m.origin, t.serial, t.task_id, t.queue, t.state, t.updated_at, t.dependen
 from (select origin, serial from later union select origin, origin from later) m
   join tasks t on t.serial = m.serial
 order by t.serial;
+
+-- name: unfinished_under_root
+-- row: Scalar
+-- Count the unfinished descendants of a task's root. A finished task has no unfinished descendants.
+with recursive ancestor (serial, parent) as (
+  select serial, parent from tasks where serial = :serial
+  union all select t.serial, t.parent from ancestor a cross join tasks t on t.serial = a.parent
+), family (serial) as (
+  select serial from ancestor where parent is null
+  union all select t.serial from family f join lateral (select * from tasks where parent = f.serial and state < 3 offset 0) t on true
+)
+select count(*) - 1 as value from family;
+
+-- name: unfinished_under
+-- row: Descendant
+-- List a task's unfinished descendants, breadth first.
+with recursive family as (
+  select serial, task_id, queue, state, fencing_token, uses, dependents, children, labels, 1 as generation
+  from tasks where parent = :serial and state < 3
+  union all
+  select t.serial, t.task_id, t.queue, t.state, t.fencing_token, t.uses, t.dependents, t.children, t.labels, f.generation + 1
+  from family f join lateral (select * from tasks where parent = f.serial offset 0) t on t.state < 3 where f.children > 0
+)
+select f.serial, f.task_id, f.queue, f.state, f.fencing_token, f.uses, f.dependents, h.worker, f.labels
+from family f left join leases h on h.serial = f.serial
+order by f.generation, f.serial;

@@ -22,7 +22,13 @@ from contextlib import contextmanager
 import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import CLOSING_DISK_SECONDS_MAX, CONNECT_SECONDS_MAX, DATABASE_WAIT_SECONDS_MAX
+from tessera.core.limits import (
+    CLOSING_DISK_SECONDS_MAX,
+    CONNECT_SECONDS_MAX,
+    DATABASE_WAIT_SECONDS_MAX,
+    SILENCE_SECONDS_MAX,
+    STATEMENT_SECONDS_MAX,
+)
 from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, UnknownOutcome, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.rows import Opening
@@ -105,21 +111,24 @@ class Disk:
         """Limit how long a commit in the `with` block waits for a standby (replica) to confirm it.
 
         The timeout is `seconds`, and is shortened while the store is closing. A commit that times out still
-        succeeds, but only on the primary. Check `connection.warnings` to detect this.
+        succeeds, but only on the primary. Check `connection.warnings` to detect this. Writes that
+        share the commit's round trip may take up to `STATEMENT_SECONDS_MAX`, unless the store is closing.
         """
         usual, ended_at = connection.on_silence, 0.0
         patience = DATABASE_WAIT_SECONDS_MAX if seconds is None else seconds
 
         def on_silence(silent: float) -> None:
-            nonlocal ended_at
+            nonlocal ended_at, patience
             if ended_at:
                 if silent > ended_at + CONNECT_SECONDS_MAX:
                     raise psycopg.OperationalError(
                         f"the database server has not responded for {silent:.0f} s"
                     )
             elif silent >= (min(patience, CLOSING_DISK_SECONDS_MAX) if self._closing.is_set() else patience):
-                ended_at = silent
-                self._end_wait(connection)
+                is_final = self._closing.is_set() or silent >= STATEMENT_SECONDS_MAX
+                if self._end_wait(connection, even_if_busy=is_final) or is_final:
+                    ended_at = silent
+                patience = silent + SILENCE_SECONDS_MAX
             else:
                 usual(silent)
 
@@ -129,15 +138,17 @@ class Disk:
         finally:
             connection.on_silence = usual
 
-    def _end_wait(self, waiting: Connection) -> None:
-        """Interrupt the connection `waiting`, whose commit is waiting for a standby (replica).
+    def _end_wait(self, waiting: Connection, *, even_if_busy: bool) -> bool:
+        """Interrupt the connection `waiting` if its commit waits for a standby, and return True if so.
 
         This uses a second connection, because libpq's own way to cancel a query has no timeout.
         """
         try:
             connection, _ = connect(self._dsn)
             with connection:
-                connection.run("end_wait", session=waiting.session.name)
+                return bool(
+                    connection.run("end_wait", session=waiting.session.name, even_if_busy=int(even_if_busy))
+                )
         except (TesseraError, psycopg.Error) as error:
             raise psycopg.OperationalError(
                 "the commit's outcome is unknown: no standby confirmed it in time, and cancelling the wait "

@@ -29,6 +29,9 @@ from tessera.storage.sqlite.migrate import UPGRADED
 
 _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
 _CONFIGURE = Prepared(ENGINE["configure"])
+# A plan that was cached while a table was tiny may scan that table once for each row of its input.
+# A statement with larger parameters is therefore planned again, for the tables' current sizes.
+_CACHED_PLAN_BYTES_MAX = 8_192
 
 
 class PendingResult:
@@ -71,8 +74,12 @@ class Pipeline:
 
     def enqueue(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         """Queue a statement for the next round trip."""
+        values, formats = _encoded(params)
         if self.connection.is_pooled:
-            return self._enqueue_pooled(statement, params)
+            self._configure_pooled(statement)
+        if self.connection.is_pooled or sum(map(len, filter(None, values))) > _CACHED_PLAN_BYTES_MAX:
+            sql = self.connection.scoped(statement.text)
+            return self._expect(statement, partial(self._pg.send_query_params, sql, values, None, formats))
         name = statement.name.encode()
         if statement.name not in self._prepared:
             self._prepared.add(statement.name)
@@ -80,22 +87,18 @@ class Pipeline:
                 partial(self._pg.send_prepare, name, self.connection.scoped(statement.text))
             )
             self._expected.append(statement.name)
-        values, formats = _encoded(params)
         return self._expect(statement, partial(self._pg.send_query_prepared, name, values, formats))
 
-    def _enqueue_pooled(self, statement: Prepared, params: tuple[object, ...]) -> PendingResult:
-        """Queue an unprepared statement. The first one in each transaction is preceded by the settings.
+    def _configure_pooled(self, statement: Prepared) -> None:
+        """Queue the session's settings if `statement` is the first of its transaction.
 
         Statements outside `begin` and `commit` share an implicit transaction until the round trip ends.
         """
-        values, formats = _encoded(params)
         if statement.name in ("begin", "begin_snapshot", "commit", "rollback"):
             self._is_configured = False
         elif not self._is_configured:
             self._is_configured = True
-            self._enqueue_pooled(_CONFIGURE, _CONFIGURE.bind(self.connection.configuration))
-        sql = self.connection.scoped(statement.text)
-        return self._expect(statement, partial(self._pg.send_query_params, sql, values, None, formats))
+            self.enqueue(_CONFIGURE, _CONFIGURE.bind(self.connection.configuration))
 
     def _expect(self, statement: Prepared, command: Callable[[], None]) -> PendingResult:
         self._commands.append(command)

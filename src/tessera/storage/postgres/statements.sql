@@ -88,7 +88,7 @@ select t.serial as value from tasks t where t.serial = any (array(
 with recursive family (serial) as (
   select n.serial from json_array_elements_text(:task_ids::json) j (value) join tasks n on n.task_id = j.value
   union
-  select t.serial from family f join tasks t on t.parent = f.serial and t.state < 3
+  select t.serial from family f join lateral (select serial, state from tasks where parent = f.serial offset 0) t on t.state < 3
 )
 select t.serial as value from tasks t where t.serial = any (array(
   select serial from family
@@ -185,10 +185,11 @@ returning concat((select xmin from events order by seq desc limit 1), ' ', (sele
 
 -- name: end_wait
 -- row: Text
--- Cancel another connection's wait.
+-- Cancel another connection's wait for a standby. Returns no row if it is doing something else, unless `even_if_busy` is 1.
 select pg_cancel_backend(holder.pid)::text as value
 from (select l.pid from pg_locks l where l.locktype = 'advisory' and l.objsubid = 1
-  and (l.classid::bigint << 32 | l.objid::bigint) = hashtextextended(:session::text, 0)) holder;
+  and (l.classid::bigint << 32 | l.objid::bigint) = hashtextextended(:session::text, 0)) holder
+where :even_if_busy::bigint = 1 or holder.pid in (select pid from pg_stat_activity where wait_event = 'SyncRep');
 
 -- name: find_mark
 -- row: Scalar
