@@ -30,8 +30,8 @@ from tessera.storage.sqlite.migrate import UPGRADED
 _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
 _CONFIGURE = Prepared(ENGINE["configure"])
 # A plan that was cached while a table was tiny may scan that table once for each row of its input.
-# A statement with larger parameters is therefore planned again, for the tables' current sizes.
-_CACHED_PLAN_BYTES_MAX = 8_192
+# A statement with a longer list is therefore planned again, for the tables' current sizes.
+_CACHED_PLAN_ITEMS_MAX = 500
 
 
 class PendingResult:
@@ -77,7 +77,7 @@ class Pipeline:
         values, formats = _encoded(params)
         if self.connection.is_pooled:
             self._configure_pooled(statement)
-        if self.connection.is_pooled or sum(map(len, filter(None, values))) > _CACHED_PLAN_BYTES_MAX:
+        if self.connection.is_pooled or _has_long_list(params):
             sql = self.connection.scoped(statement.text)
             return self._expect(statement, partial(self._pg.send_query_params, sql, values, None, formats))
         name = statement.name.encode()
@@ -212,6 +212,11 @@ class Pipeline:
                 self._transformer.set_pgresult(result)
                 entry.rows = self._transformer.load_rows(0, result.ntuples, entry.statement.make)
         return error
+
+
+def _has_long_list(params: tuple[object, ...]) -> bool:
+    """Return True if an array literal or JSON array may be long. Other commas only cost planning time."""
+    return any(each.count(",") >= _CACHED_PLAN_ITEMS_MAX for each in params if isinstance(each, str))
 
 
 def _encoded(params: tuple[object, ...]) -> tuple[list[bytes | None], list[int] | None]:
