@@ -69,7 +69,9 @@ async def collect(context, texts):
     return texts
 
 
-@pytest.fixture(params=["sqlite", "postgres", pytest.param("d1", marks=pytest.mark.slow)])
+@pytest.fixture(
+    params=["sqlite", *(pytest.param(name, marks=pytest.mark.external) for name in ("postgres", "d1"))]
+)
 def any_pipeline(request, tmp_path):
     with ExitStack() as stack:
         url, world = str(tmp_path / "store.db"), World()
