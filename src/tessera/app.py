@@ -122,6 +122,8 @@ def serve(
     from tessera.core.settings import from_environ
     from tessera.service import lifecycle  # imported lazily: only `serve` needs the server
 
+    if given.get("store") is None:
+        given["store"] = resolve_store_url(None)
     settings = from_environ(os.environ, **given)
     real = runtime or real_runtime()
     files = None if tls is None else lifecycle.Tls(*tls)

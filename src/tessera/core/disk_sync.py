@@ -35,3 +35,12 @@ def fdatasync(file: int) -> None:
         os.fdatasync(file)
     else:
         fsync(file)
+
+
+def sync_directory(directory: os.PathLike[str]) -> None:
+    """Flush a directory to disk, so that files that were created or renamed in it keep their names."""
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -6,7 +6,7 @@ import os
 from functools import partial
 from http import HTTPStatus
 
-from tessera.core.errors import Unauthorized
+from tessera.core.errors import InvalidRequest, Unauthorized
 from tessera.core.limits import SESSION_SECONDS
 from tessera.core.store_urls import DEFAULT_STORE, default_store_path
 from tessera.features.access import sign_in_links
@@ -21,13 +21,21 @@ _BEARER = (b"www-authenticate", b"Bearer")
 _GUEST = "sign-in"
 
 
+def _is_default(store: str) -> bool:
+    """Return True if commands in the current directory find `store` without `--store`."""
+    try:
+        return os.path.realpath(store) == os.path.realpath(default_store_path(DEFAULT_STORE))
+    except InvalidRequest:  # the repository's record of its store is damaged
+        return False
+
+
 class SignIn:
     """Handlers for signing in to `/admin` and `/work`."""
 
     def __init__(self, actions: PageActions, store: str) -> None:
         self._actions = actions
         # The form is public, so it says only whether the command needs `--store`, and never its value.
-        self._needs_store = os.path.realpath(store) != os.path.realpath(default_store_path(DEFAULT_STORE))
+        self._needs_store = not _is_default(store)
 
     def show_form(
         self, request: PageRequest, form_error: str | None = None, status: int = HTTPStatus.UNAUTHORIZED
