@@ -11,7 +11,13 @@ from typing import Any
 import pytest
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import HEAD_SECONDS_MAX, IDLE_SECONDS_MAX, WRITE_SECONDS_MAX
+from tessera.core.limits import (
+    HEAD_BYTES_MAX,
+    HEAD_SECONDS_MAX,
+    HEADERS_MAX,
+    IDLE_SECONDS_MAX,
+    WRITE_SECONDS_MAX,
+)
 from tessera.service.connection import Connection
 from tessera.service.exchange import ClientDisconnected, Exchange
 from tessera.service.request import Request
@@ -21,6 +27,22 @@ from tessera.testing import World
 GET = b"GET / HTTP/1.1\r\nhost: h\r\n\r\n"
 POST = b"POST / HTTP/1.1\r\nhost: h\r\n"
 OK = b"HTTP/1.1 200 OK\r\n"
+REJECTED = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n"
+OFFER = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABk\r\n"
+OFFERS = {
+    "h2c": OFFER,
+    "websocket": b"upgrade: websocket\r\nconnection: keep-alive, upgrade\r\n",
+    "several": b"connection: upgrade\r\nUPGRADE: a/1, b\r\nupgrade: c\r\n",
+    "empty": b"connection: upgrade\r\nupgrade:\r\n",
+    "for a proxy": b"proxy-connection: upgrade\r\nupgrade: h2c\r\n",
+    "incomplete": b"upgrade: h2c\r\n",
+}
+# The rest of a request whose body looks like another request.
+BODIES = {
+    "length": b"content-length: %d\r\n\r\n%b" % (len(GET), GET),
+    "chunks": b"transfer-encoding: chunked\r\n\r\n%x\r\n%b\r\n0\r\n\r\n" % (len(GET), GET),
+    "trailers": b"transfer-encoding: chunked\r\n\r\n%x\r\n%b\r\n0\r\n%b\r\n" % (len(GET), GET, OFFER),
+}
 
 
 async def echo(exchange: Exchange) -> None:
@@ -139,8 +161,9 @@ async def test_nothing_is_served_after_the_last_request(head: bytes) -> None:
 
 
 @pytest.mark.parametrize("before", [b"", GET])
+@pytest.mark.parametrize("offer", [b"", OFFER], ids=["plain", "upgrade"])
 @in_loop
-async def test_reading_pauses_until_the_handler_takes_the_body(before: bytes) -> None:
+async def test_reading_pauses_until_the_handler_takes_the_body(before: bytes, offer: bytes) -> None:
     ready, body = asyncio.Event(), bytes(1 << 20)
 
     async def handler(exchange: Exchange) -> None:
@@ -148,7 +171,7 @@ async def test_reading_pauses_until_the_handler_takes_the_body(before: bytes) ->
         await echo(exchange)
 
     peer = Peer(handler)
-    await peer.send(before + POST + b"content-length: %d\r\n\r\n%b" % (len(body), body))
+    await peer.send(before + POST + offer + b"content-length: %d\r\n\r\n%b" % (len(body), body))
     assert peer.paused
 
     ready.set()
@@ -161,7 +184,69 @@ async def test_a_body_that_becomes_malformed_is_rejected() -> None:
     peer = Peer()
     await peer.send(POST + b"transfer-encoding: chunked\r\n\r\n1\r\na\r\n")
 
-    assert await peer.send(b"nothing\r\n") == b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n"
+    assert await peer.send(b"nothing\r\n") == REJECTED
+
+
+@pytest.mark.parametrize("offer", OFFERS.values(), ids=OFFERS)
+@pytest.mark.parametrize("body", BODIES.values(), ids=BODIES)
+@in_loop
+async def test_an_upgrade_offer_is_ignored_wherever_the_packets_end(offer: bytes, body: bytes) -> None:
+    request = POST + offer + body
+    data = request + request + GET
+    divisions = [[data[:cut], data[cut:]] for cut in range(len(data))]
+    divisions.append([bytes([byte]) for byte in data])
+
+    for packets in divisions:
+        peer = Peer()
+        output = [await peer.send(packet) for packet in packets]
+
+        assert b"".join(output) == 2 * (OK + b"\r\n" + GET) + OK + b"\r\n"
+        assert not peer.closed
+
+
+@in_loop
+async def test_an_upgrade_offer_can_expect_100() -> None:
+    peer = Peer()
+    head = POST + OFFER + b"expect: 100-continue\r\ncontent-length: 2\r\n\r\n"
+
+    assert await peer.send(head) == b"HTTP/1.1 100 Continue\r\n\r\n"
+    assert await peer.send(b"ab") == OK + b"\r\nab"
+
+
+@pytest.mark.parametrize("head", [b"POST / HTTP/1.0\r\n", POST + b"connection: close\r\n"])
+@in_loop
+async def test_the_last_request_can_offer_an_upgrade(head: bytes) -> None:
+    peer = Peer()
+
+    assert await peer.send(head + OFFER + BODIES["length"] + GET) == OK + b"connection: close\r\n\r\n" + GET
+    assert peer.closed
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        pytest.param(b"CONNECT h:80 HTTP/1.1\r\nhost: h\r\n" + BODIES["length"], id="CONNECT"),
+        pytest.param(b"CONNECT h:80 HTTP/1.1\r\nhost: h\r\n" + OFFER + b"\r\n", id="CONNECT with an offer"),
+        pytest.param(POST + OFFER + b"transfer-encoding: gzip\r\n\r\n", id="an unknown length"),
+        pytest.param(POST + OFFER + b"transfer-encoding: chunked\r\n\r\n", id="a chunk without length"),
+        pytest.param(POST + OFFER + b"content-length: 1\r\n" + BODIES["chunks"], id="length and chunks"),
+        pytest.param(POST + OFFER + b"upgrade: a\r\n" * HEADERS_MAX + b"\r\n", id="too many offers"),
+        pytest.param(POST + OFFER + b"upgrade: %b\r\n\r\n" % (b"a" * HEAD_BYTES_MAX), id="a long offer"),
+    ],
+)
+@in_loop
+async def test_nothing_is_served_after_an_invalid_upgrade_request(data: bytes) -> None:
+    peer = Peer()
+
+    assert await peer.send(data + GET) == REJECTED
+    assert peer.closed
+
+
+@in_loop
+async def test_the_headers_of_an_upgrade_offer_count_once() -> None:
+    padding = b"x: %b\r\n" % (b"a" * 1_000) * (HEAD_BYTES_MAX // 1_010)
+
+    assert await Peer().send(POST + OFFER + padding + BODIES["length"]) == OK + b"\r\n" + GET
 
 
 @in_loop

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import hashlib
+import http.client
 import json
 import re
 import socket
+from contextlib import closing
 
 import pytest
 
-from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX
-from tests.service.running import BackgroundCall, Reply, ResponseReader, RunningService, read_reply
+from tessera.core.limits import BLOB_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX
+from tests.service.running import HOST, BackgroundCall, Reply, ResponseReader, RunningService, read_reply
 
 GET = b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n"
 CHUNKED = (
     b"POST /v1/tasks HTTP/1.1\r\nhost: h\r\nauthorization: Bearer KEY\r\ntransfer-encoding: chunked\r\n\r\n"
 )
+OFFER = {"connection": "Upgrade, HTTP2-Settings", "upgrade": "h2c", "http2-settings": "AAMAAABk"}
 MALFORMED = {
     "no line": b"SECRET-WORD\r\n\r\n",
     "TLS": b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + b"\x00" * 50,
@@ -189,6 +193,35 @@ def test_upgrade_requests_are_ignored(service: RunningService) -> None:
         with service.raw(request + request + GET) as sock:
             assert ResponseReader(sock).statuses(3) == [200, 200, 200]
     assert not re.search("upgrade|websocket", service.log.read_text(), re.IGNORECASE)
+
+
+def test_an_upgrade_request_keeps_its_body(service: RunningService) -> None:
+    """A blob and a key's restrictions arrive, although the client offers HTTP/2."""
+    data = GET * 10_000
+
+    blob = service.post("/v1/blobs", data, headers=OFFER)
+    issued = service.post("/v1/admin/keys", {"queues": ["only"]}, headers=OFFER)
+
+    assert blob.json == {"sha256": hashlib.sha256(data).hexdigest(), "size": len(data)}
+    assert issued.json["grant"]["queues"] == ["only"]
+
+
+def test_repeated_upgrade_requests_keep_their_bodies(service: RunningService) -> None:
+    """Small requests with the same headers, which take the fast path, each get their own body."""
+    queue = service.queue("offers")
+    with closing(http.client.HTTPConnection(HOST, service.port)) as connection:
+        for task_id in ("offer-1", "offer-22", "offer-333"):
+            task = {"queue": queue, "kind": "k", "brief": {}, "task_id": task_id}
+            reply = service.on(connection, "POST", "/v1/tasks", task, headers=OFFER)
+
+            assert (reply.status, reply.json["task_id"]) == (201, task_id)
+
+
+def test_the_body_limit_applies_to_an_upgrade_request(service: RunningService) -> None:
+    reply = service.post("/v1/blobs", headers=OFFER | {"content-length": str(BLOB_BYTES_MAX + 1)})
+
+    assert reply.code == "invalid_request"
+    assert "limit" in reply.json["detail"]
 
 
 def test_a_malformed_pipelined_request_is_rejected_last(service: RunningService) -> None:

@@ -46,9 +46,7 @@ class Connection(asyncio.Protocol):
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._parser = HttpRequestParser(self)
-        # Ignore whatever follows a request with `Connection: close`.
-        self._parser.set_dangerous_leniencies(lenient_data_after_close=True)
+        self._parser = self._new_parser()
         self._heads = None if server.fast_path is None else RepeatedHeads(server.fast_path)
         self._changed = asyncio.Event()
         self.active: Exchange | None = None  # of the request that is being handled
@@ -172,19 +170,37 @@ class Connection(asyncio.Protocol):
 
     # Parsing
 
+    def _new_parser(self) -> HttpRequestParser:
+        parser = HttpRequestParser(self)
+        # Ignore whatever follows a request with `Connection: close`.
+        parser.set_dangerous_leniencies(lenient_data_after_close=True)
+        return parser
+
     def _feed(self, piece: bytes) -> None:
         self._non_body_bytes += len(piece)
         if self._incoming is None and self._head_started_us is None:
             self._head_started_us = self._server.runtime.elapsed_us()
         try:
             self._parser.feed_data(piece)
-        except HttpParserUpgrade as upgrade:  # upgrades are not supported; continue with HTTP/1.1
+        except HttpParserUpgrade as upgrade:
             self._unparsed = piece[upgrade.args[0] :] + self._unparsed
+            self._ignore_upgrade()
         except HttpParserError as error:
             self._reject(request_head.error_for(error))
         else:
             if self._non_body_bytes > HEAD_BYTES_MAX:
                 self._reject(request_head.too_large())
+
+    def _ignore_upgrade(self) -> None:
+        """Parse the request line and headers again, without the offer to switch protocols (RFC 9110, 7.8).
+
+        httptools ends a request with such an offer after its headers, and would parse its body as the next
+        request.
+        """
+        method = self._parser.get_method()
+        version = self._parser.get_http_version()
+        self._parser = self._new_parser()  # after `Connection: close`, the old one ignores all input
+        self._feed(request_head.without_upgrade(method, version, self.url, self._headers))
 
     def on_message_begin(self) -> None:
         """Reset the per-request state."""
@@ -216,6 +232,8 @@ class Connection(asyncio.Protocol):
         self._head_started_us, self._non_body_bytes = None, 0
         version = self._parser.get_http_version()
         request_head.check(self._parser.get_method(), version, self.url, self._headers)
+        if self._parser.should_upgrade():
+            return  # `_ignore_upgrade` starts the request
         exchange = self._incoming = Exchange(self)
         exchange.has_unread_body = True
         exchange.keep_alive = version == "1.1" and self._parser.should_keep_alive()
@@ -232,7 +250,8 @@ class Connection(asyncio.Protocol):
 
     def on_message_complete(self) -> None:
         """Mark the body as complete, and start the request if it takes the fast path."""
-        assert self._incoming is not None
+        if self._incoming is None:
+            return  # the request offers an upgrade, and its body is still to come
         self._incoming.has_unread_body = False
         if (request := self._fast_request) and request.accept_body(self._incoming.received):
             assert self._heads is not None
@@ -248,7 +267,7 @@ class Connection(asyncio.Protocol):
         return (
             self.url in fast_path.paths
             and self._parser.get_method() == b"POST"
-            and not (self.active or self._pipeline or self._expects_continue or self._parser.should_upgrade())
+            and not (self.active or self._pipeline or self._expects_continue)
             and self._may_respond
         )
 

@@ -71,6 +71,15 @@ def with_path(target: bytes) -> bytes:
     return target if target.startswith(b"/") else _BARE.sub(rb"\1/", target, count=1)
 
 
+def without_upgrade(
+    method: bytes, version: str, target: bytes, headers: Sequence[tuple[bytes, bytes]]
+) -> bytes:
+    """Encode a request line and its headers, except `Upgrade`. Pass the header names in lower case."""
+    request_line = b"%b %b HTTP/%b" % (method, target, version.encode())
+    lines = [b"%b: %b" % (name, value) for name, value in headers if name != b"upgrade"]
+    return b"\r\n".join([request_line, *lines, b"\r\n"])
+
+
 def error_for(error: HttpParserError) -> TesseraError:
     """Convert a parser failure to the error that the client receives, logging unexpected causes."""
     cause = error.__context__ if isinstance(error, HttpParserCallbackError) else error
