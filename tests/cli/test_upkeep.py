@@ -267,7 +267,7 @@ def test_an_invalid_line_is_named(cli, enqueue, tmp_path, old: str, new: str, me
     Path("edited.jsonl").write_text(cli("export").stdout.replace(old, new).replace("\n", "\n\n"))
     error = cli("import", "edited.jsonl", "--store", str(tmp_path / "other.db"), code=1).stderr
     assert message in error
-    assert len(error.splitlines()) == 1
+    assert len(error.splitlines()) == 2  # after the line that announces the new store
 
 
 @pytest.mark.parametrize(("line_end", "encoding"), [("\r", "utf-8"), ("\r\n", "utf-8-sig"), ("\n", "utf-16")])

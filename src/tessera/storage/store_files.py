@@ -45,13 +45,15 @@ def existing(path: str) -> str:
     return path
 
 
-def create_private(path: str) -> None:
-    """Create a store's file with owner-only permissions, unless it exists.
+def create_private(path: str) -> bool:
+    """Create a store's file with owner-only permissions, unless it exists. Return True if it was created.
 
     SQLite gives the -wal and -shm files the same permissions.
     """
     with suppress(OSError):  # SQLite reports a bad path when it opens the file
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR, PRIVATE))
+        return True
+    return False
 
 
 def mode_of(path: str) -> int:

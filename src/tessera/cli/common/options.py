@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
+from tessera.cli.common import new_stores
 from tessera.core import key_files, label_text
 from tessera.core.errors import NotFound
 from tessera.core.limits import (
@@ -215,7 +216,8 @@ def takes_url(body: Body) -> Body:
             from tessera.core.store_urls import default_store_path
 
             url = ctx.params["url"] = default_store_path(url)
-        body(url, *args, **options)
+        with new_stores.reported():
+            body(url, *args, **options)
 
     return command
 

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any, TextIO
 import click
 
 import tessera
-from tessera.cli.common import options
+from tessera.cli.common import new_stores, options
+from tessera.core.store_paths import is_file
 
 if TYPE_CHECKING:
     from tessera.core.progress import ProgressCallback
@@ -149,6 +150,8 @@ def restore(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     """
     with progress() as on_progress:
         restored = tessera.restore(file, url, force=force, unsound=unsound, tell=on_progress)
+    if is_file(url) and not restored.replaced:
+        new_stores.report(restored.store)
     emit(restored)
 
 

@@ -8,8 +8,9 @@ from typing import Any
 import click
 
 import tessera
-from tessera.cli.common import options
+from tessera.cli.common import new_stores, options
 from tessera.cli.maintenance.commands import progress
+from tessera.core.store_paths import is_file
 
 
 @click.command("migrate-store")
@@ -41,4 +42,6 @@ def migrate_store(emit: Any, source: str, target: str, unsound: bool) -> None:
     except KeyboardInterrupt:
         click.echo("Interrupted. Run the same command again to resume.", err=True)
         raise click.exceptions.Exit(1) from None
+    if is_file(target):
+        new_stores.report(moved.target)
     emit(moved)

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from tessera.cli.common import new_stores
 from tessera.core.errors import InvalidRequest
 
 
@@ -75,6 +76,7 @@ def serve(
         raise InvalidRequest("--tls-cert and --tls-key must be used together")
     files = None if tls_cert is None or tls_key is None else (tls_cert, tls_key)
     is_terminal = sys.stdout.isatty()  # anything else may be a log, which must not get a sign-in link
+    click.get_current_context().with_resource(new_stores.reported(in_log=True))
     app.serve(
         started=(lambda _: None) if link_only and is_terminal else click.echo,
         tls=files,

@@ -8,7 +8,7 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
-from tessera.cli.common import options
+from tessera.cli.common import new_stores, options
 from tessera.cli.workers.app_loading import load_app
 from tessera.cli.workers.reporter import TerminalReporter
 from tessera.core.runtime import Runtime
@@ -41,13 +41,16 @@ def work_on_app(address: str, queues: tuple[str, ...], runtime: Runtime) -> None
     url = params["url"] if "url" in given or ctx.find_root().params.get("store") else None
     if url is not None:  # for code that opens the default store itself
         os.environ["TESSERA_STORE"] = url
-    app, reporter = load_app(address), TerminalReporter(params["quiet"], log.log)
+    with new_stores.reported(in_log=True):  # importing the app may open its store
+        app = load_app(address)
+    reporter = TerminalReporter(params["quiet"], log.log)
     if not log.hasHandlers():
         ctx.with_resource(monitoring.log_to_stderr())
     monitoring.start()
     served, parallel = queues or app.queues, params["parallel"] if "parallel" in given else PARALLEL_DEFAULT
     key = params["key_file"] and options.read_key(params["key_file"])
-    outages.when_available(runtime, lambda: ctx.with_resource(app.using(url, key=key)))
+    with new_stores.reported(in_log=True):
+        outages.when_available(runtime, lambda: ctx.with_resource(app.using(url, key=key)))
     try:
         worker = outages.when_available(
             runtime,

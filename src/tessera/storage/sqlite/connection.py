@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 
 import apsw
 
+from tessera.core import store_creation
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import (
     BUSY_SECONDS_MAX,
@@ -43,8 +44,8 @@ def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
     directory = os.path.dirname(path) or "."
     if not os.path.isdir(directory):
         raise Unavailable(f"the store's directory {directory} does not exist: create it first", definite=True)
-    if not read_only:
-        store_files.create_private(path)
+    if not read_only and store_files.create_private(path):
+        store_creation.notify(path)
     flags = apsw.SQLITE_OPEN_READWRITE | (0 if read_only else apsw.SQLITE_OPEN_CREATE)
     connection = apsw.Connection(path, flags=flags, statementcachesize=512)
     connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)  # otherwise STAT4 re-prepares on every bind

@@ -1,0 +1,48 @@
+"""Report each SQLite store that a command creates, so that a second store never appears unnoticed."""
+
+from __future__ import annotations
+
+import os
+from contextlib import AbstractContextManager, suppress
+
+import click
+
+from tessera.core import store_creation
+
+
+def reported(*, in_log: bool = False) -> AbstractContextManager[None]:
+    """Return a context manager that prints a line on standard error for each store that is created.
+
+    Set `in_log` if standard error is the command's log. The line then follows `TESSERA_LOG=json`.
+    """
+    return store_creation.listening(_log if in_log else report)
+
+
+def report(path: str) -> None:
+    """Print the line for the new store at `path`."""
+    _write(_message(path))
+
+
+def _message(path: str) -> str:
+    from tessera.core.safe_text import visible
+
+    return f"created a new store: {visible(path)}"
+
+
+def _log(path: str) -> None:
+    import logging
+
+    from tessera.core import runtime, settings
+    from tessera.service.request_log import LogFormatter
+
+    if settings.for_worker(os.environ).log != "json":
+        report(path)
+        return
+    record = logging.makeLogRecord({"name": "tessera", "levelname": "INFO", "msg": _message(path)})
+    formatter = LogFormatter(runtime.real_runtime(), as_json=True)
+    _write(formatter.format(record))
+
+
+def _write(line: str) -> None:
+    with suppress(OSError):  # an unwritable standard error must not keep the store from being opened
+        click.echo(line, err=True)
