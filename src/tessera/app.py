@@ -62,7 +62,8 @@ def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime |
 
     Args:
         url: A file path, `sqlite:///path`, `postgresql://...`, `d1://...`, or the `http://` or `https://` URL
-            of a running service. Defaults to `TESSERA_STORE`, then to `./tessera.db`.
+            of a running service. Defaults to `TESSERA_STORE`, then to `./tessera.db`. If that file does not
+            exist, a git repository that was set up with `tessera mcp install` uses its own store.
         key: An API key that limits the store to the key's permissions. Without a key, a file or database
             is opened with all permissions, and requests to a service use the key in `TESSERA_KEY`.
         runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
@@ -165,8 +166,7 @@ def restore(
 
     Args:
         file: The path of the backup.
-        url: The SQLite file or D1 database to restore to. Defaults to `TESSERA_STORE`, then to
-            `./tessera.db`.
+        url: The SQLite file or D1 database to restore to. Defaults to the same store as `tessera.open`.
         force: Overwrite an existing SQLite store, unless it is in use. Not allowed for D1.
         unsound: Restore even if verifying the backup finds problems.
         tell: A progress callback, called as `tell(step, done, total)`.
@@ -205,7 +205,7 @@ def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> mo
     far ahead of any value issued before.
 
     Args:
-        url: The store's file or database. Defaults to `TESSERA_STORE`, then to `./tessera.db`.
+        url: The store's file or database. Defaults to the same store as `tessera.open`.
         runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
 
     Returns:
@@ -279,7 +279,7 @@ def doctor(url: Where | None = None, *, runtime: Runtime | None = None) -> model
     """Diagnose problems with a store without changing it. Works even if the store cannot be opened.
 
     Args:
-        url: The store's file or database. Defaults to `TESSERA_STORE`, then to `./tessera.db`.
+        url: The store's file or database. Defaults to the same store as `tessera.open`.
         runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
 
     Returns:

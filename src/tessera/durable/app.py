@@ -105,7 +105,7 @@ class App(BaseApp):
 
         Args:
             store: An open store, or a path or URL as accepted by `tessera.open`. Defaults to `TESSERA_STORE`,
-                then to `./tessera.db`.
+                then to `./tessera.db` or the git repository's store.
             queue: The default queue for the app's tasks.
             key: The API key with which to open `store`. For a service, it defaults to `TESSERA_KEY`.
             record_inputs: Store each step's inputs, shortened and without secrets, for `tessera steps` and

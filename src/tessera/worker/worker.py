@@ -78,7 +78,8 @@ class Worker:
         Args:
             queues: The queue or queues to claim from.
             store: An open store, or a path or URL as accepted by `tessera.open`. Defaults to `TESSERA_STORE`,
-                then to `./tessera.db`. If you pass an open store, the worker does not close it.
+                then to `./tessera.db` or the git repository's store. If you pass an open store, the worker
+                does not close it.
             name: The worker's name in leases and events. Defaults to `HOST:PID`.
             parallel: The maximum number of handlers that run concurrently.
             effect_classes: Claim only tasks with these kinds of side effects, such as `["read"]`. Defaults to

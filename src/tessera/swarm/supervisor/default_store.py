@@ -14,9 +14,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from tessera.core import repository_store
+from tessera.core.errors import InvalidRequest
+from tessera.core.store_paths import DEFAULT_STORE
 from tessera.swarm.git.checkout import Checkout
 
-NAME: Final = "tessera.db"
+NAME: Final = DEFAULT_STORE
 
 
 def find(checkout: Checkout, location: str) -> str:
@@ -25,7 +28,7 @@ def find(checkout: Checkout, location: str) -> str:
     `tessera.db` is normally a symbolic link to a file in the git directory, and `git clean` can delete the
     link. This function does not restore it.
     """
-    link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
+    link, file = _paths(checkout)
     is_link = "://" not in location and Path(location).parent.resolve() / Path(location).name == link
     return str(file) if is_link and not os.path.lexists(link) and file.exists() else location
 
@@ -37,11 +40,14 @@ def link_if_default(checkout: Checkout, location: str, say: Callable[[str], obje
     `git clean` may delete the link. For any other store, including a regular file named `tessera.db`, it is
     `location` unchanged.
     """
-    link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
+    link, file = _paths(checkout)
+    shared = _recorded(checkout)
     if "://" in location or Path(location).parent.resolve() / Path(location).name not in (link, file):
+        if location == shared and file.exists():
+            say(f"warning: using this repository's store, but there is also an earlier store: {file}")
         return location
     if not os.path.lexists(link):
-        if file.exists():
+        if file.exists() and shared != str(file):
             say(
                 f"restored the link {NAME}: the store with your earlier tasks is in {file.parent}."
                 f" To start afresh, stop the agents and run: rm {shlex.quote(str(file))}*"
@@ -49,9 +55,31 @@ def link_if_default(checkout: Checkout, location: str, say: Callable[[str], obje
         with suppress(OSError):  # the file system has no symbolic links, so the store becomes a plain file
             link.symlink_to(file.relative_to(checkout.root) if file.is_relative_to(checkout.root) else file)
     checkout.ignore_store(str(link))
+    if shared not in (None, str(link), str(link.resolve())):
+        say(f"warning: using {link}, and not the store that `tessera mcp install` set up for this repository")
     if link.resolve() == file:
         file.parent.mkdir(exist_ok=True)
+        if shared == str(link):  # the recorded file is gone, and `git clean` can also delete the link
+            _record(checkout, file)
         return str(file)
     if file.exists():
         say(f"warning: using {link}, but there is also an earlier store: {file}")
     return location
+
+
+def _paths(checkout: Checkout) -> tuple[Path, Path]:
+    """Return the paths of the link and of the real file."""
+    return checkout.root / NAME, checkout.git_dir / repository_store.STATE / NAME
+
+
+def _recorded(checkout: Checkout) -> str | None:
+    """Return the store that the checkout's repository was set up with, or None."""
+    repository = repository_store.repository_of(checkout.root)
+    with suppress(InvalidRequest):  # a damaged record matters only to commands that name no store
+        return repository_store.recorded(repository) if repository else None
+    return None
+
+
+def _record(checkout: Checkout, file: Path) -> None:
+    if repository := repository_store.repository_of(checkout.root):
+        repository_store.record(repository, str(file))
