@@ -13,6 +13,7 @@ from tessera.core.runtime import real_runtime
 from tessera.testing import World
 from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo
 from tessera.wake.gita_registry import Registry, registry_path
+from tests.support.git_repositories import git, new_repository, new_submodule, new_worktree
 from tests.wake.conftest import WakeHarness, repositories
 
 
@@ -62,6 +63,52 @@ def test_renames_and_removals_are_seen(directory: Path) -> None:
     for gone in ("one", "crew"):
         with pytest.raises(UnknownRepo):
             registry.require(gone)
+
+
+def registry_of(directory: Path, *paths: Path) -> Registry:
+    """Register `paths` with the real gita."""
+    gita(directory, "add", "--bare", *map(str, paths))
+    return Registry(directory / "gita/repos.csv", real_runtime())
+
+
+@pytest.mark.parametrize("place", ["api-feature", "api/.claude/worktrees/x", "web/borrowed"])
+def test_a_linked_worktree_belongs_to_its_repository(directory: Path, place: str) -> None:
+    api, web = new_repository(directory / "api"), new_repository(directory / "web")
+    worktree = new_worktree(api, directory / place)
+    registry = registry_of(directory, api, web)
+    assert registry.name_of(worktree) == registry.name_of(worktree / "src") == "api"
+
+
+def test_a_registered_worktree_keeps_its_own_name(directory: Path) -> None:
+    api = new_repository(directory / "api")
+    registered, other = new_worktree(api, directory / "feature"), new_worktree(api, directory / "fix")
+    registry = registry_of(directory, api, registered)
+    assert registry.name_of(registered / "src") == "feature"
+    assert registry.name_of(other) == "api"
+
+
+def test_worktrees_of_other_layouts_belong_to_their_repositories(directory: Path) -> None:
+    api = new_repository(directory / "api")
+    git(directory, "clone", "--bare", api, "bare.git")
+    separate = new_repository(directory / "separate", "--separate-git-dir", directory / "elsewhere.git")
+    origins = [directory / "bare.git", separate, new_submodule(api, "lib")]
+    registry = registry_of(directory, api, *origins)
+    for origin in origins:
+        assert registry.name_of(new_worktree(origin, directory / f"of-{origin.name}")) == origin.name
+
+
+def test_a_submodule_in_a_worktree_belongs_to_the_outer_repository(directory: Path) -> None:
+    api = new_repository(directory / "api")
+    submodule = new_submodule(new_worktree(api, directory / "feature"), "lib")
+    assert registry_of(directory, api).name_of(submodule) == "api"
+
+
+def test_errors_say_how_to_register_without_gita(directory: Path) -> None:
+    registry = Registry(repositories(directory, "api"), real_runtime())
+    (directory / "repos/api/.git").rmdir()
+    for name in ("api", "unknown"):
+        with pytest.raises(UnknownRepo, match="tessera mcp install claude --queue QUEUE"):
+            registry.require(name)
 
 
 def test_a_torn_file_leaves_the_last_good_copy(directory: Path, world: World) -> None:

@@ -16,9 +16,10 @@ import csv
 import io
 import os
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
+from tessera.core import git_layout
 from tessera.core.runtime import Runtime
 from tessera.core.text_decoding import NotText, decoded
 from tessera.core.worktree_owner import git_directory_of_owner
@@ -75,14 +76,15 @@ class Registry:
             raise UnknownRepo(self.hint(name), repo=name)
         if len(paths) > 1:
             raise AmbiguousRepo(
-                f"the repository name appears {len(paths)} times in gita's registry (repos.csv): remove "
-                "the duplicates",
+                f"the repository name appears {len(paths)} times in gita's registry {self.path}: remove "
+                "the duplicates from that file",
                 repo=name,
             )
         if not _is_repository(Path(paths[0])):
             raise UnknownRepo(
                 "the repository's directory is missing or is not a git repository: correct its path in "
-                "repos.csv, the repository list of the `gita` tool",
+                f"{self.path}. To register it under a new name instead, run "
+                "`tessera mcp install claude --queue QUEUE` in the repository",
                 repo=name,
                 reason="path_missing",
             )
@@ -90,8 +92,9 @@ class Registry:
     def hint(self, name: str) -> str:
         """Return the error message for an unknown repository, with instructions for registering it."""
         return (
-            f"gita's registry {self.path} has no repository {name!r}: add it with `gita add PATH`, "
-            "which names it after its directory"
+            f"gita's registry {self.path} has no repository {name!r}: add it with `gita add PATH`, or "
+            "without gita by running `tessera mcp install claude --queue QUEUE` in the repository. Both name "
+            "it after its directory"
         )
 
     def require_sender(self, name: str) -> None:
@@ -116,16 +119,13 @@ class Registry:
     def name_of(self, directory: Path) -> str | None:
         """Return the name of the registered repository that `directory` belongs to, or None.
 
-        A git worktree belongs to the repository that it was created from.
+        A git worktree belongs to the repository that it was created from, unless it is registered itself.
         """
         self._refresh()
         by_path = {Path(path).resolve(): name for name, paths in self._paths.items() for path in paths}
         directory = directory.resolve()
         directory = git_directory_of_owner(directory) or directory
-        return next(
-            (by_path[candidate] for candidate in (directory, *directory.parents) if candidate in by_path),
-            None,
-        )
+        return next((by_path[path] for path in _owners(directory, by_path) if path in by_path), None)
 
     def _refresh(self) -> None:
         for tries_left in reversed(range(REGISTRY_TRIES_MAX)):
@@ -151,6 +151,32 @@ class Registry:
         age = self._runtime.now_us() / 1e6 - status.st_mtime
         self._paths = parse(content, young=abs(age) < REGISTRY_YOUNG_SECONDS)
         self._seen = seen
+
+
+def _owners(directory: Path, registered: Iterable[Path]) -> Iterator[Path]:
+    """Yield the paths of the repositories that `directory` may belong to, closest first.
+
+    They are the directory and its parents. A linked worktree is followed by the repository that it was
+    created from, which therefore takes precedence over a repository that merely contains the worktree.
+    """
+    for candidate in (directory, *directory.parents):
+        yield candidate
+        layout = _layout_of_git_file(candidate)
+        if layout is not None and layout.is_linked:
+            main = git_layout.main_of(layout)
+            yield main
+            yield from (path for path in registered if _has_separate_git_dir(path, layout.common_dir))
+            yield from main.parents
+
+
+def _has_separate_git_dir(checkout: Path, git_dir: Path) -> bool:
+    """Return True if a checkout's `.git` file names `git_dir`, which has no record of the checkout."""
+    layout = _layout_of_git_file(checkout)
+    return layout is not None and layout.git_dir == git_dir
+
+
+def _layout_of_git_file(checkout: Path) -> git_layout.Layout | None:
+    return git_layout.layout_of(checkout) if os.path.isfile(checkout / ".git") else None
 
 
 def user_registry(runtime: Runtime) -> Registry:
