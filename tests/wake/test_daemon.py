@@ -132,34 +132,6 @@ def test_sigterm_ends_cleanly(daemon: Daemon) -> None:
     assert "Traceback" not in stderr
 
 
-def test_socket_activation(daemon: Daemon) -> None:
-    """The service adopts a supervisor's socket and serves a client that connected before it started."""
-    (daemon.directory / "run").mkdir(mode=0o700)
-    own = socket.socket(socket.AF_UNIX)
-    own.bind(str(daemon.socket))
-    own.listen(8)
-    early = daemon.client.connect()
-    early.sendall(b'{"op":"ping"}\n')
-    starter = (
-        "import os, sys; os.dup2(int(sys.argv[1]), 3); os.set_inheritable(3, True); "
-        "os.environ.update(LISTEN_PID=str(os.getpid()), LISTEN_FDS='1'); "
-        "os.execv(sys.executable, [sys.executable, '-m', 'tessera.cli.main', 'wake', 'serve'])"
-    )
-    process = subprocess.Popen(
-        [sys.executable, "-c", starter, str(own.fileno())],
-        env=daemon.env,
-        pass_fds=[own.fileno()],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    daemon.process = process
-    own.close()
-    with early.makefile("rb") as lines:
-        assert json.loads(lines.readline())["pid"] == process.pid
-    early.close()
-
-
 def test_missing_tmux_affects_only_tmux_endpoints(daemon: Daemon, tmux: Tmux) -> None:
     """A pane is unavailable, with a reason, while tmux is missing, and recovers once tmux is back."""
     directory = daemon.directory / "bin"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import stat
@@ -42,16 +43,20 @@ def listen(directory: Path) -> Iterator[Listener]:
 
     Fails if another service holds the lock, the socket's path is too long, or something other than a socket
     is at that path. Whatever is at the path is then left untouched.
+
+    A socket that belongs to a service manager is never removed or replaced. The manager keeps listening on it
+    to start the service again, and does not recreate the file.
     """
     check_length(directory / SOCKET)
     make_private(directory)
     with locked(directory / LOCK, mode=0o600, busy=Busy(f"another wake service holds {directory / LOCK}")):
-        listener = _activated_socket() or _bind(directory)
+        inherited = _activated_socket()
+        listener = inherited or _bind(directory)
         try:
             yield listener
         finally:
             listener.socket.close()
-            if not listener.replaced():
+            if inherited is None and not listener.replaced():
                 listener.path.unlink(missing_ok=True)
 
 
@@ -61,12 +66,33 @@ def _activated_socket() -> Listener | None:
         return None
     inherited = socket.socket(fileno=_LISTEN_FDS_START)
     os.set_inheritable(_LISTEN_FDS_START, False)
-    if inherited.family != socket.AF_UNIX:
+    try:
+        path = _file_of(inherited)
+    except InvalidRequest:
+        inherited.close()
+        raise
+    return Listener(inherited, path, path.lstat().st_ino)
+
+
+def _file_of(inherited: socket.socket) -> Path:
+    """Return the file of an inherited socket. Raises `InvalidRequest` if clients have none to connect to."""
+    address = inherited.getsockname()
+    if inherited.family != socket.AF_UNIX or not isinstance(address, str):  # an abstract address is bytes
         raise InvalidRequest(
             "socket activation must provide a Unix socket: set the socket unit's ListenStream to a file path"
         )
-    path = Path(inherited.getsockname())
-    return Listener(inherited, path, path.lstat().st_ino)
+    if not os.path.lexists(address):
+        raise InvalidRequest(
+            f"the socket {address} was deleted: recreate it with "
+            "`systemctl --user restart tessera-wake.socket`"
+        )
+    return Path(address)
+
+
+def _is_listening(path: Path) -> bool:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+        probe.setblocking(False)
+        return probe.connect_ex(str(path)) in (0, errno.EAGAIN)  # the second if its backlog is full
 
 
 def _bind(directory: Path) -> Listener:
@@ -78,6 +104,11 @@ def _bind(directory: Path) -> Listener:
     with suppress(FileNotFoundError):
         if not stat.S_ISSOCK(path.lstat().st_mode):
             raise InvalidRequest(f"{path} is not a socket: remove it if it is not needed")
+    if _is_listening(path):
+        raise Busy(
+            f"another process listens on {path}. If that is systemd, it starts the wake service when needed. "
+            "To run the service yourself, first run `systemctl --user stop tessera-wake.socket`"
+        )
     hidden = directory / ".next"
     hidden.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
