@@ -108,3 +108,6 @@ LANDING_KIND: Final = "land"  # of the task that merges an agent's work
 DEFAULT_MAILBOX: Final = "default"
 STOP_MAILBOX: Final = "tessera.stop"  # an unread message in it stops a workflow's stoppable steps
 LAPSED: Final = "lease lapsed"  # the error of an attempt whose lease expired
+
+# The module that starts a Landlock sandbox. The wake service recognizes it in a supervisor's arguments.
+LANDLOCK_ENTRY: Final = "sandbox.landlock_entry.main"

@@ -18,6 +18,7 @@ from typing import Final
 
 from tessera.agent_programs import PROGRAMS
 from tessera.wake.process_table import Process, all_processes, command_line, holds_terminal
+from tessera.wake.program_names import program_name
 
 SHELL: Final = "shell_in_front"
 TERMINAL: Final = "terminal_in_front"
@@ -128,9 +129,8 @@ def _ancestors(table: dict[int, Process], process: Process) -> Iterator[Process]
 
 def _is_agent(process: Process) -> bool:
     """Return True if a process is a known agent program, even one run as `node /usr/bin/codex`."""
-    return process.name in _AGENTS or any(
-        os.path.basename(arg) in _AGENTS for arg in command_line(process.pid)[1:2]
-    )
+    names = [process.name, *command_line(process.pid)[:2]]
+    return not _AGENTS.isdisjoint(map(program_name, names))
 
 
 def _reads(table: dict[int, Process], process: Process, agents: set[int], reason: str) -> bool:

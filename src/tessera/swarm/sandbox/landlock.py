@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from tessera.core.names import LANDLOCK_ENTRY
 from tessera.swarm import config
 from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox.backend import PYTHON, Backend, deferred
@@ -29,7 +30,7 @@ _PROGRAM: Final = (
     *PYTHON,
     "-c",
     "import os, sys; sys.path.append(os.path.dirname(sys.argv[1]));"
-    " from sandbox.landlock_entry.main import main; sys.exit(main(sys.argv[2:]))",
+    f" from {LANDLOCK_ENTRY} import main; sys.exit(main(sys.argv[2:]))",
     os.path.dirname(os.path.realpath(__file__)),
 )
 

@@ -20,6 +20,7 @@ from tessera.wake.client import Client
 from tessera.wake.foreground import SHELLS
 from tessera.wake.limits import SESSION_ACK_SECONDS
 from tessera.wake.processes import started
+from tessera.wake.program_names import program_name
 from tessera.wake.run_terminal import ENDPOINT_VARIABLE
 from tessera.wake.sessions import running_programs
 
@@ -67,7 +68,7 @@ def register(
         return None
     path = environ.get("PATH")
     program = running_programs.executable(agent)
-    if Path(program).name != "codex":  # Started through a wrapper script.
+    if program_name(program) != "codex":  # Started through a wrapper script.
         program = shutil.which("codex", path=path) or "codex"
     environment = {CODEX.config_variable: str(CODEX.config_directory(environ))} | (
         {"PATH": path} if path and len(path) <= PATH_CHARS_MAX else {}

@@ -4,43 +4,34 @@ from __future__ import annotations
 
 import functools
 import os
-import sys
 from collections.abc import Iterable
 from contextlib import suppress
-from pathlib import Path
 
 import psutil
 
+from tessera.wake.program_names import program_name
+from tessera.wake.sessions import confinement
+
 
 def processes(program: str) -> list[psutil.Process]:
-    """Return the current user's processes with the given name, except those in a sandbox."""
+    """Return the current user's processes that run `program`, except those in a sandbox."""
+    confinement.remember_ancestors()
     found = []
     for process in psutil.process_iter():
         with suppress(psutil.Error):
-            if process.name() == program and process.uids().real == os.getuid() and not _is_confined(process):
+            is_candidate = process.uids().real == os.getuid() and _runs(process, program)
+            if is_candidate and not confinement.is_confined(process):
                 found.append(process)
     return found
 
 
-def _is_confined(process: psutil.Process) -> bool:
-    """Return True if a process is in a Linux sandbox that this process is not in.
+def _runs(process: psutil.Process, program: str) -> bool:
+    """Return True if a process's name or first argument stands for `program`.
 
-    A sandboxed agent must not be sent wake-up prompts. To deliver one, Tessera would run or use files that
-    the agent controls, which would let the agent escape its sandbox.
+    macOS names a process after the file behind a link, which may be just a version number. The first argument
+    still has the link's name.
     """
-    if sys.platform != "linux":
-        return False
-    own, other = Path("/proc/self"), Path(f"/proc/{process.pid}")
-    try:
-        has_own_pids = (other / "ns/pid").readlink() != (own / "ns/pid").readlink()
-        return has_own_pids or (_is_restricted(other) and not _is_restricted(own))
-    except OSError:
-        return True
-
-
-def _is_restricted(process: Path) -> bool:
-    """Return True if a process has Linux's `NoNewPrivs` flag, which sandboxes set."""
-    return b"\nNoNewPrivs:\t1" in (process / "status").read_bytes()
+    return program in map(program_name, [process.name(), *words(process)[:1]])
 
 
 def listener(port: int, among: Iterable[psutil.Process]) -> psutil.Process | None:
