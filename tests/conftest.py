@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import gc
 import os
+import resource
 import signal
 import socket
 import tempfile
@@ -16,6 +17,7 @@ from hypothesis import HealthCheck, settings
 from psycopg.conninfo import conninfo_to_dict
 
 import tessera
+from tessera.service import open_files
 from tessera.testing import World, temporary_store
 from tessera.testing_postgres import Server, database
 from tests.support import (
@@ -95,6 +97,15 @@ def default_signals() -> Iterator[None]:
     yield
     for number in ignored:
         signal.signal(number, signal.SIG_IGN)
+
+
+@pytest.fixture
+def many_files() -> Iterator[None]:
+    """Raise the soft limit on open files for one test. The others run with the user's own limit."""
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    open_files.raise_limit()
+    yield
+    resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
 @pytest.fixture

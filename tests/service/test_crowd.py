@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+from contextlib import closing
 from typing import Any
+
+import pytest
 
 from tests.service.running import FOREVER_SECONDS, RunningService
 
 
+@pytest.mark.usefixtures("many_files")
 def test_a_thousand_waiting_claims_hold_no_thread(patient_service: RunningService) -> None:
     """1,000 waiting claims add no threads and do not starve heartbeats."""
     patient_service.queue("crowd")
@@ -33,10 +37,9 @@ async def _run_waiting_claims(patient_service: RunningService) -> tuple[int, int
 
     async def once(request: bytes) -> bytes:
         reader, writer = await asyncio.open_connection("127.0.0.1", patient_service.port)
-        writer.write(request)
-        line = await reader.readline()
-        writer.close()
-        return line
+        with closing(writer):  # also after a failure, or later tests would run out of descriptors
+            writer.write(request)
+            return await reader.readline()
 
     claim = send("/v1/tasks/claim", {"queue": "crowd", "worker": "w", "wait_seconds": FOREVER_SECONDS})
     crowd = [asyncio.create_task(once(claim)) for _ in range(1_000)]

@@ -34,6 +34,7 @@ from tessera.features.access import sign_in_links
 from tessera.features.access.grants import OWNER
 from tessera.features.lite.local_log import LOCAL
 from tessera.features.lite.ordered_log import OrderedLog
+from tessera.service import open_files
 from tessera.service.prometheus import GaugeSource, LocalMetricsApp
 from tessera.service.request_log import RequestLog, set_up
 from tessera.service.rollup_timer import run_rollup_timer
@@ -98,6 +99,7 @@ def serve(
     _check_protection(settings, tls, insecure)
     _check_metrics_port(settings)
     set_up(sys.stderr, runtime, settings.log == "json")
+    open_files.raise_limit()
     spans = create_spans(settings)
     runner = _ServiceRunner(
         open_engine, settings, runtime, started, tls, beside, spans, log, notifier, show_link, port_fallback
@@ -167,7 +169,7 @@ class _ServiceRunner(Struct, frozen=True):
             self.ordered_log,
             self.notifier,
         )
-        server = Server(service, self.runtime, service.fast_path)
+        server = Server(service, self.runtime, service.fast_path, open_files.OpenFilesMonitor(self.runtime))
         rest_seconds = REST_SECONDS_D1 if is_d1(self.settings.store) else REST_SECONDS
         reap, recover = SURFACE["reap"].run(), SURFACE["recover_claims"].verb
         reap_seconds = self.settings.reap_seconds

@@ -17,6 +17,7 @@ from tessera.core.runtime import Runtime
 from tessera.service import responses
 from tessera.service.connection import Connection
 from tessera.service.fast_path import FastPath
+from tessera.service.open_files import OpenFilesMonitor
 from tessera.service.request import Request
 
 log = logging.getLogger("tessera.service")
@@ -36,19 +37,34 @@ class Application(Protocol):
 class Server:
     """Serves an application over HTTP/1.1. Call `sweep` about once a second."""
 
-    def __init__(self, app: Application, runtime: Runtime, fast_path: FastPath | None = None) -> None:
+    def __init__(
+        self,
+        app: Application,
+        runtime: Runtime,
+        fast_path: FastPath | None = None,
+        open_files: OpenFilesMonitor | None = None,
+    ) -> None:
         self.app, self.runtime, self.fast_path = app, runtime, fast_path
         self.loop = asyncio.get_running_loop()
         self.connections: set[Connection] = set()
+        self._open_files = open_files
         self._tasks: set[asyncio.Task[None]] = set()
         self._listeners: list[asyncio.Server] = []
 
     async def listen(self, sockets: Iterable[socket.socket], tls: ssl.SSLContext | None = None) -> None:
         """Start accepting connections."""
         self._listeners += [
-            await self.loop.create_server(lambda: Connection(self), sock=sock, ssl=tls, backlog=BACKLOG)
+            await self.loop.create_server(self._accept, sock=sock, ssl=tls, backlog=BACKLOG)
             for sock in sockets
         ]
+
+    def _accept(self) -> Connection:
+        self._check_open_files()  # this connection may have taken the last one, and close before a sweep
+        return Connection(self)
+
+    def _check_open_files(self) -> None:
+        if self._open_files is not None:
+            self._open_files.check()
 
     def start(self, request: Request) -> None:
         """Handle a request in a new task, which does not inherit the previous request's trace."""
@@ -68,7 +84,8 @@ class Server:
                 request.exchange.connection.transport.close()
 
     async def sweep(self) -> None:
-        """Enforce the timeouts of all connections."""
+        """Enforce the timeouts of all connections, and warn if no more can be accepted."""
+        self._check_open_files()
         now_us = self.runtime.elapsed_us()
         for connection in list(self.connections):
             connection.sweep(now_us)
