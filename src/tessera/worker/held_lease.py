@@ -61,6 +61,8 @@ class Link(Struct, frozen=True):
 
     `on_submit_delayed` is called if the store is slow to accept a result. It receives the lease, and the
     minimum number of seconds for which the worker will keep trying.
+
+    `find_unreceived` asks a store for the leases that the worker has claimed, but not yet received.
     """
 
     store: AsyncTessera
@@ -71,6 +73,7 @@ class Link(Struct, frozen=True):
     timer: SharedTimer
     on_submit_delayed: Callable[[models.Lease, float], None] = lambda lease, seconds: None
     background: Background = field(default_factory=Background)
+    find_unreceived: Callable[[AsyncTessera], Awaitable[list[models.Lease]]] | None = None
 
 
 class HeldLease:
@@ -121,6 +124,7 @@ class HeldLease:
         self._last_progress_at: str | None = None  # of the report that justified the last renewal
         self._may_renew, self._expires_at = True, lease.expires_at
         self._was_cancelled = False
+        self._is_over = False  # the store has rejected the lease for good, or the worker is ending it
         self._renewing_token: int | None = None  # the fencing token for which a renewal was requested
 
     @property
@@ -270,7 +274,40 @@ class HeldLease:
                 with suppress(*_REJECTIONS, *UNKNOWN_OPERATION, errors.InvalidRequest, errors.Forbidden):
                     self._update(await send(self.lease.task_id, token))
                     return self.lease.fencing_token != token or isinstance(rejection, errors.StaleLease)
-        return self.lease.fencing_token != token
+        if self._may_adopt and link.find_unreceived is not None:
+            unreceived = await link.find_unreceived(link.store)
+            if any(map(self._is_successor, unreceived)):
+                raise errors.Unavailable("the task's new lease has not arrived yet", definite=True)
+        if self.lease.fencing_token != token:
+            return True
+        self._is_over = True
+        return False
+
+    def adopt(self, lease: models.Lease) -> bool:
+        """Continue under a newly claimed `lease` if it directly follows this one. Return True if it does.
+
+        After a lease has expired, the worker's own claim can get the task before `reclaim` does. A second
+        attempt would repeat the steps that this one has not recorded yet.
+        """
+        if not self._is_successor(lease):
+            return False
+        self._update(lease)
+        return True
+
+    @property
+    def _may_adopt(self) -> bool:
+        """True if a durable task is still running, although it may have missed too many heartbeats."""
+        is_running = self.will_retry is not None and self.is_patient and not self._is_over
+        return is_running and self.seconds_left <= 0 < self.seconds_until_timeout
+
+    def _is_successor(self, lease: models.Lease) -> bool:
+        """Return True if `lease` can replace this one, because the task was not run or edited in between."""
+        own = self.lease
+        return (
+            (lease.task_id, lease.fencing_token) == (own.task_id, own.fencing_token + 1)
+            and (lease.queue, lease.kind, lease.brief) == (own.queue, own.kind, own.brief)
+            and self._may_adopt
+        )
 
     def _update(self, lease: models.Lease) -> None:
         """Take the deadline from a response, and its fencing token if the lease was renewed or reclaimed."""
@@ -470,6 +507,7 @@ class HeldLease:
         While the store is unavailable, retry at least for as long as the lease may be valid. That is safe:
         the first request to take effect invalidates the fencing token, so a repeat changes nothing.
         """
+        self._is_over = True
         self._is_submitting = is_result
         limit = self._result_seconds if is_result else self._release_seconds
         self._end_seconds = max(END_SECONDS_MIN, self.seconds_left) if limit is None else limit

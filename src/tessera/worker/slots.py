@@ -110,7 +110,16 @@ class WorkerRun:
         self._announcing: asyncio.Task[None] | None = None
         on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
         results, heartbeats = ResultBatcher(async_store, self._refill), HeartbeatBatcher(async_store)
-        self._link = Link(async_store, results, heartbeats, runtime, self._clock, self._timer, on_delay)
+        self._link = Link(
+            async_store,
+            results,
+            heartbeats,
+            runtime,
+            self._clock,
+            self._timer,
+            on_delay,
+            find_unreceived=self._find_unreceived,
+        )
         self.watchdog = Watchdog(
             store, self._link, self._attempts, (settings.queues, settings.name), settings.on_stuck
         )
@@ -418,6 +427,19 @@ class WorkerRun:
                 releases = (self._async_store.release(each.task_id, each.fencing_token) for each in leases)
                 await asyncio.gather(*releases, return_exceptions=True)
 
+    async def _find_unreceived(self, store: AsyncTessera) -> list[Lease]:
+        """Return the leases that the open claims have obtained. Raise only temporary errors."""
+        queues, name = self._settings.queues, self._settings.name
+        leases: list[Lease] = []
+        for key in sorted(self.watchdog.open_claims):
+            try:  # without kinds, nothing new is leased
+                leases += await store.claim_batch(queues, name, 1, [], idempotency_key=key)
+            except TRANSIENT_ERRORS:
+                raise
+            except TesseraError as error:  # the claim itself reports it
+                log.debug("could not repeat a claim: %r", error)
+        return leases
+
     async def _has_drained(self, slots: Slots) -> bool:
         """Return True if `drain` is set and the queues have no ready, leased or waiting tasks."""
         if not self._settings.drain or slots.free < slots.size:
@@ -447,6 +469,9 @@ class WorkerRun:
 
         An exception from this method stops the whole worker.
         """
+        if lease.attempts > 1 and any(each.held.adopt(lease) for each in self._attempts):
+            slot.free()
+            return
         held = HeldLease(self._link, lease, slot)
         kind = lease.kind if lease.kind in self._handlers else ANY
         with _in_trace(lease) as span:

@@ -4,10 +4,12 @@ import os
 import signal
 import subprocess
 import sys
+from collections import defaultdict
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 import tessera
+from tessera.core.errors import Unavailable
 from tessera.testing import serving
 from tessera.testing_postgres import Server
 from tests.support import raw_sql
@@ -53,6 +55,32 @@ class Fleet(ExitStack):
         """Return the process id and the numbers of each logged "step" or "death"."""
         lines = map(str.split, self._effects.read_text().splitlines())
         return [(pid, *map(float, numbers)) for pid, word, *numbers in lines if word == what]
+
+    @contextmanager
+    def explaining_failures(self):
+        """If the block fails, print the effects, the workers' log and each task's events."""
+        try:
+            yield
+        except BaseException:  # including pytest's timeout
+            sys.stdout.write(f"Effects (process, what, number, stage, seconds):\n{self._effects.read_text()}")
+            sys.stdout.write(f"Workers:\n{self.log.read_text()}")
+            with suppress(Unavailable):
+                self._print_events()
+            raise
+
+    def _print_events(self):
+        by_task = defaultdict(list)
+        after = 0
+        while events := self.store.events(after, 1_000):
+            after = events[-1].seq
+            for event in events:
+                if event.task_id and event.type != "heartbeat":
+                    by_task[event.task_id].append(event)
+        for task_id, events in by_task.items():
+            task = self.store.task(task_id)
+            sys.stdout.write(f"Events of {task_id}, {task.kind} {task.brief}:\n")
+            for event in events:
+                sys.stdout.write(f"  {event.at} {event.type} {event.worker} token {event.fencing_token}\n")
 
     @contextmanager
     def outage(self):

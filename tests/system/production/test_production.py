@@ -80,14 +80,14 @@ def survive(fleet):
 
 @pytest.mark.external
 def test_pipelines_survive_bad_tasks_deployments_and_an_outage(tmp_path):
-    with Fleet("postgres", tmp_path) as fleet:
+    with Fleet("postgres", tmp_path) as fleet, fleet.explaining_failures():
         survive(fleet)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["file", "http"])
 def test_pipelines_survive_on_other_stores(kind, tmp_path):
-    with Fleet(kind, tmp_path) as fleet:
+    with Fleet(kind, tmp_path) as fleet, fleet.explaining_failures():
         survive(fleet)
 
 

@@ -6,6 +6,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import Unavailable
+from tessera.core.limits import RECLAIM_SECONDS_MAX
 from tests.support.simulation.cluster import sleep
 from tests.support.streams import events_of, shown
 
@@ -57,6 +58,114 @@ def test_a_step_survives_a_day_without_heartbeats(cluster, store, node, app, sta
     cluster.sleep(24 * 3_600 + 10)
 
     assert (effects, store.task(task_id).state, store.task(task_id).failures) == (["a"], "done", 0)
+
+
+def enqueue_two_steps(app, is_async, effects):
+    """Enqueue a task whose first step takes 10 s. Each step adds its name and input to `effects`."""
+
+    def effect(name, label):
+        effects.append(name + label)
+        sleep(10 if name == "a" else 0)
+
+    async def flow(context: tessera.TaskContext, label: str):
+        for name in "ab":
+            await context.step(name, effect, name, label)
+
+    def sync_flow(context: tessera.SyncTaskContext, label: str):
+        for name in "ab":
+            context.step(name, effect, name, label)
+
+    return app.task(flow if is_async else sync_flow, retries=0).enqueue("1").task_id
+
+
+def let_the_claim_win(cluster, store, node, response="prompt", meanwhile=lambda: None):
+    """Expire the node's lease, and delay `reclaim` until the node's own claim has got the task."""
+    claimed, delayed = [], []
+
+    def observe(operation, request, outcome):
+        if operation == "claim_batch" and getattr(outcome, "leases", None):
+            claimed.append(outcome)
+
+    def delay(operation):
+        if operation == "reclaim":
+            cluster.until(lambda: claimed)
+        elif operation == "claim_batch" and claimed and not delayed:
+            delayed.append(operation)
+            sleep(0 if response == "prompt" else 5)
+            if response == "lost":
+                raise Unavailable("the response was lost")
+
+    node.disconnect()
+    cluster.sleep(30)
+    store.reap()
+    cluster.sleep(RECLAIM_SECONDS_MAX)
+    meanwhile()
+    cluster.observers.append(observe)
+    node.on_request = delay
+    node.reconnect()
+
+
+@pytest.mark.parametrize("is_async", [True, False])
+@pytest.mark.parametrize("response", ["prompt", "late", "lost"])
+def test_a_worker_that_claims_its_own_task_repeats_no_step(
+    cluster, store, node, app, start_app, is_async, response
+):
+    effects = []
+    task_id = enqueue_two_steps(app, is_async, effects)
+    start_app(parallel=2)
+    cluster.until(lambda: effects)
+
+    let_the_claim_win(cluster, store, node, response)
+    cluster.until(lambda: node.reports and store.task(task_id).state == "done")
+
+    task = store.task(task_id)
+    assert (effects, task.failures, task.fencing_token) == (["a1", "b1"], 0, 2)
+    assert [report.word for report in node.reports] == ["done"]
+
+
+@pytest.mark.parametrize("change", ["edited", "claimed"])
+def test_a_worker_starts_its_own_task_again_if_it_has_changed(cluster, store, node, app, start_app, change):
+    effects = []
+    task_id = enqueue_two_steps(app, True, effects)
+    start_app()
+    cluster.until(lambda: effects)
+
+    def meanwhile():
+        if change == "edited":
+            store.edit_tasks([task_id], brief={"label": "2"})
+        else:
+            store.release(task_id, store.claim("default", "rival").fencing_token)
+
+    let_the_claim_win(cluster, store, node, meanwhile=meanwhile)
+    cluster.until(lambda: store.task(task_id).state == "done")
+
+    assert effects == (["a1", "a2", "b2"] if change == "edited" else ["a1", "a1", "b1"])
+
+
+def test_a_worker_retries_a_task_whose_failure_it_is_still_submitting(cluster, store, node, app, start_app):
+    runs = []
+
+    @app.task
+    def flow():
+        runs.append(cluster.now)
+        if len(runs) == 1:
+            raise RuntimeError
+
+    def delay_the_responses(operation):
+        if operation in ("submit", "heartbeat") and store.task(task_id).failures:
+            cluster.until(lambda: len(runs) == 2)
+
+    def outlast_the_lease(operation, request, outcome):
+        if operation == "submit" and len(runs) == 1:
+            node.freeze(30)
+
+    node.on_request = delay_the_responses
+    cluster.observers.append(outlast_the_lease)
+    task_id = flow.enqueue().task_id
+    start_app()
+    cluster.until(lambda: store.task(task_id).state == "done")
+
+    assert store.task(task_id).fencing_token == 2
 
 
 def test_a_step_is_cancelled_once_a_rival_has_its_task(cluster, store, node, app, start_app):
