@@ -125,7 +125,8 @@ def test_a_port_that_is_taken_during_startup_is_reported(tmp_path: Path) -> None
     ended = subprocess.run(argv, capture_output=True, text=True, timeout=120, check=False)
 
     assert ended.returncode == 1
-    (line,) = ended.stderr.splitlines()
+    created, line = ended.stderr.splitlines()
+    assert created.startswith("created a new store: ")
     assert line.startswith("error: invalid_request: cannot listen on 127.0.0.1:")
 
 
