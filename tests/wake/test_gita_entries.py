@@ -36,7 +36,7 @@ def add(file: Path, repository: Path) -> str:
 
 
 def test_rows_are_what_gita_would_write(directory: Path, file: Path) -> None:
-    for place in ("api", "work/api", "with space", "com,ma", 'quo"te', "Gr\u00f6\u00dfe"):
+    for place in ("api", "team/api", "with space", "com,ma", 'quo"te', "Gr\u00f6\u00dfe"):
         repository = git_repository(directory / place)
         text, name = with_repository(file, repository)
         gita(file, "add", repository)
@@ -47,9 +47,9 @@ def test_rows_are_what_gita_would_write(directory: Path, file: Path) -> None:
 
 
 def test_gita_reads_and_keeps_repositories_with_the_same_name(directory: Path, file: Path) -> None:
-    paths = [git_repository(directory / place) for place in ("a/work/api", "b/work/api", "c/work/api")]
+    paths = [git_repository(directory / place) for place in ("a/team/api", "b/team/api", "c/team/api")]
     names = [add(file, path) for path in paths]
-    assert names == ["api", "work/api", "c/work/api"]
+    assert names == ["api", "team/api", "c/team/api"]
     before = file.read_bytes()
     gita(file, "add", git_repository(directory / "web"), paths[0])
     gita(file, "rm", "web")  # rewrites the whole file
@@ -76,7 +76,7 @@ def test_other_rows_keep_their_text(directory: Path, file: Path) -> None:
 
 
 def test_the_name_of_a_local_sender_is_not_used(directory: Path, file: Path) -> None:
-    assert add(file, directory / "work/cli") == "work/cli"
+    assert add(file, directory / "team/cli") == "team/cli"
 
 
 @pytest.mark.parametrize("content", [b'"open quote,x\r\n', b"/a,\xff,,\r\n", b"no columns\r\n"])

@@ -69,7 +69,7 @@ def output_of(process: subprocess.Popen[str], request: object = None) -> Any:
         ("codex", "codex-x86_64-unknown-linux-musl", "./codex-x86_64-unknown-linux-musl", True),
         ("codex", "codex", "", True),
         ("codex", "codex-linux-sandbox", "codex-linux-sandbox", False),
-        ("claude", "claude-monitor", "/home/claude/claude-monitor", False),
+        ("claude", "claude-monitor", "/opt/claude/claude-monitor", False),
     ],
 )
 def test_an_agent_is_recognized_under_any_of_its_names(

@@ -63,7 +63,7 @@ def _unused_name(path: Path, taken: Container[str]) -> str:
 def _names(path: Path) -> Iterator[str]:
     """Yield the possible names for a repository, best first.
 
-    gita tries `api` and then `work/api`. It reuses the second if that is taken too, which hides a repository.
+    gita tries `api` and then `team/api`. It reuses the second if that is taken too, which hides a repository.
     """
     parts = path.parts[1:]
     for length in range(1, len(parts) + 1):
