@@ -35,6 +35,7 @@ from tessera.wake.socket import Listener, check_peer, listen
 log = logging.getLogger("tessera.wake")
 REPLACED_EXIT: Final = 3  # The socket was removed or replaced, so a supervisor should restart us.
 WATCH_SECONDS: Final = 1.0
+UNUSED_SECONDS: Final = 60  # Joined agents and bridges make a request several times in this period.
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
@@ -44,14 +45,17 @@ def serve(
     registry_path: Path,
     runtime: Runtime,
     ready: Callable[[Path], None],
+    *,
+    until_unused: bool = False,
 ) -> int:
     """Run the service and return its exit code: 0 after SIGTERM or SIGINT, 3 if the socket is replaced.
 
-    `ready` is called with the socket's path once clients can connect.
+    `ready` is called with the socket's path once clients can connect. With `until_unused`, the service also
+    stops when no client has been connected for `UNUSED_SECONDS`.
     """
     with listen(run_directory) as listener:
         make_private(state_directory)
-        return asyncio.run(_serve(listener, state_directory, registry_path, runtime, ready))
+        return asyncio.run(_serve(listener, state_directory, registry_path, runtime, ready, until_unused))
 
 
 async def _serve(
@@ -60,6 +64,7 @@ async def _serve(
     registry_path: Path,
     runtime: Runtime,
     ready: Callable[[Path], None],
+    until_unused: bool,
 ) -> int:
     loop = asyncio.get_running_loop()
     loop.set_default_executor(ThreadPoolExecutor(DELIVERIES_MAX + 8, thread_name_prefix="wake"))
@@ -68,8 +73,11 @@ async def _serve(
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, daemon.stop, 0)
     await service.start()
-    server = await asyncio.start_unix_server(daemon.connection, sock=listener.socket, limit=LINE_BYTES_MAX)
+    # From Python 3.13, `start_unix_server` would delete an inherited socket's file on closing.
+    server = await asyncio.start_server(daemon.connection, sock=listener.socket, limit=LINE_BYTES_MAX)
     loops = [asyncio.create_task(work()) for work in (daemon.deliver, daemon.watch)]
+    if until_unused:
+        loops.append(asyncio.create_task(daemon.stop_when_unused()))
     ready(listener.path)
     try:
         return await daemon.stopped
@@ -91,6 +99,7 @@ class Daemon:
         loop = asyncio.get_running_loop()
         self.stopped: asyncio.Future[int] = loop.create_future()  # resolves to the exit code
         self._connections: set[asyncio.Task[Any]] = set()
+        self._was_used = False
         self._subscribers: set[asyncio.Event] = set()
         # The store calls this from its own thread.
         service.store.after_commit = partial(loop.call_soon_threadsafe, self._wake_subscribers)
@@ -141,11 +150,21 @@ class Daemon:
             except Exception:
                 log.exception("unexpected error while collecting acknowledgement files; continuing")
 
+    async def stop_when_unused(self) -> None:
+        """Stop after a whole period of `UNUSED_SECONDS` without a client."""
+        while True:
+            self._was_used = bool(self._connections)
+            await asyncio.sleep(UNUSED_SECONDS)
+            if not self._was_used:
+                log.info("no agent needs the service: stopping")
+                self.stop(0)
+
     async def connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve one client connection."""
         task = asyncio.current_task()
         assert task is not None
         self._connections.add(task)
+        self._was_used = True
         try:
             check_peer(writer.get_extra_info("socket"))
             if len(self._connections) > CONNECTIONS_MAX:

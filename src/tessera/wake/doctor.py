@@ -8,16 +8,17 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
-from tessera.wake import bridge_problems, delay_reasons, gita_registry, states
+from tessera.wake import bridge_problems, delay_reasons, gita_registry, on_demand, states
 from tessera.wake.client import Client
-from tessera.wake.errors import UnknownOp, WakeError
+from tessera.wake.errors import NoService, UnknownOp, WakeError
 from tessera.wake.limits import SECOND_MS
 from tessera.wake.paths import state_directory
-from tessera.wake.sessions import codex
+from tessera.wake.sessions import claude, codex
 from tessera.wake.sessions.live_sessions import homes_of
 
 DEAD_PANE_FIXED: Final = (3, 4)
@@ -41,14 +42,18 @@ class Finding:
         return "ok " if self.is_served else "none"
 
 
-def examine(client: Client, runtime: Runtime) -> list[Finding]:
-    """Diagnose the wake service's setup, and return the findings in the order to fix them."""
+def examine(client: Client, runtime: Runtime, *, is_on_demand: bool = False) -> list[Finding]:
+    """Diagnose the wake service's setup, and return the findings in the order to fix them.
+
+    Set `is_on_demand` if the agents start the service themselves, so that it need not be running.
+    """
     problems = bridge_problems.current(state_directory(), runtime.now_us() / 1e6)
     bridges = (Finding("bridge", False, problem) for problem in problems)
-    return [*_service(client), *_sessions(client, runtime), *_codex(), *_registry(runtime), *bridges, _tmux()]
+    service = _service(client, is_on_demand)
+    return [*service, *_sessions(client, runtime), *_codex(), *_registry(runtime), *bridges, _tmux()]
 
 
-def _service(client: Client) -> Iterator[Finding]:
+def _service(client: Client, is_on_demand: bool) -> Iterator[Finding]:
     try:
         info = client.ping()
         yield Finding("service", True, f"listening on {client.path}, process {info['pid']}")
@@ -69,7 +74,11 @@ def _service(client: Client) -> Iterator[Finding]:
                 why = delay_reasons.explained(endpoint["live_reason"])
                 yield Finding("endpoints", False, f"{endpoint['name']} is stale: {why}")
     except WakeError as error:
-        yield Finding("service", False, error.detail)
+        if is_on_demand and isinstance(error, NoService):
+            detail = f"not running: a joined agent starts it, and its log is {on_demand.log_path()}"
+            yield Finding("service", True, detail, is_served=False)
+        else:
+            yield Finding("service", False, error.detail)
 
 
 def _sessions(client: Client, runtime: Runtime) -> Iterator[Finding]:
@@ -105,6 +114,8 @@ def _session(client: Client, session: dict[str, Any], now_ms: int) -> Finding:
     for wake in client.call("history", endpoint_id=session["endpoint_id"], order="desc")["messages"]:
         if wake["state"] == states.ACKNOWLEDGED:
             break
+        if program == claude.PROGRAM and claude.holds_wake(Path(session["home"]), session["session_id"]):
+            return Finding("sessions", False, f"{label} {claude.HOLDS_WAKE}")
         if _is_ignored(wake, session["status"], now_ms):
             detail = f"{label} was sent {wake['message_id']} but has not started on it"
             return Finding(

@@ -12,11 +12,12 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 import socket
 import stat
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from tessera.agent_programs.claude import CLAUDE
 from tessera.wake import states
@@ -24,13 +25,19 @@ from tessera.wake.errors import Forbidden
 from tessera.wake.limits import SOCKET_SECONDS_MAX
 from tessera.wake.processes import started
 from tessera.wake.sessions.session import Session, Status
-from tessera.wake.sessions.transcripts import delivered_ids
+from tessera.wake.sessions.transcripts import delivered_ids, last_lines
 from tessera.wake.socket import check_peer
 from tessera.wake.states import Result
 
 PROGRAM: Final = CLAUDE.name
 home_of: Final = CLAUDE.config_directory
 _STATUS: Final[dict[str, Status]] = {"idle": "idle", "busy": "busy", "waiting": "blocked"}
+_HELD: Final = re.compile(r'"content":"Held peer message.*Tessera wake m_')
+HOLDS_WAKE: Final = (
+    "holds each wake for your approval, as Claude Code does when it bypasses permissions. Approve it in the "
+    'terminal, or set "crossSessionInbound": "accept" in its settings, which lets any of your processes '
+    "prompt it"
+)
 
 
 def find(homes: Iterable[Path]) -> list[Session]:
@@ -43,12 +50,29 @@ def find(homes: Iterable[Path]) -> list[Session]:
     return sessions
 
 
-def _session(home: Path, path: Path) -> Session | None:
+def record(home: Path, pid: int) -> dict[str, Any] | None:
+    """Return what a Claude Code process, even a non-interactive one, reports about itself, or None."""
+    info = _read(home / "sessions" / f"{pid}.json")
+    return info if info and _is_current(info, started(pid)) else None
+
+
+def _read(path: Path) -> dict[str, Any]:
     try:
         info = json.loads(path.read_bytes())
-        pid, session_id, folder = info["pid"], info["sessionId"], info["cwd"]
-    except (OSError, ValueError, LookupError, TypeError, RecursionError):
-        return None
+    except (OSError, ValueError, RecursionError):
+        return {}
+    return info if isinstance(info, dict) else {}
+
+
+def _is_current(info: dict[str, Any], since: str | None) -> bool:
+    """Return False if a session's file belongs to a process that has exited."""
+    recorded = str(info.get("procStart", since))
+    return since is not None and not (recorded.isdigit() and since.isdigit() and recorded != since)
+
+
+def _session(home: Path, path: Path) -> Session | None:
+    info = _read(path)
+    pid, session_id, folder = info.get("pid"), info.get("sessionId"), info.get("cwd")
     if not isinstance(pid, int) or not isinstance(session_id, str) or not isinstance(folder, str):
         return None
     if (
@@ -57,9 +81,8 @@ def _session(home: Path, path: Path) -> Session | None:
     ):
         return None
     since = started(pid)
-    recorded_start = str(info.get("procStart", since))
-    if since is None or (recorded_start.isdigit() and since.isdigit() and recorded_start != since):
-        return None  # The file belongs to a process that has exited.
+    if since is None or not _is_current(info, since):
+        return None
     address = info.get("messagingSocketPath")
     return Session(
         program=PROGRAM,
@@ -126,6 +149,21 @@ def _taken(session: Session, message_ids: set[str]) -> set[str]:
     return {message_id for path in transcripts(session) for message_id in delivered_ids(path)} & message_ids
 
 
+def holds_wake(home: Path, session_id: str) -> bool:
+    """Return True if Claude Code has held a wake for the user's approval, and has had no turn since."""
+    for path in _transcripts(home, session_id):
+        for line in reversed(list(last_lines(path))):
+            if '"type":"system"' in line and _HELD.search(line):
+                return True
+            if '"type":"user"' in line or '"type":"assistant"' in line:
+                break
+    return False
+
+
 def transcripts(session: Session) -> Iterable[Path]:
     """Return the session's transcript files. There are none before the first message."""
-    return Path(session.home, "projects").glob(f"*/{session.session_id}.jsonl")
+    return _transcripts(Path(session.home), session.session_id)
+
+
+def _transcripts(home: Path, session_id: str) -> Iterable[Path]:
+    return (home / "projects").glob(f"*/{session_id}.jsonl")

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import subprocess
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -25,8 +26,8 @@ from tessera.wake.message_text import mentioned
 from tessera.wake.processes import started
 from tessera.wake.sessions import codex_server, running_programs
 from tessera.wake.sessions.codex_server import NoServer, ServerError, Thread, connected
-from tessera.wake.sessions.session import Session
-from tessera.wake.sessions.transcripts import delivered_ids
+from tessera.wake.sessions.session import Session, Status
+from tessera.wake.sessions.transcripts import delivered_ids, last_lines
 from tessera.wake.states import Result
 
 PROGRAM: Final = CODEX.name
@@ -34,6 +35,9 @@ home_of: Final = CODEX.config_directory
 HELD_SECONDS: Final = 1.0  # A message queued this long in an idle conversation is considered held.
 _LOCKS: Final = "thread-writer-locks"  # One ID.lock per open conversation, held by its runner.
 _NO_TERMINAL: Final = frozenset({"exec", "e", "app-server", "exec-server", "mcp-server"})
+_TURN_EVENT: Final = re.compile(
+    r'\{[^{]*"type":"event_msg","payload":\{"type":"(task_started|task_complete|turn_aborted)"'
+)
 
 
 def find(homes: Iterable[Path]) -> list[Session]:
@@ -136,6 +140,16 @@ def _opened(home: Path, thread_id: str) -> float:
 def transcript(home: Path, thread_id: str) -> Path | None:
     """Return the path of a conversation's transcript, or None before the first message."""
     return next((home / "sessions").glob(f"*/*/*/rollout-*-{thread_id}.jsonl"), None)
+
+
+def recorded_status(home: Path, thread_id: str) -> Status:
+    """Return a conversation's status according to its transcript, for a Codex without a server."""
+    path = transcript(home, thread_id)
+    if path is None:
+        return "unknown"
+    events = [found[1] for found in map(_TURN_EVENT.match, last_lines(path)) if found]
+    # The end of a turn is always near the end of the transcript, but the start of a long turn is not.
+    return "idle" if events and events[-1] != "task_started" else "busy"
 
 
 def _first_line(home: Path, thread_id: str) -> dict[str, Any]:

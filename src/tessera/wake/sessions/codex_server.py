@@ -87,9 +87,14 @@ class Queued(msgspec.Struct, frozen=True):
         return "\n".join(item.text for item in self.input)
 
 
+class _ServerInfo(msgspec.Struct, frozen=True):
+    description: str | None = None
+
+
 class _Tools(msgspec.Struct, frozen=True, rename="camel"):
     name: str
     http_origin: str | None = None
+    server_info: _ServerInfo | None = None
 
 
 class _Page(msgspec.Struct, frozen=True):
@@ -132,19 +137,26 @@ class Server:
 
         Each terminal UI runs an MCP server on a different port, so the port tells them apart.
         """
+        tools = self._tool_server(thread_id, TERMINAL_TOOLS)
+        return None if tools is None else urlsplit(tools.http_origin or "").port
+
+    def tool_server_description(self, thread_id: str, name: str) -> str | None:
+        """Return how a conversation's MCP server `name` describes itself, or None if there is none."""
+        tools = self._tool_server(thread_id, name)
+        return None if tools is None or tools.server_info is None else tools.server_info.description
+
+    def _tool_server(self, thread_id: str, name: str) -> _Tools | None:
         try:
-            value = self._list(
+            found = self._list(
                 "mcpServerStatus/list",
                 list[_Tools],
                 threadId=thread_id,
-                serverName=TERMINAL_TOOLS,
+                serverName=name,
                 detail="toolsAndAuthOnly",
             )
         except RpcError:
             return None
-        return next(
-            (urlsplit(item.http_origin or "").port for item in value if item.name == TERMINAL_TOOLS), None
-        )
+        return next((item for item in found if item.name == name), None)
 
     def queue(self, thread_id: str) -> list[Queued]:
         """Return a conversation's queued messages, in order."""

@@ -19,13 +19,13 @@ def processes(program: str) -> list[psutil.Process]:
     found = []
     for process in psutil.process_iter():
         with suppress(psutil.Error):
-            is_candidate = process.uids().real == os.getuid() and _runs(process, program)
+            is_candidate = process.uids().real == os.getuid() and runs(process, program)
             if is_candidate and not confinement.is_confined(process):
                 found.append(process)
     return found
 
 
-def _runs(process: psutil.Process, program: str) -> bool:
+def runs(process: psutil.Process, program: str) -> bool:
     """Return True if a process's name or first argument stands for `program`.
 
     macOS names a process after the file behind a link, which may be just a version number. The first argument

@@ -19,14 +19,15 @@ def delivered_ids(path: Path) -> list[str]:
     The ids are in order, without duplicates. Entries that only record a message being queued are ignored.
     """
     found: dict[str, None] = {}
-    for line in _last_lines(path):
+    for line in last_lines(path):
         ids = mentioned(line)
         if ids and _kind(line) != "queue-operation":
             found |= dict.fromkeys(ids)
     return list(found)
 
 
-def _last_lines(path: Path) -> Iterator[str]:
+def last_lines(path: Path) -> Iterator[str]:
+    """Yield the lines near the end of a transcript. The first may be incomplete."""
     with suppress(OSError), path.open("rb") as file:
         size = file.seek(0, os.SEEK_END)
         file.seek(max(0, size - TRANSCRIPT_BYTES_MAX))

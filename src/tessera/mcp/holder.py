@@ -1,0 +1,46 @@
+"""What the stdio server needs to know about the agent that holds its leases.
+
+`bridge/conversation.py` implements this for Claude Code and Codex. Nothing is known about other clients.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Literal
+
+# `blocked`: a dialog waits for the user. `background`: the turn has ended, but a command that it started is
+# still running. `ended`: the conversation was cleared or closed.
+Activity = Literal["busy", "blocked", "background", "idle", "ended", "unknown"]
+
+
+class Holder:
+    """A client whose activity is unknown, and which cannot be woken. Methods of subclasses may block.
+
+    Attributes:
+        has_joined: True if the agent has joined its queues, as `tessera mcp install --queue` arranges.
+        unfinished: The ids of the tasks that the agent holds and has no reason to wait with.
+    """
+
+    has_joined = False
+
+    def __init__(self) -> None:
+        self.unfinished: set[str] = set()
+
+    def conversation(self) -> str:
+        """Return the id of the current conversation, or an empty string if it is unknown."""
+        return ""
+
+    def activity(self, conversation: str) -> Activity:
+        """Return what the agent is doing in a conversation."""
+        return "unknown"
+
+    def is_woken_for(self, queues: Collection[str]) -> bool:
+        """Return True if the agent will be woken when any of these queues has a claimable task."""
+        return False
+
+    def wake(self, key: str, text: str) -> bool:
+        """Prompt the agent, once for each key. Return False if it cannot be reached now."""
+        return False
+
+    def withdraw(self, key: str) -> None:
+        """Withdraw a prompt that has not been delivered yet."""
