@@ -8,9 +8,11 @@ from functools import partial
 from typing import Any
 
 import tessera
+from tessera.core.runtime import runtime_of
 from tessera.mcp import late_calls, tool_server
-from tessera.mcp.heartbeats import Heartbeats
-from tessera.mcp.own_questions import OwnQuestions
+from tessera.mcp.agent_session import AgentSession
+from tessera.mcp.holder import Holder
+from tessera.mcp.lease_tokens import LeaseTokens
 from tessera.mcp.tool_catalog import Tool
 
 FORMS = ("core", "all", "short", "short-all")
@@ -26,15 +28,13 @@ LEASE = {"task_id": "t", "fencing_token": 1}
 class Agent:
     """The tools as the stdio server runs them, or as the service does if `stateless`."""
 
-    def __init__(self, store: tessera.Tessera, form: Any = "short", *, stateless: bool = False) -> None:
+    def __init__(self, store: tessera.Tessera, form="short", *, stateless=False, holder=None, tokens=None):
         async def execute(tool: Tool, arguments: dict[str, Any]) -> Any:
             return store.door.call(tool.row.name, tool.ask(arguments)[1])
 
-        heartbeats = Heartbeats(execute)
-        self.disconnect, self._form = heartbeats.close, form
-        self._execute = (
-            partial(late_calls.run, execute) if stateless else OwnQuestions(heartbeats.execute).execute
-        )
+        session = AgentSession(execute, holder or Holder(), LeaseTokens(tokens), runtime_of(store.door), form)
+        self.disconnect, self._form = session.close, form
+        self._execute = partial(late_calls.run, execute) if stateless else session.execute
 
     async def call(self, tool: str, **arguments: Any) -> Any:
         """Return a tool's structured result, its text, or its error document."""

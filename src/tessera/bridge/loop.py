@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from tessera.bridge.events import EventWakes
 from tessera.bridge.ready_work import ReadyWork
@@ -17,6 +19,7 @@ from tessera.library import Tessera
 from tessera.wake import bridge_problems
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
+from tessera.wake.presence import Presence, Route, RunningBridge, store_id, this_process
 
 log = logging.getLogger("tessera.wake")
 POLL_SECONDS: Final = 1.0
@@ -29,6 +32,7 @@ class Bridge:
         source: Identifies the store, for example by its URL.
         directory: The wake service's state directory.
         from_start: On the first run, also apply the rules for events to the store's past events.
+        on_problems: Called with all current problems whenever they change.
     """
 
     def __init__(
@@ -41,7 +45,9 @@ class Bridge:
         runtime: Runtime,
         *,
         from_start: bool = False,
+        on_problems: Callable[[list[str]], object] = id,
     ) -> None:
+        self._on_problems = on_problems
         self._client, self._runtime = client, runtime
         self._work = [
             (rule, ReadyWork(store, source, client, rule, runtime))
@@ -72,7 +78,7 @@ class Bridge:
             live = self._client.call("endpoints", live=True)["endpoints"] if self._work else []
             for rule, work in self._work:
                 with _collecting(problems, f"rule {rule.name}"):
-                    work.step(live)
+                    problems += [f"rule {rule.name}: {trouble}" for trouble in work.step(live)]
         has_more = self._events is not None and self._events.step(problems)
         self._note(list(dict.fromkeys(problems)))
         return has_more
@@ -84,8 +90,32 @@ class Bridge:
                 log.warning("%s", problem)
         if self._problems and not problems:
             log.info("all rules are working")
+        if problems != self._problems:
+            self._on_problems(problems)
         self._problems = problems
         bridge_problems.save(self._report, problems)
+
+
+@contextmanager
+def announced(directory: Path, url: str, rules: Sequence[Rule]) -> Iterator[Callable[[list[str]], None]]:
+    """List this process as a bridge for the store `url`. Yield a function that publishes its problems."""
+    entries, process = Presence(directory), this_process()
+    routes = [
+        Route(rule.queue, rule.kind, rule.wake, rule.endpoint) for rule in rules if READY in rule.triggers
+    ]
+    own = RunningBridge(str(process.pid), store_id(url), routes, process)
+
+    def report(problems: list[str]) -> None:
+        with suppress(OSError):  # a full disk must not stop the wakes
+            entries.save(replace(own, problems=problems))
+
+    for killed in [each for each in entries.all(RunningBridge) if not each.process.is_running()]:
+        entries.remove(killed)
+    report([])
+    try:
+        yield report
+    finally:
+        entries.remove(own)
 
 
 @contextmanager

@@ -1,20 +1,22 @@
 """Wake idle agents while tasks are claimable.
 
 Each pass compares the claimable tasks with the wakes that were sent, and corrects the difference. The wake
-service stores those wakes, so the bridge can stop at any moment.
+service stores those wakes, so a bridge can stop at any moment, and several can apply the same rule.
 """
 
 from __future__ import annotations
 
 import hashlib
 import logging
+from collections.abc import Collection, Mapping
+from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.bridge.recipients import Endpoint, recipients, reports_busy
-from tessera.bridge.rules import READY, SENDER, Rule
+from tessera.bridge.rules import Rule
+from tessera.bridge.sent_wakes import Reason, SentWakes, Task, Wake
 from tessera.core.limits import CLAIMS_PER_BATCH_MAX
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import ClaimableTask
@@ -22,92 +24,125 @@ from tessera.library import Tessera
 from tessera.wake import states
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
-from tessera.wake.limits import PAGE_MAX
+from tessera.wake.sessions import claude
 
 log = logging.getLogger("tessera.wake")
-RESPONSE_MS: Final = 30_000  # for a woken agent to claim, before it is reminded or another agent is woken
-REMINDER_MS_MAX: Final = 900_000
 BUSY_REPORT_MS: Final = 300_000  # how long a hook's report holds, because none follows an interrupted turn
-_OPEN: Final = (states.PENDING, states.AWAITING_ACK)
-
-
-class _Reason(Struct, frozen=True):
-    """A wake's metadata: its task, and how many wakes in a row the agent had ignored before."""
-
-    task: ClaimableTask
-    reminders: int
-
-
-class _Wake(Struct, frozen=True, rename={"reason": "metadata"}):
-    """A stored wake."""
-
-    seq: int
-    message_id: str
-    endpoint_id: str
-    state: str
-    total_attempts: int
-    deferred_reason: str | None
-    updated_at: int
-    reason: _Reason
-
-    def is_promising(self, now_ms: int) -> bool:
-        """Return True if the wake's agent can still be expected to claim a task."""
-        is_stuck = self.state == states.FAILED or self.deferred_reason is not None or self.total_attempts > 1
-        return not is_stuck and 0 <= now_ms - self.updated_at < RESPONSE_MS
-
-    def was_ignored(self, tasks: list[ClaimableTask]) -> bool:
-        """Return True if the wake may have reached its agent, but its task is still among `tasks`."""
-        return self.total_attempts > 0 and self.reason.task in tasks
-
-    def allows_another(self, tasks: list[ClaimableTask], now_ms: int) -> bool:
-        """Return True if the wake's agent may be woken again, given the claimable `tasks`."""
-        if self.was_ignored(tasks):
-            pause_ms = min(RESPONSE_MS << self.reason.reminders, REMINDER_MS_MAX)
-        else:  # a wake that was written but never acknowledged may still be in the agent's input
-            pause_ms = RESPONSE_MS if self.state == states.FAILED and self.total_attempts else 0
-        return self.state not in _OPEN and not 0 <= now_ms - self.updated_at < pause_ms
+REMINDERS_UNTIL_REPORTED: Final = 2
+JOINED_WAKES_MAX: Final = 28  # for one task in a row; they span six hours, and so outlast a usage limit
 
 
 class ReadyWork:
     """Applies one rule with `on = "ready"`. `source` identifies the store, for example by its URL."""
 
     def __init__(self, store: Tessera, source: str, client: Client, rule: Rule, runtime: Runtime) -> None:
-        self._store, self._client, self._rule, self._runtime = store, client, rule, runtime
+        self._store, self._rule, self._runtime = store, rule, runtime
         identity = msgspec.json.encode([source, rule.wake, rule.queue, rule.kind])
-        self._id = f"{hashlib.sha256(identity).hexdigest()[:16]}:{rule.name}"
-        self._latest: dict[str, _Wake] = {}  # by endpoint id
-        self._open: list[_Wake] = []
-        self._last_seq = 0
+        self._wakes = SentWakes(client, rule, f"{hashlib.sha256(identity).hexdigest()[:16]}:{rule.name}")
+        self._tasks: dict[Task, int] = {}  # the claimable ones, with the time at which each was found
         self._busy_since_ms: dict[str, int] = {}
 
-    def step(self, live: list[Endpoint]) -> None:
-        """Withdraw the wakes that have lost their reason, and wake one idle agent per claimable task."""
-        self._read_wakes()
+    def step(self, live: list[Endpoint]) -> list[str]:
+        """Withdraw the wakes that have lost their reason, and wake one idle agent per claimable task.
+
+        Return a description of each agent that is woken in vain.
+        """
+        self._wakes.read()
         try:
             agents = recipients(live, self._rule.wake, self._rule.endpoint)
         except WakeError:
-            self._withdraw(self._open)
+            self._wakes.withdraw(self._wakes.open)
             raise
         idle = self._idle(agents)
-        if not (idle or self._open):
-            return  # asking would reserve locks and shared resources that no agent can use
-        kinds = None if self._rule.kind is None else [self._rule.kind]
-        tasks = self._store.claimable(self._rule.queue, kinds, limit=min(len(agents), CLAIMS_PER_BATCH_MAX))
         present = {each["endpoint_id"]: each["name"] for each in agents}
-        queues = {task.queue for task in tasks}
-        self._withdraw(
-            [w for w in self._open if w.endpoint_id not in present or w.reason.task.queue not in queues]
+        if idle or self._wakes.open:  # else asking would reserve locks and resources that no agent can use
+            self._find_tasks(len(agents))
+            self._wakes.withdraw(
+                w for w in self._wakes.open if w.endpoint_id not in present or self._is_moot(w)
+            )
+            while self._wake_one(present, idle):
+                self._wakes.read()
+        troubles = {
+            each["name"]: self._hindrance(each) or self.trouble(each["endpoint_id"]) for each in agents
+        }
+        return [f"{name} {trouble}" for name, trouble in troubles.items() if trouble]
+
+    def step_for(self, agent: str, present: Mapping[str, str], *, is_idle: bool) -> None:
+        """Do as `step` does, but only for the endpoint `agent`. The others have their own bridges.
+
+        `present` has the names of all the agents that serve the rule, by endpoint id.
+        """
+        has_open_wake = any(wake.endpoint_id == agent for wake in self._wakes.open)
+        if not (is_idle or has_open_wake):
+            return
+        self._find_tasks(len(present))
+        if not (self._tasks or has_open_wake):
+            return
+        self._wakes.read()
+        self._wakes.follow_only(present)
+        for wake in (each for each in self._wakes.open if each.endpoint_id == agent):
+            is_needless = (
+                self._is_moot(wake) and not wake.total_attempts
+            )  # a written one is acknowledged soon
+            if is_needless or (is_idle and wake.is_lost(self._now_ms())):
+                self._wakes.withdraw([wake])
+        if is_idle and self._wakes_in_vain(agent) < JOINED_WAKES_MAX and self._wake_one(present, [agent]):
+            self._wakes.read()
+
+    def trouble(self, agent: str) -> str | None:
+        """Describe how an agent has failed to act on its wakes, or return None."""
+        count = self._wakes_in_vain(agent)
+        if count <= REMINDERS_UNTIL_REPORTED:
+            return None
+        task_id = self._wakes.latest[agent].reason.task.task_id
+        return f"was woken {count} times for task {task_id}, but does not claim it or keeps releasing it"
+
+    def _hindrance(self, agent: Endpoint) -> str | None:
+        """Explain it if Claude Code holds an open wake for approval."""
+        is_open = any(wake.endpoint_id == agent["endpoint_id"] for wake in self._wakes.open)
+        if not is_open or agent["harness"] != claude.PROGRAM or agent["kind"] != states.FOUND_KIND:
+            return None
+        is_held = claude.holds_wake(Path(agent["target"]["home"]), agent["target"]["session_id"])
+        return claude.HOLDS_WAKE if is_held else None
+
+    def _find_tasks(self, agents: int) -> None:
+        kinds = None if self._rule.kind is None else [self._rule.kind]
+        found = self._store.claimable(self._rule.queue, kinds, limit=min(agents, CLAIMS_PER_BATCH_MAX))
+        known = {(task.task_id, task.attempts): task for task in self._tasks}
+        tasks = [known.get((each.task_id, each.attempts)) or self._with_progress(each) for each in found]
+        self._tasks = {task: self._tasks.get(task, self._now_ms()) for task in tasks}
+
+    def _with_progress(self, found: ClaimableTask) -> Task:
+        if not found.attempts:
+            return Task(found.queue, found.task_id, 0)
+        task = self._store.task(found.task_id)
+        return Task(
+            found.queue, found.task_id, found.attempts, task.failures + task.parks + len(task.children)
         )
-        now_ms = self._runtime.now_us() // 1_000
-        latest = {agent: wake for agent, wake in self._latest.items() if agent in present}
+
+    def _is_moot(self, wake: Wake) -> bool:
+        return all(task.queue != wake.reason.task.queue for task in self._tasks)
+
+    def _wakes_in_vain(self, agent: str) -> int:
+        last = self._wakes.latest.get(agent)
+        return last.reason.reminders + 1 if last and last.undone(self._tasks) else 0
+
+    def _wake_one(self, present: Mapping[str, str], idle: Collection[str]) -> bool:
+        """Wake an idle agent for a task that none is expected to claim. Return True if one was woken."""
+        now_ms = self._now_ms()
+        latest = {agent: wake for agent, wake in self._wakes.latest.items() if agent in present}
         promised = [wake.reason.task for wake in latest.values() if wake.is_promising(now_ms)]
-        free = [agent for agent in idle if agent not in latest or latest[agent].allows_another(tasks, now_ms)]
-        free.sort(key=lambda agent: latest[agent].seq if agent in latest else 0)
-        for agent, task in zip(free, (task for task in tasks if task not in promised), strict=False):
-            last = latest.get(agent)
-            reminders = last.reason.reminders + 1 if last and last.was_ignored(tasks) else 0
-            self._send(agent, _Reason(task, reminders), last)
-            log.info("rule %s: waking %s for task %s", self._rule.name, present[agent], task.task_id)
+        task = next((task for task in self._tasks if task not in promised), None)
+        free = [
+            each for each in idle if each not in latest or latest[each].allows_another(self._tasks, now_ms)
+        ]
+        if task is None or not free:
+            return False
+        agent = min(free, key=lambda each: latest[each].seq if each in latest else 0)
+        if not self._wakes.send(agent, Reason(task, self._wakes_in_vain(agent))):
+            return False
+        log.info("rule %s: waking %s for task %s", self._rule.name, present[agent], task.task_id)
+        return True
 
     def _idle(self, agents: list[Endpoint]) -> list[str]:
         """Return the ids of the agents that are not known to be busy."""
@@ -122,32 +157,5 @@ class ReadyWork:
         }
         return [each["endpoint_id"] for each in agents if each["endpoint_id"] not in busy]
 
-    def _read_wakes(self) -> None:
-        """Read the rule's wakes that are new, or were still open in the last pass."""
-        after, wakes = min([self._last_seq, *(wake.seq - 1 for wake in self._open)]), list[_Wake]()
-        own = {"client_id": SENDER["client_id"], "correlation_id": self._id}
-        while True:
-            page = self._client.call("history", after=after, limit=PAGE_MAX, **own)
-            wakes += msgspec.convert(page["messages"], list[_Wake])
-            if (after := page["next"]) is None:
-                break
-        self._latest |= {wake.endpoint_id: wake for wake in wakes}
-        self._open, self._last_seq = [wake for wake in wakes if wake.state in _OPEN], page["high_water"]
-
-    def _withdraw(self, wakes: list[_Wake]) -> None:
-        for wake in wakes:
-            self._client.call("withdraw", message_id=wake.message_id)
-
-    def _send(self, agent: str, reason: _Reason, last: _Wake | None) -> None:
-        rule, task = self._rule, reason.task
-        self._client.call(
-            "send",
-            # A wake has one successor, even if two bridges apply the same rule.
-            idempotency_key=f"{self._id}:{agent}:{last.seq if last else 0}",
-            correlation_id=self._id,
-            target_repo=rule.wake,
-            endpoint_id=agent,
-            body=rule.render(READY, task.queue, task.task_id, self._last_seq + 1),
-            metadata=msgspec.to_builtins(reason),
-            **SENDER,
-        )
+    def _now_ms(self) -> int:
+        return self._runtime.now_us() // 1_000

@@ -109,7 +109,7 @@ COMMANDS: Final[Headings] = {
         "serve": ("service.serve", "Start the HTTP API and the web UI."),
         "sign-in": ("access.sign_in", "Print a link that signs you in to the web UI."),
         "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
-        "mcp": ("mcp.commands", "Let an agent claim and submit tasks over MCP."),
+        "mcp": ("mcp.commands", "Set up Claude Code or Codex to work off a queue."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
         "key-approvals": ("access.keys", "Approve the creation of a high-risk API key."),
     },
@@ -146,8 +146,9 @@ MAIN_COMMANDS: Final = {
         "limits",
     ),
     "Monitoring": ("status", "top", "logs", "steps", "costs", "alerts", "doctor"),
+    "Agent coordination": ("mcp", "records", "message", "wake"),
     "Coding agents": ("demo", "init", "plan", "up", "down", "open"),
-    "Server and access": ("serve", "keys", "mcp"),
+    "Server and access": ("serve", "keys"),
 }
 # Words from other tools, and the commands to suggest for each.
 SYNONYMS: Final = {
@@ -164,8 +165,8 @@ ADVICE: Final = {
     "whole directory would lose newer messages.",
 }
 REFERENCE: Final = """\
-All data is kept in the store, which is ./tessera.db unless you set --store or TESSERA_STORE. You can
-shorten a task id to any unique prefix.
+All data is kept in the store, which is ./tessera.db or the one that the repository was set up with,
+unless you set --store or TESSERA_STORE. You can shorten a task id to any unique prefix.
 
 Exit codes: 0 on success; 1 on failure, with "error: CODE: DETAIL" on stderr; 2 on incorrect usage."""
 
@@ -265,7 +266,7 @@ class Commands(Table):
     cls=Commands,
     headings=COMMANDS,
     context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
-    epilog="\b\nThere are more commands for backups, records, mail, wakes and lite claims.\n"
+    epilog="\b\nThere are more commands for backups, files and lite claims.\n"
     "To list them all: tessera help --all",
 )
 @click.option("--store", metavar="URL", help="Where data is kept: a path or URL. Default: ./tessera.db.")

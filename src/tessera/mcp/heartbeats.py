@@ -1,71 +1,195 @@
-"""Send heartbeats for a connected agent, which cannot call a tool while it runs a long command."""
+"""Keep an agent's lease while it works, because it cannot call a tool during a long command.
+
+`lease_policy` decides, and this module acts: it sends heartbeats, renews, reminds and releases.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from functools import partial
-from typing import Any, Final
+import json
+from typing import Final
 
-from tessera.core.errors import RateLimited, TesseraError, Unavailable
-from tessera.features.queue.models import Lease
-from tessera.mcp import late_calls
-from tessera.mcp.tool_catalog import Execute, Tool, internal
+from tessera.core.errors import RateLimited, StaleLease, TesseraError, Unavailable
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import instant_us
+from tessera.features.queue.models import Handover, Question
+from tessera.mcp import declines, lease_policy
+from tessera.mcp.held_lease import HeldLease
+from tessera.mcp.holder import Activity, Holder
+from tessera.mcp.lease_policy import Verdict, Work
+from tessera.mcp.news import News
+from tessera.mcp.tool_catalog import Execute, internal
 
+CHECK_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 5
+RENEWAL_SECONDS_MAX: Final = 30  # before the first hard deadline, so that the agent's own token lasts long
+
+_NEWS: Final = (
+    "Your Tessera task {task_id} has a new note or answer. Call heartbeat with task_id {task_id} and "
+    "fencing_token {token} to read it, then continue the task."
+)
+_REMINDER: Final = (
+    "You still hold the Tessera task {task_id} (fencing_token {token}). Finish it and call submit, or call "
+    "ask if you need a person, or heartbeat with progress if you are waiting for a command. Otherwise the "
+    "task returns to its queue."
+)
 
 
 class Heartbeats:
-    """Runs one agent's operations, and keeps its leases alive until their hard deadlines."""
+    """Looks after one lease until it ends.
 
-    def __init__(self, execute: Execute) -> None:
-        self._execute = partial(late_calls.run, execute)
-        self._held: set[tuple[str, int]] = set()  # task ids and fencing tokens
-        self._timers: set[asyncio.Task[None]] = set()
-        # A heartbeat's result reveals a reclaimed lease's token, but only the first token can reclaim again.
-        self._first_tokens: dict[tuple[str, int], int] = {}
+    Attributes:
+        held: The lease.
+        news: Its notes and answers, or None if the agent's tools cannot show any.
+        conversation: The conversation that last used the lease.
+    """
 
-    async def execute(self, tool: Tool, arguments: dict[str, Any]) -> Any:
-        """Run a tool's operation. Start or stop heartbeats if it returns or ends a lease."""
-        task_id, token = str(arguments.get("task_id")), arguments.get("fencing_token", 0)
-        if isinstance(token, int) and (task_id, token) in self._first_tokens:
-            token = self._first_tokens[task_id, token]
-            arguments = {**arguments, "fencing_token": token}
-        response = await self._execute(tool, arguments)
-        if tool.row.name in late_calls.ENDS_LEASE or arguments.get("renew"):
-            self._held.discard((task_id, token))
-        if isinstance(response, Lease):
-            if tool.row.name == "claim" or arguments.get("renew"):
-                token = response.fencing_token
-            elif response.fencing_token != token:
-                self._first_tokens[task_id, response.fencing_token] = token
-            self._start(response, token)
-        return response
+    def __init__(
+        self, execute: Execute, held: HeldLease, holder: Holder, news: News | None, runtime: Runtime
+    ) -> None:
+        self._execute, self._holder, self._runtime = execute, holder, runtime
+        self.held, self.news, self.conversation = held, news, holder.conversation()
+        self._task_id = held.lease.task_id
+        self._work = Work(self._elapsed(), self._elapsed())
+        self._question: Question | None = None
+        self._announced: set[str] = set()
+        self._wake_key: str | None = None
+        self._beat_at = self._wall()
+        seconds = (instant_us(held.lease.hard_expires_at) - instant_us(held.lease.claimed_at)) / SECOND_US
+        self._first_deadline = held.lease.hard_expires_at
+        self._first_renewal_at = self._beat_at + seconds - min(RENEWAL_SECONDS_MAX, seconds / 3)
 
-    async def close(self) -> None:
-        """Stop all heartbeats. The leases are left to expire, so an agent that reconnects can continue."""
-        self._held.clear()
-        for timer in self._timers:
-            timer.cancel()
-        await asyncio.gather(*self._timers, return_exceptions=True)
+    def report_progress(self) -> None:
+        """Record that the agent has reported progress."""
+        self._work = lease_policy.reported(self._work, self._elapsed())
 
-    def _start(self, lease: Lease, token: int) -> None:
-        if (lease.task_id, token) not in self._held:
-            self._held.add((lease.task_id, token))
-            timer = asyncio.create_task(self._keep_alive(lease, token))
-            self._timers.add(timer)
-            timer.add_done_callback(self._timers.discard)
+    def renew_early(self) -> None:
+        """Do not put off the first renewal, because the lease is older than this object."""
+        self._first_renewal_at = 0
 
-    async def _keep_alive(self, lease: Lease, token: int) -> None:
-        held, request = (lease.task_id, token), {"task_id": lease.task_id, "fencing_token": token}
-        seconds = lease.heartbeat_seconds / 2  # a queue may allow no missed heartbeat
-        while held in self._held and lease.expires_at != lease.hard_expires_at:
-            await asyncio.sleep(seconds)
-            try:
-                if held in self._held:
-                    lease = await self._execute(internal("heartbeat"), request)
-                    seconds = lease.heartbeat_seconds / 2
-            except TesseraError as error:
-                if error.definite and not isinstance(error, Unavailable | RateLimited):
-                    break  # the agent's next call gets the same error
-                seconds = min(seconds, RETRY_SECONDS_MAX)
-        self._held.discard(held)
+    async def run(self) -> None:
+        """Return when the lease has ended, or is left to expire."""
+        self._holder.unfinished.add(self._task_id)
+        try:
+            seconds = min(CHECK_SECONDS, self._interval)
+            while True:
+                await asyncio.sleep(seconds)
+                seconds = min(CHECK_SECONDS, self._interval)
+                try:
+                    if self.held.has_ended or not await self._step():
+                        return
+                except TesseraError as error:
+                    if not _is_passing(error):
+                        return  # the agent's next call gets the same error
+                    seconds = min(self._interval, RETRY_SECONDS_MAX)
+        finally:
+            self._holder.unfinished.discard(self._task_id)
+            if self._wake_key is not None:
+                await asyncio.to_thread(self._holder.withdraw, self._wake_key)
+
+    async def _step(self) -> bool:
+        """Act on the agent's current activity. Return False if there is nothing more to do."""
+        activity = await self._activity()
+        if activity in ("idle", "background", "ended"):
+            await self._check_news(may_wake=activity != "ended")
+        is_asking = self._question is not None
+        self._work = lease_policy.observed(self._work, activity, self._elapsed(), is_asking=is_asking)
+        verdict = lease_policy.judge(self._work, activity, self._elapsed())
+        if verdict is Verdict.REMIND and await self._wake(f"reminder-{self._work.reminders}", _REMINDER):
+            self._work = lease_policy.reminded(self._work, self._elapsed())
+        if verdict is Verdict.RELEASE and self._holder.has_joined:
+            await self._give_back(activity)
+            return False
+        # Other agents keep a lease until its first hard deadline. After that, a late call reclaims it.
+        if verdict is Verdict.RELEASE and self._was_renewed_for_agent:
+            return False
+        await self._beat(may_renew=verdict in (Verdict.RENEW, Verdict.REMIND))
+        return True
+
+    async def _activity(self) -> Activity:
+        if not self.conversation:
+            return "unknown"
+        return await asyncio.to_thread(self._holder.activity, self.conversation)
+
+    async def _check_news(self, *, may_wake: bool) -> None:
+        """Wake the agent for notes and answers that it has not seen, and find its open question."""
+        if self.news is None:
+            return
+        handover = await self.handover()
+        if handover is None:
+            return
+        self._question = self.news.open_question(handover)
+        if self._question is None:
+            self._holder.unfinished.add(self._task_id)
+        else:
+            self._holder.unfinished.discard(self._task_id)
+        unseen = [each for each in self.news.unseen(handover) if each not in self._announced]
+        if unseen and may_wake and await self._wake(unseen[-1], _NEWS):
+            self._announced.update(unseen)
+            self._work = lease_policy.informed(self._work, self._elapsed())
+
+    async def handover(self) -> Handover | None:
+        """Return the task's notes and questions, or None if the service is too old to have them."""
+        try:
+            handover: Handover = await self._execute(internal("handover"), {"task_id": self._task_id})
+        except TesseraError as error:
+            if _is_passing(error):
+                raise
+            return None
+        return handover
+
+    async def _wake(self, subject: str, template: str) -> bool:
+        token = self.held.chain.first
+        key = f"{self.held.lease.claimed_at}:{token}:{subject}"
+        text = template.format(task_id=self._task_id, token=token)
+        is_sent = await asyncio.to_thread(self._holder.wake, key, text)
+        if is_sent:
+            self._wake_key = key
+        return is_sent
+
+    async def _give_back(self, activity: Activity) -> None:
+        """End the lease. A task with an open question waits for the answer, and any other is declined."""
+        if self._question is not None:
+            # With a schema, the store reuses the open question instead of asking it again.
+            schema = json.loads(bytes(self._question.answer_schema)) or {}
+            asked = {"reason": self._question.question, "input_schema": schema}
+            await self.held.run(internal("park"), asked)
+        elif activity == "ended":
+            await declines.decline(self._execute, self.held, "its conversation was cleared or closed.")
+        else:
+            await declines.decline(self._execute, self.held, "it stopped without submitting a result.")
+
+    async def _beat(self, *, may_renew: bool) -> None:
+        """Send a heartbeat or a renewal if one is due. Times are on the wall clock, which counts sleep."""
+        lease, now = self.held.lease, self._wall()
+        is_early = lease.hard_expires_at == self._first_deadline and now < self._first_renewal_at
+        renew = may_renew and lease.expires_at == lease.hard_expires_at and not is_early
+        is_first_renewal = renew and lease.hard_expires_at == self._first_deadline
+        if abs(now - self._beat_at) < self._interval and not is_first_renewal:
+            return
+        try:
+            await self.held.extend(renew=renew)
+        except StaleLease:
+            if renew or not may_renew:
+                raise
+            await self.held.extend(renew=True)  # the hard deadline may have passed unnoticed
+        self._beat_at = now
+
+    @property
+    def _was_renewed_for_agent(self) -> bool:
+        return self.held.chain.current != self.held.chain.first
+
+    @property
+    def _interval(self) -> float:
+        return self.held.lease.heartbeat_seconds / 2  # a queue may allow no missed heartbeat
+
+    def _elapsed(self) -> float:
+        return self._runtime.elapsed_us() / SECOND_US
+
+    def _wall(self) -> float:
+        return self._runtime.now_us() / SECOND_US
+
+
+def _is_passing(error: TesseraError) -> bool:
+    return not error.definite or isinstance(error, Unavailable | RateLimited)

@@ -57,6 +57,7 @@ class Meta(Struct, frozen=True):
     version: Any = msgspec.field(name=_VERSION, default=UNSET)
     capabilities: dict[str, Any] | UnsetType = msgspec.field(name=_CAPABILITIES, default=UNSET)
     traceparent: Any = None
+    thread: Any = msgspec.field(name="threadId", default=None)  # Codex names the calling conversation
 
 
 class Message(Struct, frozen=True):
@@ -164,8 +165,17 @@ class Server:
 
     def __init__(self, name: str, title: str, instructions: str, tools: Callable[[], Raw]) -> None:
         self._info = {"name": name, "title": title, "version": VERSION}
-        self._about = {"capabilities": {"tools": {"listChanged": False}}, "instructions": instructions}
+        self._capabilities: dict[str, Any] = {"tools": {"listChanged": False}}
+        self._about = {"capabilities": self._capabilities, "instructions": instructions}
         self._tools = tools
+
+    def identify(self, instance: str) -> None:
+        """Make Codex start this server with every conversation, and list it under `instance`.
+
+        Codex otherwise reuses an earlier tool list, and starts the server only for the first tool call.
+        """
+        self._info["description"] = instance
+        self._capabilities["experimental"] = {"codex/tool-catalog-cache": {"cacheable": False}}
 
     async def answer(self, request: Message, call: Call, *, stateless: bool) -> bytes:
         """Return the encoded response to a request.

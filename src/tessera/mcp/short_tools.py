@@ -7,7 +7,7 @@ MCP clients truncate a long result: the LLM sees only the first few kilobytes, o
 The `claim` tool therefore puts essential fields, such as the task id, first. The LLM fetches large fields
 separately, in chunks, with the `read` tool.
 
-To add a tool, add a row to `_ROWS`.
+To add a tool, add a row to `ROWS`.
 
 Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
 """
@@ -26,7 +26,7 @@ from tessera import models
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.mcp import tool_results
 from tessera.mcp.protocol import Result
-from tessera.mcp.tool_catalog import Execute, Tool, catalog, internal, problem, tool_of
+from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, catalog, internal, problem, tool_of
 from tessera.mcp.tool_schemas import input_schema, output_schema, shortened
 from tessera.surface import SURFACE
 
@@ -42,6 +42,12 @@ class Outcome(Struct, frozen=True, omit_defaults=True):
     kind: str
     state: str
     output: Raw = models.NULL
+
+
+class TitledOutcome(Outcome, frozen=True, omit_defaults=True):
+    """An outcome with its task's title. Only joined agents get it, because released tools gain no fields."""
+
+    title: str = ""
 
 
 class CompactQuestion(Struct, frozen=True, omit_defaults=True):
@@ -204,17 +210,19 @@ def error_result(error: TesseraError) -> Result:
     return Result(_encode(document).decode(), is_error=True)
 
 
-def _compact_lease(lease: models.Lease) -> CompactLease:
+def compact_lease(lease: models.Lease, titles: Mapping[str, str] | None = None) -> CompactLease:
     """Convert a lease to the `claim` MCP tool's result, leaving out fields that are too large.
 
     Fields are included while they fit in `LEASE_BYTES_MAX`, starting with `brief` (the task's input). The
     result lists the omitted fields, so that the agent can fetch them with the `read` tool.
+
+    `titles` has titles for the children and dependencies, by task id.
     """
     parts: dict[str, Any] = {
         "brief": lease.brief,
         **_handover_parts(lease),
-        "dependencies": [_outcome(item) for item in lease.dependencies],
-        "children": [_outcome(item) for item in lease.children],
+        "dependencies": [_outcome(item, titles) for item in lease.dependencies],
+        "children": [_outcome(item, titles) for item in lease.children],
     }
     return CompactLease(
         lease.task_id,
@@ -229,7 +237,7 @@ def _compact_lease(lease: models.Lease) -> CompactLease:
 
 
 def _lite_claimed(response: models.ClaimAnswer) -> Struct | dict[str, Any]:
-    """Shorten a lite claim as `_compact_lease` does. The proof is always included."""
+    """Shorten a lite claim as `compact_lease` does. The proof is always included."""
     if not isinstance(response, models.Claimed):
         return response
     parts = {
@@ -335,19 +343,23 @@ def _format_progress(progress: models.Progress | None) -> str:
     return f"{share}{progress.line or ''}".strip()
 
 
-def _outcome(outcome: models.Outcome) -> Outcome:
-    return Outcome(outcome.task_id, outcome.kind, outcome.state, outcome.output)
+def _outcome(outcome: models.Outcome, titles: Mapping[str, str] | None = None) -> Outcome:
+    fields = (outcome.task_id, outcome.kind, outcome.state, outcome.output)
+    return TitledOutcome(*fields, titles[outcome.task_id]) if titles else Outcome(*fields)
 
 
 def _claimed(response: Any) -> Claimed:
-    return response if isinstance(response, Claimed) else Claimed(_compact_lease(response))
+    return response if isinstance(response, Claimed) else Claimed(compact_lease(response))
 
 
-async def _with_backlog(response: Any, arguments: dict[str, Any], execute: Execute) -> Any:
+async def with_backlog(response: Any, arguments: dict[str, Any], execute: Execute) -> Any:
     """If a claim found no task, add counts of the queues' unfinished tasks to the response.
 
-    The agent uses these counts to decide whether to wait for more work.
+    The agent uses these counts to decide whether to wait for more work. One that will be woken gets none, so
+    that it stops.
     """
+    if isinstance(response, WillBeWoken):
+        return Claimed(None)
     if not isinstance(response, models.Empty):
         return response
     empty = Claimed(None, response.retry_after_seconds)
@@ -387,7 +399,7 @@ def _format_chunk(chunk: models.LeaseText) -> str:
 
 _LEASE: Final = {"task_id": "", "fencing_token": ""}
 _SHOWN_BEFORE: Final = "You received these instructions before. To see them again, read part instructions."
-_ROWS: Final = (
+ROWS: Final = (
     Row(
         "queues", "List queues.", {"after": "the previous page's next"}, Names,
         lambda response: Names([queue.name for queue in response.queues], response.next),
@@ -402,7 +414,7 @@ _ROWS: Final = (
             "queue": "", "worker": "a stable name for you", "kinds": "only these",
             "wait_seconds": "up to 25", "idempotency_key": "",
         },
-        Claimed, _claimed, required=("queue",), enrich=_with_backlog,
+        Claimed, _claimed, required=("queue",), enrich=with_backlog,
         fill_in=lambda arguments: {**arguments, "handover": True},
     ),
     Row(
@@ -484,12 +496,13 @@ def short_catalog(wide: bool) -> dict[str, Tool]:
     With `wide`, also include the tools that exist only in a regular version, such as `enqueue` and
     `put_record`.
     """
-    tools = {tool.name: tool for tool in map(_tool, _ROWS)}
+    tools = {tool.name: tool for tool in map(short_tool, ROWS)}
     more = [tool_of(SURFACE[name]) for name in catalog(wide) if name not in tools]
     return {**tools, **{tool.name: StructuredOnlyTool(**structs.asdict(tool)) for tool in more}}
 
 
-def _tool(row: Row) -> ShortTool:
+def short_tool(row: Row) -> ShortTool:
+    """Build the tool that a row defines."""
     operation = SURFACE[row.operation]
     takes = input_schema(
         operation.ask, {name: text for name, text in row.takes.items() if text}, frozenset(row.required)

@@ -4,21 +4,29 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from threading import Lock, Thread
-from typing import BinaryIO, Final
+from typing import Any, BinaryIO, Final
 
 from msgspec import UNSET
 
 from tessera.mcp import protocol
-from tessera.mcp.protocol import CALL, INTERNAL_ERROR, Call, Fault, Message, Server
+from tessera.mcp.protocol import CALL, INTERNAL_ERROR, Call, Fault, Message, Result, Server
 
 LINES_MAX: Final = 16  # read-ahead limit
 _ENDED: Final = Fault(INTERNAL_ERROR, "stdin was closed before the request completed")
+# Like `Call`, but first takes the id of the calling conversation, which only some clients send.
+ConversationCall = Callable[[str, str, dict[str, Any]], Awaitable[Result]]
 
 
 async def serve(server: Server, call: Call) -> None:
+    """Serve requests until stdin is closed, without distinguishing the client's conversations."""
+    await serve_conversations(server, lambda _thread, name, arguments: call(name, arguments))
+
+
+async def serve_conversations(server: Server, call: ConversationCall) -> None:
     """Serve requests until stdin is closed. Tool calls run concurrently.
 
     A call that the client cancels gets no response. A call that is still running when stdin closes is
@@ -58,7 +66,7 @@ def _read(loop: asyncio.AbstractEventLoop, lines: asyncio.Queue[bytes]) -> None:
 class _Session:
     """The state of one client connection."""
 
-    def __init__(self, server: Server, call: Call, wire: BinaryIO) -> None:
+    def __init__(self, server: Server, call: ConversationCall, wire: BinaryIO) -> None:
         self._server = server
         self._call = call
         self._wire = wire
@@ -94,12 +102,19 @@ class _Session:
             self._open[message.id] = task
             task.add_done_callback(partial(self._forget, message.id))
         else:
-            await self._write(await respond(self._server, self._call, message))
+            await self._write(await self._respond(message))
 
     async def _handle_call(self, request: Message, id: int | str) -> None:
-        response = await respond(self._server, self._call, request)
+        response = await self._respond(request)
         self._forget(id, asyncio.current_task())  # a finished call can no longer be cancelled
         await self._write(response)
+
+    async def _respond(self, request: Message) -> bytes:
+        def call(name: str, arguments: dict[str, Any]) -> Awaitable[Result]:
+            thread = request.meta().thread
+            return self._call(thread if isinstance(thread, str) else "", name, arguments)
+
+        return await respond(self._server, call, request)
 
     def _forget(self, id: int | str, task: asyncio.Task[None] | None) -> None:
         if self._open.get(id) is task:

@@ -38,6 +38,10 @@ class Claimed(Model, frozen=True):
     retry_after_seconds: int | UnsetType = UNSET
 
 
+class WillBeWoken(Empty, frozen=True):
+    """The response to a claim that found no task, for an agent that will be woken when there is one."""
+
+
 # Runs a tool's operation with the given arguments.
 Execute = Callable[["Tool", dict[str, Any]], Awaitable[Any]]
 

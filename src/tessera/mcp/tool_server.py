@@ -15,28 +15,32 @@ from tessera.mcp.protocol import INVALID_PARAMS, Fault, Result, Server
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Execute, Tool
 
-Form = Literal["core", "all", "short", "short-all"]
+Form = Literal["core", "all", "short", "short-all", "joined", "joined-all"]
 
 
-def form(*, wide: bool, short: bool) -> Form:
-    """Return the name of a tool set: `core`, `all`, `short` or `short-all`.
+def form(*, wide: bool, short: bool, joined: bool = False) -> Form:
+    """Return the name of a tool set.
 
     `wide` selects all the tools instead of only the core worker tools. `short` selects versions that use
-    fewer tokens.
+    fewer tokens, and `joined` those for an agent that has joined a queue.
     """
+    if joined:
+        return "joined-all" if wide else "joined"
     if short:
         return "short-all" if wide else "short"
     return "all" if wide else "core"
 
 
 def server(form: Form, *, held: bool = False) -> Server:
-    """Return the MCP server for a tool set: `core`, `all`, `short` or `short-all`.
+    """Return the MCP server for a tool set.
 
     Set `held` if a worker has already claimed the task on the agent's behalf. The server then hides tools
     such as `claim` and `submit`.
     """
     is_short = form.startswith("short")
     instructions = tool_texts.SHORT_INSTRUCTIONS if is_short else tool_texts.INSTRUCTIONS
+    if form.startswith("joined"):
+        instructions = tool_texts.JOINED_INSTRUCTIONS
     if held:
         instructions = tool_texts.HELD_INSTRUCTIONS
     return Server("tessera", "Tessera", instructions, lambda: _listed(form, held))
@@ -72,8 +76,12 @@ def tool_list(form: Form) -> str:
     Generating the list imports every model and operation, which would slow down the server's startup. `make
     docs` therefore saves the list to a file, and the server reads that file.
     """
-    tools = (msgspec.json.encode(tool.listed()).decode() for tool in _tools(form).values())
-    return "[" + ",\n".join(tools) + "]\n"
+    from tessera.mcp import peer_tools
+
+    listed = [tool.listed() for tool in _tools(form).values()]
+    if form.startswith("joined"):
+        listed += peer_tools.listed()
+    return "[" + ",\n".join(msgspec.json.encode(tool).decode() for tool in listed) + "]\n"
 
 
 def list_file(form: Form) -> Path:
@@ -93,5 +101,9 @@ def _tools(form: Form) -> dict[str, Tool]:
     from tessera.mcp.short_tools import short_catalog
     from tessera.mcp.tool_catalog import catalog
 
-    wide = form in ("all", "short-all")
+    wide = form.endswith("all")
+    if form.startswith("joined"):
+        from tessera.mcp.joined_tools import joined_catalog
+
+        return joined_catalog(wide)
     return short_catalog(wide) if form.startswith("short") else catalog(wide)

@@ -107,13 +107,17 @@ def test_idle_agents_work_and_talk(model, tmp_path, backend):
 
 def test_the_readme_quick_start(model):
     section = re.search(r"## Quick start: a queue.*?\n## ", (ROOT / "README.md").read_text(), re.DOTALL)[0]
-    set_up, use = re.findall(r"(?:^    .*\n)+", section.replace("uvx ", ""), re.MULTILINE)
+    install, start, enqueue = (line.split("  #")[0].strip() for line in re.findall("(?m)^    .*", section))
     model.script, model.script_for = work("jobs"), None
-    with closing(Home(model)) as home, closing(Terminal(home)) as first, closing(Terminal(home)) as second:
+    with closing(Home(model)) as home, closing(Terminal(home)) as terminal:
         (home.path / ".config/gita/repos.csv").unlink()
-        first.enter(f". {home.write('set-up', set_up)}")
-        first.until("listening")
-        second.enter(re.search("`(claude .*?)`", section)[1])
-        second.until_ready("claude")
+        terminal.enter(install)
+        terminal.until("Make these changes")
+        terminal.press("y", "Enter")
+        terminal.until("This repository is set up")
+        terminal.enter(start)
+        terminal.until_ready("claude")
+        task_id = home.run("bash", "-c", enqueue).strip()
 
-        assert '"parts"' in home.run("bash", "-ec", use, seconds=400)
+        assert "api-claude-1" in home.run("tessera", "logs", task_id, "--follow", seconds=400)
+        assert "repository do" in home.run(*re.search("`(tessera results.*?)`", section)[1].split())

@@ -26,7 +26,7 @@ def change(path: Path, after: str, *, yes: bool, emit: Any, note: str = "") -> N
         return
     click.echo(difference, err=True)
     if not yes:
-        _confirm(f"Write this to {path}?")
+        confirm(f"Write this to {path}?")
     if after in _NOTHING and not path.is_symlink():
         path.unlink()
         _report(emit, path, "removed, because nothing else was in it")
@@ -45,12 +45,12 @@ def remove_file(path: Path, below: Path, *, yes: bool, emit: Any) -> None:
         return
     click.echo(agent_files.difference(path, ""), err=True)
     if not yes:
-        _confirm(f"Remove {path}?")
+        confirm(f"Remove {path}?")
     agent_files.remove(path, below)
     _report(emit, path, "removed")
 
 
-def _confirm(question: str) -> None:
+def confirm(question: str) -> None:
     """Ask a yes/no question, and abort the command unless the user agrees.
 
     If there is no terminal and no piped reply, the error suggests `--yes`.

@@ -167,6 +167,14 @@ def _require_store(url: str, *, of_agents: bool) -> None:
         ) from error
 
 
+def without_password(url: str) -> str:
+    """Return a store's URL as it may be displayed."""
+    from tessera.core.store_urls import is_database
+    from tessera.storage.postgres.redacted import shown
+
+    return shown(url) if is_database(url) else url
+
+
 def read_key(name: str) -> str:
     """Read an API key from a file. Raise `BadParameter` if the file is not text."""
     try:

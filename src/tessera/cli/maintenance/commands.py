@@ -187,8 +187,8 @@ def doctor(url: str, emit: Any) -> None:
     """Diagnose problems with the store and suggest fixes.
 
     Checks the database file, disk space, locks, the clock, and whether expired leases and due retries are
-    being processed. In a repository with a `swarm.toml`, also states what the sandbox enforces. Changes
-    nothing. Exits 1 if a problem needs action.
+    being processed, and explains why tasks wait for an agent. In a repository with a `swarm.toml`, also
+    states what the sandbox enforces. Changes nothing. Exits 1 if a problem needs action.
 
     \b
     Example:
@@ -199,6 +199,10 @@ def doctor(url: str, emit: Any) -> None:
         from tessera.cli.maintenance import swarm_advice
 
         diagnosis = swarm_advice.added_to(diagnosis, url, here)
+    if diagnosis.times is not None:  # the store is sound, and opening it will not upgrade it
+        from tessera.cli.monitoring import agent_advice
+
+        diagnosis = agent_advice.added_to(diagnosis, url)
     emit(diagnosis)
     if not diagnosis.ok:
         raise click.exceptions.Exit(1)

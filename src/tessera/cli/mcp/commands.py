@@ -12,6 +12,9 @@ from tessera.cli.common import options
 from tessera.cli.wake import common
 
 SETS: Final = click.Choice(["core", "all"])
+_ALL_PROJECTS: Final = (
+    "note: Codex will use this store in every project. To give each repository its own, add --queue QUEUE."
+)
 
 key_file = click.option(
     "--key-file",
@@ -19,6 +22,9 @@ key_file = click.option(
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False),
     help="Read the API key from this file.  [default: use TESSERA_KEY]",
+)
+server_name = click.option(
+    "--name", default="tessera", metavar="NAME", show_default=True, help="The server's name in the client."
 )
 tool_set = click.option(
     "--tools",
@@ -37,21 +43,26 @@ def mcp() -> None:
 
     \b
     Example:
-      tessera mcp install claude --store http://127.0.0.1:8787
+      tessera mcp install claude --queue jobs
     """
 
 
 @mcp.command()
 @click.argument("client", type=click.Choice(["claude", "codex"]))
 @click.option(
-    "--name", default="tessera", metavar="NAME", show_default=True, help="The server's name in the client."
+    "--queue",
+    "queues",
+    multiple=True,
+    metavar="QUEUE",
+    help="Set up this repository so that its agents are woken for this queue. Repeatable.",
 )
+@server_name
 @click.option(
     "--settings",
     "path",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="The file to change.  [default: ./.mcp.json or ~/.codex/config.toml]",
+    help="The file to change.  [default without --queue: ./.mcp.json or ~/.codex/config.toml]",
 )
 @click.option(
     "--skill", is_flag=True, help="Install the worker guide as a project skill instead of the tools."
@@ -60,7 +71,7 @@ def mcp() -> None:
     "--delegate", is_flag=True, help="Install tools that give tasks to this repository's swarm instead."
 )
 @tool_set
-@click.option("--remove", is_flag=True, help="Remove the server entry or the skill.")
+@click.option("--remove", is_flag=True, help="Undo the set-up, or remove the server entry or the skill.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @common.prints
 @key_file
@@ -70,6 +81,7 @@ def install(
     key_file: str | None,
     emit: Any,
     client: str,
+    queues: tuple[str, ...],
     name: str,
     path: Path | None,
     tools: str,
@@ -77,12 +89,17 @@ def install(
 ) -> None:
     """Add Tessera's tools to Claude Code or Codex, or remove them.
 
-    Shows the change and asks for confirmation; in a script, pass --yes. The API key is never written to the
-    configuration: the client reads it from TESSERA_KEY or from --key-file. Afterwards, the store and the key
-    are checked, and any problem is reported as a warning.
+    With --queue, also define the queue, and give this repository one store. Agents that you then start in
+    the repository join the queue, and are woken for its tasks. Nothing else has to be started. --remove
+    undoes this, and keeps the data.
+
+    Shows the changes and asks for confirmation; in a script, pass --yes. The API key is never written to the
+    configuration: the client reads it from TESSERA_KEY or from --key-file. The store and the key are checked,
+    and any problem is reported.
 
     \b
     Example:
+      tessera mcp install claude --queue jobs
       tessera mcp install claude --store http://127.0.0.1:8787
       tessera mcp install claude --delegate
       tessera mcp install codex --remove
@@ -90,14 +107,25 @@ def install(
     """
     from tessera.cli.common.agent_files import change
     from tessera.cli.leases.guide import change_skill
-    from tessera.cli.mcp import config_files
+    from tessera.cli.mcp import config_files, set_up
     from tessera.cli.mcp.check import find_problem
 
     if flags["skill"] and flags["delegate"]:
         raise click.UsageError("--skill and --delegate cannot be combined: the skill is for workers")
+    if queues and (flags["skill"] or flags["delegate"]):
+        raise click.UsageError("--queue cannot be combined with --skill or --delegate")
     if flags["skill"]:
         change_skill(client, name, path, remove=flags["remove"], yes=flags["yes"], emit=emit)
         return
+    request = set_up.Request(client, name, path, flags["yes"], emit)
+    if flags["remove"] and (queues or (path is None and set_up.is_installed(client, name))):
+        set_up.remove(request)
+        return
+    if queues:
+        set_up.install(request, list(dict.fromkeys(queues)), url, key_file, wide=tools == "all")
+        return
+    if client == "codex" and path is None and not (flags["remove"] or flags["delegate"]):
+        click.echo(_ALL_PROJECTS, err=True)
     path = path or config_files.default_path(client, os.environ)
     swarm = _swarm_root() if flags["delegate"] and not flags["remove"] else None
     entry = None if flags["remove"] else config_files.entry(client, url, key_file, swarm, wide=tools == "all")
@@ -129,9 +157,25 @@ def _swarm_root() -> Path:
     metavar="DIRECTORY",
     help="Serve only the tools that give tasks to the swarm of this checkout.",
 )
+@click.option(
+    "--queue",
+    "queues",
+    multiple=True,
+    metavar="QUEUE",
+    help="Join this queue, and be woken for it. Repeatable.",
+)
+@server_name
 @key_file
 @options.takes_url
-def stdio(url: str, key_file: str | None, tools: str, short: bool, held: bool, delegate: Path | None) -> None:
+def stdio(
+    url: str,
+    key_file: str | None,
+    tools: str,
+    delegate: Path | None,
+    queues: tuple[str, ...],
+    name: str,
+    **flags: bool,
+) -> None:
     """Serve the MCP tools over stdin and stdout.
 
     An MCP client normally starts this command. The store can be a file, a database or a running service.
@@ -140,13 +184,17 @@ def stdio(url: str, key_file: str | None, tools: str, short: bool, held: bool, d
     Example:
       claude mcp add tessera -- tessera mcp stdio --store http://127.0.0.1:8787
     """
+    if queues and (flags["held"] or delegate):
+        raise click.UsageError("--queue cannot be combined with --held or --delegate")
     key = key_file and options.read_key(key_file)
     if delegate is not None:
         from tessera.cli.mcp.delegate import serve as serve_delegation
 
         serve_delegation(delegate, url, key)
         return
+    from tessera.cli.mcp.launch import Launch
     from tessera.cli.mcp.stdio import serve
     from tessera.mcp.tool_server import form
 
-    serve(url, key, form(wide=tools == "all", short=short), held=held)
+    chosen = form(wide=tools == "all", short=flags["short"], joined=bool(queues))
+    serve(Launch(url, key, chosen, list(queues), name), held=flags["held"])

@@ -10,10 +10,12 @@ import json
 import re
 import tomllib
 from collections.abc import Mapping
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
 from tessera.agent_programs.codex import CODEX
+from tessera.agent_programs.record import table
 from tessera.core.agent_files import json_object, program, text_of, with_json
 from tessera.core.errors import InvalidRequest
 
@@ -38,6 +40,11 @@ def default_path(client: str, environ: Mapping[str, str]) -> Path:
     return CODEX.config_directory(environ) / "config.toml"
 
 
+def start_command(client: str, name: str) -> str:
+    """Return the command that starts a client with permission to use the tools of the server `name`."""
+    return f"claude --allowedTools mcp__{name}" if client == "claude" else "codex"
+
+
 def entry(
     client: str, url: str, key_file: str | None, swarm: Path | None = None, *, wide: bool = False
 ) -> Entry:
@@ -48,15 +55,41 @@ def entry(
     With `wide`, it serves all tools instead of only the worker tools.
     If `swarm` is the root of a checkout, it serves the tools that delegate tasks to that checkout's swarm.
     """
+    store = url if "://" in url else str(Path(url).absolute())
+    tools = ["--short", *_tool_set(wide)] if swarm is None else ["--delegate", str(swarm)]
+    return _entry(client, [*tools, "--store", store], url, key_file)
+
+
+def joining_entry(
+    client: str, url: str, key_file: str | None, name: str, queues: list[str], *, wide: bool
+) -> Entry:
+    """Return the entry of a server whose sessions join `queues`.
+
+    It names no store, so it finds the repository's store as commands do, even after the repository has moved.
+    """
+    joins = [word for queue in queues for word in ("--queue", queue)]
+    return _entry(client, [*joins, "--name", name, *_tool_set(wide)], url, key_file)
+
+
+def worker_stores(client: str, path: Path) -> list[str]:
+    """Return the stores that the worker tools in a configuration file name."""
+    settings = json_object(path) if client == "claude" else _toml(text_of(path), path)
+    servers = table(settings, "mcpServers" if client == "claude" else _TABLE)
+    commands = [table(servers, name).get("args") for name in servers]
+    own = [args for args in commands if isinstance(args, list) and args[:3] == ["mcp", "stdio", "--short"]]
+    return [str(value) for args in own for option, value in pairwise(args) if option == "--store"]
+
+
+def _tool_set(wide: bool) -> list[str]:
+    return ["--tools", "all"] if wide else []
+
+
+def _entry(client: str, arguments: list[str], url: str, key_file: str | None) -> Entry:
     from tessera.core.store_urls import is_service
 
     needs_variable = is_service(url) and key_file is None
-    store = url if "://" in url else str(Path(url).absolute())
     key_args = [] if key_file is None else ["--key-file", str(Path(key_file).absolute())]
-    tools = (
-        ["--short", *(["--tools", "all"] if wide else [])] if swarm is None else ["--delegate", str(swarm)]
-    )
-    server: Entry = {"command": program(), "args": ["mcp", "stdio", *tools, "--store", store, *key_args]}
+    server: Entry = {"command": program(), "args": ["mcp", "stdio", *arguments, *key_args]}
     if client == "codex":
         server |= {"env_vars": [KEY_VARIABLE]} if needs_variable else {}
         return {**server, "startup_timeout_sec": START_SECONDS, "tool_timeout_sec": TOOL_SECONDS}
@@ -65,20 +98,38 @@ def entry(
     return server
 
 
-def text_with(client: str, path: Path, name: str, entry: Entry | None) -> str:
+def text_with(client: str, path: Path, name: str, entry: Entry | None, project: Path | None = None) -> str:
     """Return the text of the configuration file `path` with the MCP server `name` set to `entry`.
 
     The file itself is not written. If `entry` is None, the server is removed. Everything else is preserved.
-    Raise `InvalidRequest` if the file cannot be edited safely.
+    `project` selects a section of Claude Code's own settings. Raise `InvalidRequest` if the file cannot be
+    edited safely.
     """
     if not _NAME.fullmatch(name):
         raise InvalidRequest("the server name must be 1 to 64 letters, digits, _ or -")
-    return (_claude if client == "claude" else _codex)(path, name, entry)
+    if client == "codex":
+        return _codex(path, name, entry)
+    typed = None if entry is None else {"type": "stdio", **entry}
+    return _claude(path, name, typed) if project is None else _claude_project(path, str(project), name, typed)
+
+
+def _claude_project(path: Path, project: str, name: str, entry: Entry | None) -> str:
+    settings = json_object(path)
+    projects = dict(table(settings, "projects"))
+    if entry is None and name not in table(projects, project, "mcpServers"):
+        return text_of(path)
+    projects[project] = _with(dict(table(projects, project)), "mcpServers", name, entry, path)
+    if not projects[project]:
+        del projects[project]
+    after = {**settings, "projects": projects}
+    if not projects:
+        del after["projects"]
+    return with_json(path, after)
 
 
 def _claude(path: Path, name: str, entry: Entry | None) -> str:
     settings = json_object(path)
-    after = _with(settings, "mcpServers", name, None if entry is None else {"type": "stdio", **entry}, path)
+    after = _with(settings, "mcpServers", name, entry, path)
     if entry is None and "mcpServers" not in after and _WAS_EMPTY.search(text_of(path)):
         after["mcpServers"] = {}
     return with_json(path, after)

@@ -10,9 +10,9 @@ import asyncio
 import logging
 import os
 import sys
-from contextlib import AsyncExitStack
-from functools import cache
-from typing import TYPE_CHECKING, Any
+from functools import cache, partial
+from threading import Thread
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Raw
 
@@ -24,33 +24,32 @@ from tessera.mcp import stdio, tool_server
 from tessera.mcp.protocol import Result, Server
 
 if TYPE_CHECKING:
+    from tessera.cli.mcp.conversations import Conversations
+    from tessera.cli.mcp.launch import Launch
     from tessera.mcp.tool_catalog import Execute, Tool
 
 log = logging.getLogger("tessera.mcp")
+JOIN_SECONDS: Final = 0.5  # after the start, so that the imports for joining do not delay the handshake
 
 
-def serve(url: str, key: str | None, form: tool_server.Form, *, held: bool = False) -> None:
+def serve(launch: Launch, *, held: bool = False) -> None:
     """Serve Tessera's MCP tools over stdin and stdout, until stdin is closed.
-
-    `form` selects which tools to offer, and whether to use their shorter definitions, which cost fewer
-    tokens.
 
     Set `held` if the agent is run by a worker process that claims and submits tasks on its behalf. The tools
     for those operations are then hidden. See `held_tools` for the other restrictions.
     """
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
-    asyncio.run(_serve(url, key, form, held))
+    asyncio.run(_serve(launch, held))
 
 
-async def _serve(url: str, key: str | None, form: tool_server.Form, held: bool) -> None:
-    store: _Service | _Local | None = None
+async def _serve(launch: Launch, held: bool) -> None:
+    stores: dict[str | None, _Service | _Local] = {}  # by API key
 
-    async def execute(tool: Tool, arguments: dict[str, Any]) -> Any:
-        nonlocal store
+    async def execute(key: str | None, tool: Tool, arguments: dict[str, Any]) -> Any:
         try:
-            if store is None:
-                store = (_Service if is_service(url) else _Local)(url, key)
-            return await store.call(tool, arguments)
+            if key not in stores:
+                stores[key] = (_Service if is_service(launch.url) else _Local)(launch.url, key)
+            return await stores[key].call(tool, arguments)
         except TesseraError:
             raise
         except Exception:
@@ -58,26 +57,48 @@ async def _serve(url: str, key: str | None, form: tool_server.Form, held: bool) 
             raise TesseraError from None
 
     @cache
-    def for_agent() -> Execute:
-        from tessera.mcp.heartbeats import Heartbeats
-        from tessera.mcp.own_questions import OwnQuestions
+    def conversations() -> Conversations:
+        from tessera.cli.mcp.conversations import Conversations
 
-        heartbeats = Heartbeats(execute)
-        cleanup.push_async_callback(heartbeats.close)
-        return OwnQuestions(heartbeats.execute).execute
+        return Conversations(launch, lambda key: partial(execute, key))
 
-    async def call(name: str, arguments: dict[str, Any]) -> Result:
-        return await tool_server.call(form, name, arguments, execute if held else for_agent(), held=held)
+    @cache
+    def on_windows() -> Execute:
+        """Return the tools without knowledge of the agent, because its discovery needs a POSIX system."""
+        from tessera.core.runtime import real_runtime
+        from tessera.mcp.agent_session import AgentSession
+        from tessera.mcp.holder import Holder
+        from tessera.mcp.lease_tokens import LeaseTokens
 
-    server = tool_server.server(form, held=held)
-    if is_service(url) and not (key or os.environ.get("TESSERA_KEY")) and is_agents_process():
-        # A swarm's agent inherited the user's entry. Unusable tools would only be mistaken for its task's.
+        backend = partial(execute, launch.key)
+        return AgentSession(backend, Holder(), LeaseTokens(), real_runtime(), launch.form).execute
+
+    async def call(thread: str, name: str, arguments: dict[str, Any]) -> Result:
+        if held:
+            return await tool_server.call(
+                launch.form, name, arguments, partial(execute, launch.key), held=True
+            )
+        if sys.platform == "win32":
+            return await tool_server.call(launch.form, name, arguments, on_windows())
+        return await conversations().call(thread, name, arguments)
+
+    def join() -> None:
+        Thread(target=conversations().keep_joined, name="tessera-joined", daemon=True).start()
+
+    server = tool_server.server(launch.form, held=held)
+    lacks_key = is_service(launch.url) and not (launch.key or os.environ.get("TESSERA_KEY"))
+    if (lacks_key or launch.queues) and is_agents_process():
+        # A swarm's agent inherited the user's entry. These tools would only be mistaken for its task's.
         server = Server("tessera", "Tessera", "", lambda: Raw(b"[]"))
+    elif launch.queues:
+        server.identify(launch.instance)
+        asyncio.get_running_loop().call_later(JOIN_SECONDS, join)
     try:
-        async with AsyncExitStack() as cleanup:
-            await stdio.serve(server, call)
+        await stdio.serve_conversations(server, call)
     finally:
-        if store is not None:
+        if conversations.cache_info().currsize:
+            await conversations().close()
+        for store in stores.values():
             await store.close()
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import os
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
 import click
@@ -86,8 +85,9 @@ def _print_text(_result: object, text: str) -> None:
 
 
 def _default_catalog() -> str:
-    state = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
-    return str(Path(state) / "tessera" / "catalog")
+    from tessera.messages.default_catalog import default_catalog
+
+    return default_catalog()
 
 
 def actor(as_: str | None) -> str:

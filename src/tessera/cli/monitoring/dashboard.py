@@ -28,6 +28,7 @@ from tessera.cli.common.text_layout import (
     view,
 )
 from tessera.cli.handover.views import answer_command
+from tessera.cli.monitoring.agents import Agents, Reason, problem_of
 from tessera.cli.queues.limit_views import timed_pause
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.money import total_text
@@ -48,6 +49,7 @@ from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import processes as supervisor
 from tessera.swarm.supervisor import reported
+from tessera.wake.presence import Member
 
 if TYPE_CHECKING:
     from tessera import models
@@ -63,12 +65,22 @@ _TEXT_CHARS: Final = 200
 class Problem(Struct, frozen=True):
     """A problem that needs the user's attention, and the command to run for it."""
 
-    type: str  # question, review, blocked, idle, dead, stalled, paused, session or killed
+    type: str  # question, review, blocked, idle, dead, stalled, paused, session, agent or killed
     summary: str
     command: str
     queue: str | None = None
     task_id: str | None = None
     count: int = 1
+
+
+class JoinedAgent(Struct, frozen=True):
+    """An agent that has joined queues. `state` is busy, idle, blocked or unknown."""
+
+    name: str
+    program: str
+    state: str
+    queues: list[str]
+    directory: str
 
 
 class Status(Struct, frozen=True):
@@ -84,6 +96,7 @@ class Status(Struct, frozen=True):
     cost_usd_24h: float
     unpriced_calls_24h: int
     suspended: dict[str, int]  # by queue, the `ready` tasks that the text shows as waiting
+    agents: list[JoinedAgent]
 
 
 class Row(Struct, frozen=True):
@@ -141,11 +154,15 @@ class Dashboard(Struct, frozen=True):
         return Group(Text(self.headline), *(section.table() for section in self.sections))
 
 
-def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | None = None) -> Dashboard:
+def read_dashboard(
+    store: Tessera, root: Path | None = None, monitor: Monitor | None = None, url: str | None = None
+) -> Dashboard:
     """Build the dashboard from a store. If `root` is given, include that repository's live agent sessions.
 
     `monitor` finds tasks that are blocked by a failed dependency. It caches its results, so a caller that
     refreshes the dashboard should pass the same instance each time.
+
+    Given the store's `url`, the dashboard includes the agents that have joined its queues on this machine.
     """
     counts, queues = store.counts(), store.queues()
     now_us = instant_us(counts.as_of)
@@ -173,6 +190,10 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
     busy = {worker.worker for worker in workers if worker.tasks}
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
 
+    agents = None if url is None else Agents(url)
+    members = agents.members if agents else []
+    waiting = _waiting_for_agents(agents, totals, paused) if agents else {}
+
     problems = [
         *_killed(root),
         *_questions(questions[:ROWS_MAX], now_us),
@@ -181,7 +202,8 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
         *(_blocked_by_dependency(store, each, now_us) for each in blockages[:ROWS_MAX]),
         *_sessions(idle, waiting=True),
         *islice(_failures(store, failures, now_us), ROWS_MAX),
-        *islice(_stalled(stalled), ROWS_MAX),
+        *islice(_agent_problems(members, waiting), ROWS_MAX),
+        *islice(_stalled({name: each for name, each in stalled.items() if name not in waiting}), ROWS_MAX),
     ]
     running = [*islice(_running(store, workers, now_us), ROWS_MAX), *_sessions(idle, waiting=False)]
     if approvals.QUEUE in totals:
@@ -210,6 +232,7 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
                 running,
                 "No tasks are running.",
             ),
+            *_joined(members),
             *_pull_requests(store, tasks, now_us),
             Section(
                 "Queues",
@@ -219,7 +242,16 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
             ),
         ),
         paused=paused,
-        status=Status(counts.as_of, attention, workers, stored, costs.total_usd, costs.unpriced, suspended),
+        status=Status(
+            counts.as_of,
+            attention,
+            workers,
+            stored,
+            costs.total_usd,
+            costs.unpriced,
+            suspended,
+            [_agent(each) for each in members],
+        ),
     )
 
 
@@ -346,6 +378,44 @@ def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
             "stalled", f"{text} (for {age})", f"tessera work {name} --worker NAME -- COMMAND", name
         )
         yield Row(f"stalled {name}", ("stalled", text, age, "", name), name, problem=problem)
+
+
+def _waiting_for_agents(
+    agents: Agents, totals: dict[str, models.QueueHealth], paused: Container[str]
+) -> dict[str, Reason]:
+    """Return why claimable tasks wait for an agent, by queue."""
+    reasons = {
+        name: agents.why_waiting(name, has_workers=bool(health.leased))
+        for name, health in totals.items()
+        if health.oldest_ready_age_seconds is not None and name not in paused
+    }
+    return {name: reason for name, reason in reasons.items() if reason is not None}
+
+
+def _agent_problems(members: Sequence[Member], waiting: dict[str, Reason]) -> Iterator[Row]:
+    """Yield a row for each joined agent that needs the user, and for each other reason to wait."""
+    own = list(filter(None, map(problem_of, members)))
+    for queue, reason in [*(("", each) for each in own), *waiting.items()]:
+        if reason.needs_user and not (queue and reason in own):
+            kind = "stalled" if queue else "agent"
+            problem = Problem(kind, reason.text, reason.command, queue or None)
+            yield Row(
+                f"{kind} {queue or reason.text}", (kind, str(reason), "", "", queue), queue, problem=problem
+            )
+
+
+def _joined(members: Sequence[Member]) -> Iterator[Section]:
+    """Yield the section with the joined agents, if there are any."""
+    rows = [
+        Row(f"agent {each.name}", (each.name, each.activity, ", ".join(each.queues), each.directory))
+        for each in members[:ROWS_MAX]
+    ]
+    if rows:
+        yield Section("Agents", ("name", "state", "queues", "directory"), rows, "")
+
+
+def _agent(member: Member) -> JoinedAgent:
+    return JoinedAgent(member.name, member.program, member.activity, member.queues, member.directory)
 
 
 def _timed_pauses(store: Tessera, totals: dict[str, models.QueueHealth]) -> Iterator[Problem]:
@@ -497,7 +567,8 @@ def _status(dashboard: Dashboard) -> Renderable:
             label = (f"{state_word(problem.type):10}", STYLES.get(state_word(problem.type), "yellow"))
             lines = textwrap.wrap(visible(f"{problem.summary}{where}"), (width or NATURAL_WIDTH) - 10)
             parts.append(Text.assemble(label, (f"\n{'':10}".join(lines), "")))
-            parts.append(Text(visible(f"{'':10}$ {problem.command}"), "dim"))
+            if problem.command:
+                parts.append(Text(visible(f"{'':10}$ {problem.command}"), "dim"))
     if not seen:
         parts.append(Text("Nothing."))
     parts += [section.table(STATUS_ROWS_MAX, width) for section in dashboard.sections[1:]]

@@ -21,6 +21,7 @@ def status(store: Tessera, emit: Any) -> None:
     """Show what needs attention or is running.
 
     Lists open questions, failures, and stalled or paused queues, each with the command that deals with it.
+    Also lists the agents that have joined a queue, and explains why tasks wait for an agent.
     Use `tessera top` for a live view.
 
     \b
@@ -31,7 +32,7 @@ def status(store: Tessera, emit: Any) -> None:
     from tessera.cli.monitoring.dashboard import read_dashboard
     from tessera.swarm.open_session import root_of
 
-    dashboard = read_dashboard(store, root_of(Path.cwd()))
+    dashboard = read_dashboard(store, root_of(Path.cwd()), url=click.get_current_context().params["url"])
     emit(dashboard, wire=dashboard.status)
     problems = dashboard.status.attention
     hint_at_redo(store, (each.task_id for each in problems if each.type == "dead" and each.task_id))

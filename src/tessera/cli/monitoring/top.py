@@ -33,8 +33,8 @@ def top(store: Tessera) -> None:
     from tessera.cli.monitoring.dashboard import read_dashboard
     from tessera.swarm.open_session import root_of
 
-    root = root_of(Path.cwd())
-    first = read_dashboard(store, root)
+    root, url = root_of(Path.cwd()), click.get_current_context().params["url"]
+    first = read_dashboard(store, root, url=url)
     if not (sys.stdin.isatty() and sys.stdout.isatty()) or os.environ.get("TERM", "dumb") == "dumb":
         text_layout.write(first.plain())
         return
@@ -42,6 +42,6 @@ def top(store: Tessera) -> None:
     from tessera.core.runtime import real_runtime
 
     try:
-        LiveView(store, first, root, real_runtime()).run()
+        LiveView(store, first, root, real_runtime(), url).run()
     except (KeyboardInterrupt, EOFError):
         return

@@ -46,7 +46,10 @@ _NO_ROW: Final = Row("", ())
 class LiveView:
     """The state of `tessera top`: the latest dashboard, the selected row and any open task details."""
 
-    def __init__(self, store: Tessera, first: Dashboard, root: Path | None, runtime: Runtime) -> None:
+    def __init__(
+        self, store: Tessera, first: Dashboard, root: Path | None, runtime: Runtime, url: str | None = None
+    ) -> None:
+        self._url = url
         self._store, self._dashboard, self._root = store, first, root
         self._monitor = Monitor(store)
         for size in ("COLUMNS", "LINES"):  # exported sizes would hide a resize
@@ -134,7 +137,7 @@ class LiveView:
     def _refresh(self) -> None:
         began_us = self._runtime.elapsed_us()
         try:
-            self._dashboard = read_dashboard(self._store, self._root, self._monitor)
+            self._dashboard = read_dashboard(self._store, self._root, self._monitor, self._url)
             if self._details is not None:
                 self._open()
         except TesseraError as error:

@@ -12,6 +12,7 @@ import click
 from tessera import models
 from tessera.cli.common import answers, options
 from tessera.cli.tasks import bulk, landing_hints, logs, search
+from tessera.cli.tasks.waiting_hints import hint_at_agents
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
 from tessera.core.names import DEFAULT_MAILBOX
@@ -127,6 +128,7 @@ def enqueue(store: Tessera, emit: Any, **spec: Any) -> None:
     emit(models.Enqueued(result.task_id))
     if isinstance(result, models.EnqueuedElsewise):
         click.echo(f"warning: {result.task_id} already exists and keeps its original brief", err=True)
+    hint_at_agents(spec["queue"])
 
 
 class _TaskCommands(click.Group):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -10,11 +11,13 @@ import click
 from tessera.cli.common import options
 from tessera.cli.tasks.child_hints import hint_at_children
 from tessera.cli.tasks.landing_hints import hint_at_redo
+from tessera.cli.tasks.waiting_hints import WaitReporter
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
 POLL_SECONDS: Final = 1.0
+POLLS_PER_REASON: Final = 5  # finding out why a task waits takes three more requests
 
 
 @click.command()
@@ -45,6 +48,8 @@ def logs(
     its replacements. For a coding agent's task, it also covers the attempts to merge the branch and any
     changes that the agent was asked to make.
 
+    With --follow, the command also reports why a queued task does not start.
+
     Claims, retries and expired leases come from the event log. They are missing if retention has removed the
     events, or if you use an API key without the admin scope.
 
@@ -63,8 +68,9 @@ def logs(
     timeline = reader.read()
     if follow:
         printer = None if options.wants_json() else Printer()
+        waits = WaitReporter(store)
         with suppress(KeyboardInterrupt):
-            while True:
+            for polls in count():
                 if printer is None:
                     for entry in timeline.in_order():
                         emit(entry)
@@ -72,6 +78,8 @@ def logs(
                     text_layout.write(text_layout.Group(*texts))
                 if reader.running is None:
                     break
+                if polls % POLLS_PER_REASON == 0:
+                    waits.report(reader.running)
                 store.task(reader.running, wait_seconds=POLL_SECONDS)
                 timeline = reader.read()
     else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -10,6 +11,7 @@ from tessera.cli.common import options
 from tessera.cli.workers.steering import person
 from tessera.core.errors import InvalidState
 from tessera.core.names import DEFAULT_MAILBOX
+from tessera.core.user_name import user_name
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import Round
 
@@ -31,8 +33,9 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
 
     A Python task gets a message from `context.receive`. JSON is parsed, and other text is sent as a string.
 
-    Any other task gets a note, which a worker receives when it claims the task. It also gets the message,
-    because it may be a Python task that has not recorded a step yet.
+    Any other task gets a note, which a worker receives when it claims the task. An agent that is working on
+    it through MCP sees the note before it can submit, and is woken if it is idle. The task also gets the
+    message, because it may be a Python task that has not recorded a step yet.
 
     TEXT may be @FILE, or - for standard input.
 
@@ -52,7 +55,7 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
     else:
         note = steering.checked(text)
         store.send_message(task_id, _value(text))
-        store.note(note, task.task_id)
+        store.note(note, task.task_id, worker=os.environ.get("TESSERA_WORKER") or user_name())
         click.echo("Sent as a note for the task's next claim, and as a message for `context.receive`.")
 
 

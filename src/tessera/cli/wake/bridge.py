@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -64,12 +65,14 @@ def bridge(
     An agent is reminded with backoff while the work stays unclaimed. The bridge waits through outages, and a
     restart repeats no wake. Rules can also choose the agent and the text, or announce the store's events.
 
+    Agents that were set up with `tessera mcp install --queue` need no bridge.
+
     \b
     Example:
       tessera wake bridge --queue review
       tessera wake bridge --store work.db --rules wakes.toml
     """
-    from tessera.bridge.loop import Bridge
+    from tessera.bridge.loop import Bridge, announced
     from tessera.bridge.rules import load_rules, queue_rule
     from tessera.core.runtime import real_runtime
     from tessera.wake.paths import make_private, state_directory
@@ -82,12 +85,11 @@ def bridge(
     url, directory = click.get_current_context().params["url"], state_directory()
     make_private(directory)
     source = url if "://" in url else str(Path(url).resolve())
-    running = Bridge(store, source, client, rules, directory, runtime, from_start=from_start)
+    build = functools.partial(Bridge, store, source, client, rules, directory, runtime, from_start=from_start)
     if once:
+        running = build()
         while running.step():
             pass
         return
-    try:
-        running.run()
-    except KeyboardInterrupt:
-        return
+    with announced(directory, url, rules) as report, suppress(KeyboardInterrupt):
+        build(on_problems=report).run()

@@ -121,7 +121,7 @@ def up(
     env = {**os.environ, **store_environment(url, key_file)}
     workers = _app_workers(app, given, checkout)
     if unit or launchd:
-        if (public := _without_password(url)) != url:
+        if (public := options.without_password(url)) != url:
             env["TESSERA_STORE"] = public
             say("the database password is left out: put it in ~/.pgpass, or in the unit's EnvironmentFile")
         programs = [block.runs.split()[0] for block in swarm.agents for _ in range(block.count)]
@@ -175,7 +175,7 @@ def _store_flags(url: str, key_file: str | None) -> tuple[str, ...]:
     has_store = ctx.get_parameter_source("url") is typed or ctx.find_root().params.get("store")
     has_key = key_file is not None and ctx.get_parameter_source("key_file") is typed
     return (
-        *(("--store", _without_password(url)) if has_store else ()),
+        *(("--store", options.without_password(url)) if has_store else ()),
         *(("--key-file", str(key_file)) if has_key else ()),
     )
 
@@ -188,13 +188,6 @@ def _service_key(url: str, key_file: str | None) -> str | None:
     from tessera.core.store_urls import is_service
 
     return options.read_key(key_file) if key_file and is_service(url) else None
-
-
-def _without_password(url: str) -> str:
-    from tessera.core.store_urls import is_database
-    from tessera.storage.postgres.redacted import shown
-
-    return shown(url) if is_database(url) else url
 
 
 @click.command()

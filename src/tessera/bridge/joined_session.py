@@ -1,0 +1,210 @@
+"""A session that has joined queues. Its MCP server wakes it for tasks and mail, and reports its state.
+
+Why: docs/decisions/messages.md#each-joined-session-has-its-own-bridge
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.bridge import names
+from tessera.bridge.conversation import Conversation, Host
+from tessera.bridge.mailbox import Mailbox
+from tessera.bridge.ready_work import ReadyWork
+from tessera.bridge.recipients import Endpoint
+from tessera.bridge.rules import queue_rule
+from tessera.core.errors import TesseraError
+from tessera.library import Tessera
+from tessera.mcp.peer_tools import ReadMail, SendMail
+from tessera.messages import Mail
+from tessera.wake import delay_reasons
+from tessera.wake.errors import NoService, WakeError
+from tessera.wake.presence import Member, Problem, Process
+from tessera.wake.sessions import claude
+from tessera.wake.sessions.session import Session
+
+_MAIL: Final = "You have Tessera mail. Call read_mail. Reply with send_mail only if it needs an answer."
+_SHOWN: Final = {"background": "idle", "ended": "idle"}  # a turn can start
+
+
+@dataclass(frozen=True, slots=True)
+class Team:
+    """What the sessions of one MCP server join.
+
+    Attributes:
+        source: Identifies the store, for example by its URL.
+        open_store: Returns the store for a thread, with the key of its terminal.
+        stem: The start of the sessions' names.
+        start_wakes: Starts the wake service.
+    """
+
+    queues: list[str]
+    source: str
+    open_store: Callable[[str], Tessera]
+    mail: Mail
+    stem: str
+    directory: str
+    start_wakes: Callable[[], None]
+
+
+class JoinedSession(Conversation):
+    """One conversation's membership. `attach` and `step` run in one thread, and the tools in others."""
+
+    has_joined = True
+
+    def __init__(self, host: Host, team: Team, thread: str, session: Session | None) -> None:
+        """Take a name. `session` is None for a run that has no terminal, and so cannot be woken."""
+        super().__init__(host, thread)
+        self._team, self._session = team, session
+        self._mail_lock = threading.Lock()  # or concurrent calls would read the same message
+        self._mail_key: str | None = None
+        self._endpoint: Endpoint | None = None
+        self._wake_problem: Problem | None = None
+        self._work: dict[str, ReadyWork] = {}
+        self._take_name("")
+
+    @property
+    def name(self) -> str:
+        """The session's worker name, wake endpoint and mail address."""
+        return self._member.name
+
+    @property
+    def is_attached(self) -> bool:
+        """True if the wake service knew the session when it was last asked."""
+        return self._endpoint is not None
+
+    def is_woken_for(self, queues: Collection[str]) -> bool:
+        is_served = self._session is not None and set(queues) <= set(self._team.queues)
+        return is_served or super().is_woken_for(queues)
+
+    def attach(self, session: Session | None) -> None:
+        """Follow the session into or out of its terminal. Start the wake service if necessary."""
+        before, self._session = self._session, session
+        self._endpoint = self._wake_problem = None
+        if session is None:
+            if before is not None:  # it is no longer listed, but its terminal keeps the name
+                self._report(replace(self._member, process=Process(0, "")))
+            return
+        if before is None:
+            self._take_name(self.name)
+        try:
+            self._name_endpoint(session)
+        except NoService:
+            self._wake_problem = Problem("is waiting for the wake service to start", "tessera wake doctor")
+            self._team.start_wakes()
+        except WakeError as error:
+            self._wake_problem = Problem(f"cannot be woken: {error.detail}", "tessera wake doctor")
+
+    def step(self) -> None:
+        """Wake the session if it is idle and has mail or claimable tasks, and report its state."""
+        activity = self.activity(self.conversation())
+        shown = _SHOWN.get(activity, activity)
+        try:
+            problem = self._wake_problem or self._wake_if_needed(shown)
+        except WakeError as error:
+            self._endpoint = None
+            problem = Problem(f"cannot be woken: {error.detail}", "tessera wake doctor")
+        except TesseraError as error:
+            problem = Problem(f"cannot get tasks or mail: {error.detail}", "tessera doctor")
+        endpoint_id = self._endpoint and self._endpoint["endpoint_id"]
+        self._report(replace(self._member, endpoint_id=endpoint_id, activity=shown, problem=problem))
+
+    def peers(self) -> str:
+        """List the sessions that have joined the store's queues on this machine."""
+        members = self._host.presence.running(Member, self._host.store_id)
+        others = [
+            f"{each.name} | {each.activity} | queues: {', '.join(each.queues)} | {each.directory}"
+            for each in members
+            if each.name != self.name
+        ]
+        return "\n".join([f"You are {self.name}.", *(others or ["No other agent has joined."])])
+
+    def send_mail(self, request: SendMail) -> str:
+        """Send a message. A joined recipient's own MCP server wakes it."""
+        return self._mailbox.send(request)
+
+    def read_mail(self, request: ReadMail) -> str:
+        """Read a message."""
+        with self._mail_lock:
+            text = self._mailbox.read(request)
+        if self._mail_key is not None:
+            self.withdraw(self._mail_key)
+        return text
+
+    def _take_name(self, name: str) -> None:
+        host, team = self._host, self._team
+        terminal = None if self._session is None else Process(self._session.pid, self._session.started)
+        member = Member(
+            name, host.store_id, team.queues, host.agent.program, team.directory, terminal, host.process
+        )
+        self._member = names.take(host.presence, member, team.stem)
+        self._mailbox = Mailbox(team.mail, self.name)
+
+    def _name_endpoint(self, session: Session) -> None:
+        endpoint = self._own(self._live())
+        if endpoint is None:
+            self._wake_problem = _unreachable(session)
+            return
+        if self.name not in endpoint["aliases"]:
+            self._host.wakes.call("alias", name=self.name, endpoint_id=endpoint["endpoint_id"])
+        self._endpoint = endpoint
+
+    def _wake_if_needed(self, activity: str) -> Problem | None:
+        if self._endpoint is None:
+            return None
+        is_idle = activity in ("idle", "unknown")
+        has_mail = is_idle and self._announce_mail()
+        is_free = is_idle and not has_mail and not self.unfinished
+        endpoint_id = self._endpoint["endpoint_id"]
+        members = self._host.presence.running(Member, self._host.store_id)
+        for queue in self._team.queues:
+            present = {
+                each.endpoint_id: each.name for each in members if each.endpoint_id and queue in each.queues
+            }
+            work = self._ready_work(queue, self._endpoint["repos"][0])
+            work.step_for(endpoint_id, present | {endpoint_id: self.name}, is_idle=is_free)
+        return self._problem(activity, endpoint_id)
+
+    def _announce_mail(self) -> bool:
+        """Wake the session once for its newest unread message. Return True if it was woken just now."""
+        unread = self._mailbox.unread()
+        if not unread or unread[-1] == self._mail_key or not self.wake(unread[-1], _MAIL):
+            return False
+        self._mail_key = unread[-1]
+        return True
+
+    def _ready_work(self, queue: str, repo: str) -> ReadyWork:
+        if queue not in self._work:
+            store, rule = self._team.open_store(self._thread), queue_rule(queue, repo)
+            self._work[queue] = ReadyWork(
+                store, self._team.source, self._host.wakes, rule, self._host.runtime
+            )
+        return self._work[queue]
+
+    def _problem(self, activity: str, endpoint_id: str) -> Problem | None:
+        troubles = [trouble for work in self._work.values() if (trouble := work.trouble(endpoint_id))]
+        if activity == "busy" or not (troubles or activity == "blocked"):
+            return None
+        if self._session is not None and claude.holds_wake(Path(self._session.home), self.conversation()):
+            return Problem(claude.HOLDS_WAKE)
+        if activity == "blocked":
+            return Problem("is waiting for your answer to a dialog in its terminal")
+        return Problem(f"{troubles[0]}. Look for an error or a usage limit in its terminal, then prompt it")
+
+    def _report(self, member: Member) -> None:
+        with suppress(OSError):  # a full disk must not stop the wakes
+            if member != self._member and names.update(self._host.presence, self._member, member):
+                self._member = member
+
+
+def _unreachable(session: Session) -> Problem:
+    if session.trouble:
+        return Problem(f"cannot be woken: {delay_reasons.explained(session.trouble)}", "tessera wake doctor")
+    return Problem("is not known to the wake service, or was detached", "tessera wake doctor")

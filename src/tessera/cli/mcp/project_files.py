@@ -1,0 +1,58 @@
+"""Where Claude Code and Codex keep the MCP servers of one project, and how to edit those files.
+
+Claude Code has a section for each repository in its own settings, which covers all worktrees. Codex reads
+only a file in the checkout, so each worktree needs a copy, and git is told to ignore it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tessera.cli.mcp import config_files
+from tessera.cli.mcp.config_files import Entry
+from tessera.core.agent_files import text_of
+from tessera.core.repository_store import Repository
+
+CODEX_FILE: Final = Path(".codex", "config.toml")
+_EXCLUDED: Final = f"# Written by `tessera mcp install codex`\n/{CODEX_FILE}\n"
+
+
+def files(client: str, repository: Repository, environ: Mapping[str, str]) -> list[Path]:
+    """Return the files that configure a client for a repository."""
+    if client == "claude":
+        return [Path(environ.get("CLAUDE_CONFIG_DIR") or Path.home(), ".claude.json")]
+    return [checkout / CODEX_FILE for checkout in checkouts(repository)]
+
+
+def checkouts(repository: Repository) -> list[Path]:
+    """Return the repository's main working tree and its linked worktrees."""
+    found = [repository.main, repository.root]
+    for link in sorted((repository.state.parent / "worktrees").glob("*/gitdir")):
+        with suppress(OSError):
+            found.append((link.parent / os.fsdecode(link.read_bytes()).rstrip("\n")).resolve().parent)
+    return [each for each in dict.fromkeys(found) if (each / ".git").exists()]
+
+
+def text_with(client: str, path: Path, repository: Repository, name: str, entry: Entry | None) -> str:
+    """Return the text of a client's file with the repository's server `name` set, or removed if None."""
+    project = repository.main if path.name == ".claude.json" else None
+    return config_files.text_with(client, path, name, entry, project)
+
+
+def exclude_file(repository: Repository) -> Path:
+    """Return the file with the repository's private ignore rules."""
+    return repository.state.parent / "info" / "exclude"
+
+
+def exclude_text(repository: Repository, *, excludes: bool) -> str:
+    """Return the private ignore rules, with or without the one for Codex's file."""
+    text = text_of(exclude_file(repository))
+    if not excludes:
+        return text.replace(_EXCLUDED, "")
+    if _EXCLUDED in text:
+        return text
+    return text + ("\n" if text and not text.endswith("\n") else "") + _EXCLUDED

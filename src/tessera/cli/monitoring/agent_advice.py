@@ -1,0 +1,56 @@
+"""The checks that `tessera doctor` and `tessera wake doctor` run on the agents of a store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Literal
+
+from msgspec.structs import replace
+
+import tessera
+from tessera.cli.monitoring.agents import Agents, Reason, problem_of
+from tessera.core.errors import TesseraError
+from tessera.features.upkeep.models import Advice, Diagnosis
+
+
+def added_to(diagnosis: Diagnosis, url: str) -> Diagnosis:
+    """Return `diagnosis` extended with the findings about agents."""
+    advice = [
+        Advice("agents", _level(each), each.text, f"run `{each.command}`" if each.command else None)
+        for each in findings(url)
+    ]
+    is_ok = diagnosis.ok and all(each.level != "act" for each in advice)
+    return replace(diagnosis, ok=is_ok, advice=[*diagnosis.advice, *advice])
+
+
+def findings(url: str) -> list[Reason]:
+    """Describe the joined agents, and give the reason for each queue whose tasks wait for an agent."""
+    agents = Agents(url)
+    found = [
+        problem_of(member)
+        or Reason(
+            f"{member.name} has joined {', '.join(member.queues)}, and is {member.activity}", needs_user=False
+        )
+        for member in agents.members
+    ]
+    found += [problem._replace(is_certain=False) for problem in agents.set_up_problems()]
+    with suppress(TesseraError):  # the other checks report a store that cannot be read
+        for queue, reason in _waiting(url, agents):
+            if reason not in found:
+                found.append(reason._replace(text=f"queue {queue} waits: {reason.text}"))
+    return found
+
+
+def _level(reason: Reason) -> Literal["fine", "note", "act"]:
+    if not reason.needs_user:
+        return "fine"
+    return "act" if reason.is_certain else "note"
+
+
+def _waiting(url: str, agents: Agents) -> Iterator[tuple[str, Reason]]:
+    with tessera.open(url) as store:
+        for queue, health in store.health().queues.items():
+            is_waiting = health.oldest_ready_age_seconds is not None
+            if is_waiting and (reason := agents.why_waiting(queue, has_workers=bool(health.leased))):
+                yield queue, reason

@@ -1,0 +1,120 @@
+"""Explain why no agent is working on a queue's tasks, for `status`, `logs`, `enqueue` and the doctors."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import NamedTuple
+
+from tessera.cli.mcp import config_files, project_files, set_up_record
+from tessera.cli.mcp.set_up_record import Installed
+from tessera.core import repository_store
+from tessera.core.errors import TesseraError
+from tessera.core.runtime import real_runtime
+from tessera.wake.gita_registry import user_registry
+from tessera.wake.paths import state_directory
+from tessera.wake.presence import Member, Presence, RunningBridge, store_id
+
+
+class Reason(NamedTuple):
+    """Why tasks wait, and any command that fixes it."""
+
+    text: str
+    command: str = ""
+    needs_user: bool = True
+    is_certain: bool = True  # False if the user may intend to prompt the agent by hand
+
+    def __str__(self) -> str:
+        return f"{self.text}. Run: {self.command}" if self.command else self.text
+
+
+def problem_of(member: Member) -> Reason | None:
+    """Return what keeps a joined agent from working, or None."""
+    if member.problem is None:
+        return None
+    return Reason(f"{member.name} {member.problem.reason}", member.problem.command)
+
+
+class Agents:
+    """A snapshot of the agents and bridges that serve the store `url` on this machine."""
+
+    def __init__(self, url: str) -> None:
+        self._store = store_id(url)
+        presence = Presence(state_directory())
+        self.members = presence.running(Member, self._store)
+        self._bridges = presence.running(RunningBridge, self._store)
+        self._repository = repository_store.repository_of(Path.cwd())
+
+    def why_waiting(self, queue: str, *, has_workers: bool = False) -> Reason | None:
+        """Return why a claimable task would wait, or None if an agent will be woken or none is expected.
+
+        Set `has_workers` if some of the queue's tasks are running, so that a missing agent is no problem.
+        """
+        members = [each for each in self.members if queue in each.queues and each.terminal is not None]
+        if any(each.problem is None and each.activity != "busy" for each in members):
+            return None
+        if members:
+            busy = Reason(
+                f"its agents are busy: {', '.join(each.name for each in members)}", needs_user=False
+            )
+            return next(filter(None, map(problem_of, members)), busy)
+        if has_workers:
+            return None
+        if bridges := [each for each in self._bridges if any(r.queue in (None, queue) for r in each.routes)]:
+            problems = [problem for bridge in bridges for problem in bridge.problems]
+            return Reason(f"its bridge reports: {problems[0]}", "tessera wake doctor") if problems else None
+        if installed := [each for each in self._installed if queue in each.queues]:
+            return self._not_started(installed[0])
+        return self._without_bridge(queue)
+
+    def set_up_problems(self) -> Iterator[Reason]:
+        """Yield the checkouts that lack Codex's file, because they are new or were cleaned."""
+        for installed in self._installed:
+            if self._repository is not None and installed.files[0].endswith(str(project_files.CODEX_FILE)):
+                for checkout in project_files.checkouts(self._repository):
+                    if not (checkout / project_files.CODEX_FILE).exists():
+                        yield Reason(f"Codex is not set up in {checkout}", _install_command(installed))
+
+    @property
+    def is_set_up(self) -> bool:
+        """True if this repository's agents start what they need by themselves."""
+        return bool(self._installed)
+
+    @cached_property
+    def _installed(self) -> list[Installed]:
+        with suppress(TesseraError):  # a damaged file must not hide the state of the store
+            if self._repository is not None and (location := repository_store.recorded(self._repository)):
+                return (
+                    set_up_record.read(self._repository).servers if store_id(location) == self._store else []
+                )
+        return []
+
+    def _not_started(self, installed: Installed) -> Reason:
+        if problem := next(self.set_up_problems(), None):
+            return problem._replace(text=f"no agent has joined, and {problem.text}")
+        text = "no agent has joined: start one in this repository, or restart one that predates the set-up"
+        return Reason(text, config_files.start_command(installed.client, installed.name))
+
+    def _without_bridge(self, queue: str) -> Reason | None:
+        """Report a missing bridge, if the repository is in gita and an agent has the tools."""
+        if self._repository is None or user_registry(real_runtime()).name_of(self._repository.root) is None:
+            return None
+        files = {
+            "claude": self._repository.root / ".mcp.json",
+            "codex": config_files.default_path("codex", os.environ),
+        }
+        for client, file in files.items():
+            with suppress(TesseraError, OSError):
+                if self._store in map(store_id, config_files.worker_stores(client, file)):
+                    text = f"no bridge is running, so nothing wakes {client} for it"
+                    return Reason(text, f"tessera wake bridge --queue {queue}", is_certain=False)
+        return None
+
+
+def _install_command(installed: Installed) -> str:
+    name = [] if installed.name == "tessera" else ["--name", installed.name]
+    queues = [word for queue in installed.queues for word in ("--queue", queue)]
+    return " ".join(["tessera mcp install", installed.client, *name, *queues])

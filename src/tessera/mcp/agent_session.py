@@ -1,0 +1,135 @@
+"""Link the tool calls of one conversation with its leases and its agent."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from tessera.core.errors import InvalidState
+from tessera.core.runtime import Runtime
+from tessera.features.queue.models import Empty, Lease
+from tessera.mcp import declines, late_calls
+from tessera.mcp.heartbeats import Heartbeats
+from tessera.mcp.held_lease import HeldLease
+from tessera.mcp.holder import Holder
+from tessera.mcp.lease_tokens import Chain, LeaseTokens
+from tessera.mcp.news import News
+from tessera.mcp.own_questions import OwnQuestions
+from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken
+from tessera.mcp.tool_server import Form
+
+_PROGRESS: Final = ("progress", "fraction", "checkpoint")
+
+
+class AgentSession:
+    """Runs one conversation's operations with `execute`, and looks after the leases that they return."""
+
+    def __init__(
+        self, execute: Execute, holder: Holder, tokens: LeaseTokens, runtime: Runtime, form: Form
+    ) -> None:
+        self._execute, self._holder, self._tokens, self._runtime = execute, holder, tokens, runtime
+        self._shows_news = form not in ("core", "all")  # their `heartbeat` returns no notes or answers
+        self.execute = OwnQuestions(self._run).execute
+        self._leases: dict[str, Heartbeats] = {}  # by task id
+        self._timers: dict[str, asyncio.Task[None]] = {}
+        self._own_notes: set[str] = set()
+
+    async def close(self) -> None:
+        """Stop all heartbeats. The leases are left to expire, so an agent that reconnects can continue."""
+        for task_id in list(self._timers):
+            await self._stop(task_id)
+
+    async def _run(self, tool: Tool, arguments: dict[str, Any]) -> Any:
+        task_id, token = arguments.get("task_id"), arguments.get("fencing_token")
+        if isinstance(task_id, str) and type(token) is int:
+            return await self._under_lease(tool, arguments, task_id, token)
+        response = await self._execute(tool, arguments)
+        match tool.row.name:
+            case "claim":
+                return await self._claimed(response, arguments)
+            case "note":
+                self._own_notes.add(response.note_id)
+            case "handover" if (kept := self._leases.get(str(task_id))) and kept.news:
+                return kept.news.show(response)
+        return response
+
+    async def _claimed(self, response: Lease | Empty, arguments: dict[str, Any]) -> Lease | Empty:
+        if isinstance(response, Empty):
+            queues = arguments.get("queues") or [arguments["queue"]]
+            is_woken = await asyncio.to_thread(self._holder.is_woken_for, queues)
+            return WillBeWoken(response.retry_after_seconds) if is_woken else response
+        token = response.fencing_token
+        kept = self._leases.get(response.task_id)
+        if kept is None or kept.held.lease.attempts != response.attempts:  # else a repeated idempotency key
+            await self._keep(response, Chain(token, token, token))
+        return response
+
+    async def _under_lease(self, tool: Tool, arguments: dict[str, Any], task_id: str, token: int) -> Any:
+        kept = self._leases.get(task_id)
+        if kept is not None and kept.held.chain.first <= token <= kept.held.chain.last:
+            kept.conversation = self._holder.conversation()
+            response = await self._under_kept_lease(kept, tool, arguments)
+        else:
+            chain = self._tokens.chain(task_id, token)
+            current = {**arguments, "fencing_token": chain.current}
+            response = await late_calls.run(self._execute, tool, current)
+            if not isinstance(response, Lease):
+                return response
+            renewed = Chain(response.fencing_token, response.fencing_token, response.fencing_token)
+            kept = await self._keep(response, renewed if arguments.get("renew") else chain)
+            kept.renew_early()
+        if kept.held.has_ended:
+            await self._stop(task_id)
+        elif any(arguments.get(name) is not None for name in _PROGRESS):
+            kept.report_progress()
+        return response
+
+    async def _under_kept_lease(self, kept: Heartbeats, tool: Tool, arguments: dict[str, Any]) -> Any:
+        if tool.row.name == "submit" and arguments.get("ok") is not False:
+            await _require_no_news(kept)
+        if tool.row.name == "release":
+            return await self._release(kept.held, tool, arguments)
+        return await kept.held.run(tool, arguments)
+
+    async def _release(self, held: HeldLease, tool: Tool, arguments: dict[str, Any]) -> Any:
+        """Release a task. It counts as declined if the agent would be woken for it again."""
+        holder = self._holder
+        is_woken = holder.has_joined or await asyncio.to_thread(holder.is_woken_for, [held.lease.queue])
+        if not is_woken or arguments.get("pause_seconds"):
+            return await held.run(tool, arguments)
+        tool.ask(arguments)  # rejects invalid arguments
+        reason = str(arguments.get("reason") or "it gave no reason.")
+        return await declines.decline(self._execute, held, reason, arguments.get("delay_seconds") or 0)
+
+    async def _keep(self, lease: Lease, chain: Chain) -> Heartbeats:
+        await self._stop(lease.task_id)
+        held = HeldLease(self._execute, self._tokens, lease, chain)
+        news = News(lease, self._own_notes) if self._shows_news else None
+        kept = self._leases[lease.task_id] = Heartbeats(
+            self._execute, held, self._holder, news, self._runtime
+        )
+        self._timers[lease.task_id] = asyncio.create_task(self._run_until_over(kept))
+        return kept
+
+    async def _run_until_over(self, kept: Heartbeats) -> None:
+        await kept.run()
+        if self._leases.get(kept.held.lease.task_id) is kept:
+            del self._leases[kept.held.lease.task_id], self._timers[kept.held.lease.task_id]
+
+    async def _stop(self, task_id: str) -> None:
+        self._leases.pop(task_id, None)
+        if timer := self._timers.pop(task_id, None):
+            timer.cancel()
+            await asyncio.gather(timer, return_exceptions=True)
+
+
+async def _require_no_news(kept: Heartbeats) -> None:
+    """Raise `InvalidState` if a coding agent would finish without having seen a note or an answer."""
+    if kept.news is None or not kept.conversation:
+        return
+    handover = await kept.handover()
+    if handover is not None and kept.news.unseen(handover):
+        raise InvalidState(
+            "nothing was submitted, because the task has a note or an answer that you have not seen",
+            next="Call heartbeat to read it, take it into account, then submit again.",
+        )

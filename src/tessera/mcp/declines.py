@@ -1,0 +1,48 @@
+"""Return a task that an agent will not finish: with backoff at first, and then as a question to the user.
+
+A plain release would wake the same agent for the same task, without end. Each decline leaves a note, which
+informs the next agent and keeps the count in the store.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final
+
+from tessera.core.errors import TesseraError
+from tessera.core.safe_text import shortened
+from tessera.mcp.held_lease import HeldLease
+from tessera.mcp.tool_catalog import Execute, internal
+
+DELAYS_SECONDS: Final = (30, 120)  # after the first and second decline; the third asks the user
+REASON_CHARS_MAX: Final = 500
+_PREFIX: Final = "Returned this task to the queue: "
+
+
+async def decline(execute: Execute, held: HeldLease, reason: str, delay_seconds: float = 0) -> Any:
+    """End the lease, and return the task. `delay_seconds` is the agent's own minimum for the backoff."""
+    task_id, worker = held.lease.task_id, held.lease.worker
+    reason = shortened(reason, REASON_CHARS_MAX)
+    earlier = await _count(execute, task_id) % (len(DELAYS_SECONDS) + 1)  # an answer starts a new round
+    if earlier < len(DELAYS_SECONDS):
+        delay = max(delay_seconds, DELAYS_SECONDS[earlier])
+        task = await held.run(internal("release"), {"delay_seconds": delay})
+    else:
+        question = (
+            f"Agents returned this task unfinished {earlier + 1} times, most recently {worker}: {reason} "
+            "To queue it again, answer with advice for the next agent. Otherwise cancel it."
+        )
+        task = await held.run(internal("park"), {"reason": question})
+    with suppress(TesseraError):  # the lease has ended, and a missing note only allows one more decline
+        await execute(internal("note"), {"task_id": task_id, "worker": worker, "text": _PREFIX + reason})
+    return task
+
+
+async def _count(execute: Execute, task_id: str) -> int:
+    count, request = 0, {"task_id": task_id}
+    while True:
+        page = await execute(internal("notes"), request)
+        count += sum(note.text.startswith(_PREFIX) for note in page.notes)
+        if page.next is None:
+            return count
+        request["after"] = page.next

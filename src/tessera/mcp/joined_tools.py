@@ -1,0 +1,130 @@
+"""The store's tools for an agent that has joined a queue, whose name and queue the server supplies.
+
+They are the tools of `short_tools`, with shared records, and without what a joined agent does not need.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any, Final
+
+from msgspec import Struct, structs
+
+from tessera import models
+from tessera.core.errors import TesseraError
+from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
+from tessera.mcp import short_tools
+from tessera.mcp.short_tools import Claimed, CompactLease, Row, ShortTool, short_catalog, short_tool
+from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
+
+TITLES_MAX: Final = 100  # of children and dependencies; each costs a request
+_STOP: Final = "No task is ready. End your turn: you will be woken when one is."
+_WAIT: Final = (
+    f"No task is ready, and you cannot be woken. To wait, claim with wait_seconds {TOOL_WAIT_SECONDS_MAX}."
+)
+_DONE: Final = "No task is ready or expected. Stop."
+
+
+class JoinedClaim(Struct, frozen=True, omit_defaults=True):
+    """The result of the `claim` tool. If `lease` is null, `next` says what to do."""
+
+    lease: CompactLease | None
+    next: str = ""
+
+
+class _Release(ShortTool, frozen=True):
+    """The `release` tool, whose `reason` goes into a note and not into the request."""
+
+    def ask(self, arguments: dict[str, Any]) -> tuple[models.Model, bytes]:
+        return super().ask({name: value for name, value in arguments.items() if name != "reason"})
+
+
+def with_identity(tool: str, arguments: dict[str, Any], name: str, queues: list[str]) -> dict[str, Any]:
+    """Add a joined agent's name and queues to a tool's arguments."""
+    match tool:
+        case "claim" if arguments.get("queue") or arguments.get("queues"):
+            return {**arguments, "worker": name}
+        case "claim":
+            return {**arguments, "worker": name, "queues": queues}
+        case "note" | "answer":
+            return {**arguments, "worker": name}
+        case "get_record" | "put_record":
+            return {**arguments, "store": arguments.get("store") or queues[0]}
+    return arguments
+
+
+async def _claimed(response: Any, arguments: dict[str, Any], execute: Execute) -> JoinedClaim:
+    if isinstance(response, WillBeWoken):
+        return JoinedClaim(None, _STOP)
+    if isinstance(response, models.Empty):
+        backlog: Claimed = await short_tools.with_backlog(response, arguments, execute)
+        return JoinedClaim(None, _WAIT if backlog.leased or backlog.waiting else _DONE)
+    return JoinedClaim(short_tools.compact_lease(response, await _titles(response, execute)))
+
+
+async def _titles(lease: models.Lease, execute: Execute) -> dict[str, str]:
+    """Return the titles of a lease's children and dependencies, or none if any cannot be read."""
+    outcomes = [*lease.children, *lease.dependencies]
+    if len(outcomes) > TITLES_MAX:
+        return {}
+    titles = {}
+    try:
+        for outcome in outcomes:
+            handover = await execute(internal("handover"), {"task_id": outcome.task_id})
+            titles[outcome.task_id] = handover.title
+    except TesseraError:  # the task is claimed, so the agent must get its lease
+        return {}
+    return titles
+
+
+_SHORT: Final = {row.operation: row for row in short_tools.ROWS}
+_RECORD: Final = {"key": "", "store": "default: your queue's name"}
+_ROWS: Final = (
+    structs.replace(
+        _SHORT["claim"],
+        description="Lease the next task. Do what its brief asks, then submit, split or park. children and "
+        "dependencies hold earlier tasks' results; notes, questions and checkpoint come from others. Get the "
+        "parts listed in to_read with read. If lease is null, do what next says.",
+        takes={"queue": "default: yours", "kinds": "only these", "wait_seconds": "only if next asks for it"},
+        gives=JoinedClaim, present=lambda claimed: claimed, required=(), enrich=_claimed,
+    ),
+    structs.replace(
+        _SHORT["heartbeat"],
+        description="Report progress, and get new notes and answers. Your lease is kept while you work.",
+        takes={name: text for name, text in _SHORT["heartbeat"].takes.items() if name != "renew"},
+    ),
+    structs.replace(_SHORT["note"], takes={"text": "", "task_id": "", "queue": ""}),
+    structs.replace(
+        _SHORT["ask"], description="Ask a person, then keep working or end your turn. The answer wakes you."
+    ),
+    structs.replace(
+        _SHORT["release"],
+        description="Return a task that you cannot do. It is offered again later, and then goes to the user.",
+    ),
+    *(_SHORT[name] for name in ("read_lease", "submit", "split", "park", "overview", "answer", "resume")),
+    Row(
+        "get_record", "Read a shared JSON record.", _RECORD, None,
+        lambda record: {"version": record.version, "value": record.value},
+    ),
+    Row(
+        "put_record", "Write a shared JSON record, unless another agent has changed it since you read it.",
+        {**_RECORD, "value": "any JSON", "expected_version": "the version that you read; omit for a new key"},
+        None, lambda record: {"version": record.version},
+    ),
+)  # fmt: skip
+
+
+@cache
+def joined_catalog(wide: bool) -> dict[str, Tool]:
+    """Return a joined agent's tools on the store, keyed by name. With `wide`, add all other tools."""
+    tools: dict[str, Tool] = {tool.name: tool for tool in map(_tool, _ROWS)}
+    return {**short_catalog(wide), **tools} if wide else tools
+
+
+def _tool(row: Row) -> ShortTool:
+    tool = short_tool(row)
+    takes = {**tool.takes, "required": [each for each in tool.takes["required"] if each != "store"]}
+    if row.operation != "release":
+        return structs.replace(tool, takes=takes)
+    takes["properties"] = {**takes["properties"], "reason": {"type": "string", "description": "why"}}
+    return _Release(**structs.asdict(tool) | {"takes": takes})

@@ -1,0 +1,81 @@
+"""Map the fencing token that an agent knows to the one that its lease has now.
+
+A renewal replaces the token while the agent is busy, so the agent never learns the new one. The mapping is
+also kept in files, because the agent may continue after its MCP server has been restarted.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+KEPT_SECONDS: Final = 7 * 86_400
+
+
+class Chain(Struct, frozen=True):
+    """The consecutive tokens of one agent's work on a task, and the one to send for any of them.
+
+    `current` is from the last claim or renewal. A reclaimed lease has a later token, but only this one can
+    reclaim the task again.
+    """
+
+    first: int
+    last: int
+    current: int
+
+
+class LeaseTokens:
+    """The chains of one store's tasks. Without a writable `directory`, they last only for this process."""
+
+    def __init__(self, directory: Path | None = None) -> None:
+        self._directory = directory
+        self._chains: dict[str, Chain] = {}
+
+    def chain(self, task_id: str, token: int) -> Chain:
+        """Return the chain that contains `token`, which may be just that token."""
+        chain = self._chains.get(task_id) or self._read(task_id)
+        return chain if chain and chain.first <= token <= chain.last else Chain(token, token, token)
+
+    def save(self, task_id: str, chain: Chain) -> None:
+        """Replace a task's chain."""
+        file = self._file(task_id)
+        with suppress(OSError):
+            if chain.first == chain.last:
+                self._chains.pop(task_id, None)
+                if file is not None:
+                    file.unlink()
+                return
+            self._chains[task_id] = chain
+            if file is not None:
+                _write(file, chain)
+                _remove_older(file)
+
+    def _read(self, task_id: str) -> Chain | None:
+        with suppress(OSError, msgspec.MsgspecError):
+            if file := self._file(task_id):
+                return msgspec.json.decode(file.read_bytes(), type=Chain)
+        return None
+
+    def _file(self, task_id: str) -> Path | None:
+        name = hashlib.sha256(task_id.encode(errors="replace")).hexdigest()[:32]
+        return self._directory and self._directory / name
+
+
+def _write(file: Path, chain: Chain) -> None:
+    from tessera.core.atomic_write import atomic_write  # imported lazily: Windows lacks it
+
+    file.parent.mkdir(parents=True, exist_ok=True)
+    with atomic_write(file) as opened:
+        opened.write(msgspec.json.encode(chain))
+
+
+def _remove_older(newest: Path) -> None:
+    oldest = newest.stat().st_mtime - KEPT_SECONDS
+    for file in newest.parent.iterdir():
+        if file.stat().st_mtime < oldest:
+            file.unlink()
