@@ -82,6 +82,34 @@ def test_reminders_back_off_across_restarts_and_beside_a_second_bridge(cluster, 
     assert pauses == pytest.approx([30, 60, 120, 240], abs=3.5)
 
 
+def test_a_task_that_is_released_again_and_again_backs_off_and_is_reported(cluster, host, caplog):
+    def release(agent):
+        lease = agent.node.store.claim("q", "w")
+        agent.node.store.release(lease.task_id, lease.fencing_token)
+
+    agent = host.add_agent(release)
+    enqueue(cluster)
+    host.start_bridge()
+    cluster.sleep(500)
+
+    pauses = [later - earlier for earlier, later in pairwise(agent.woken_at)]
+    assert pauses == pytest.approx([30, 60, 120, 240], abs=5)
+    assert "keeps releasing it" in caplog.text
+
+
+def test_an_answered_task_is_not_delayed_as_if_it_had_been_released(cluster, host):
+    def ask(agent):
+        lease = agent.node.store.claim("q", "w")
+        agent.node.store.park(lease.task_id, lease.fencing_token, "And now?")
+
+    host.add_agent(ask)
+    (task_id,) = enqueue(cluster)
+    host.start_bridge()
+    for _ in range(5):
+        cluster.until(lambda: cluster.store.task(task_id).state == "waiting", 6)
+        cluster.store.resume(task_id, "Continue.")
+
+
 def test_one_agent_is_woken_per_task_and_another_if_it_does_not_claim(cluster, host):
     agents = [host.add_agent() for _ in range(3)]
     enqueue(cluster, 2)

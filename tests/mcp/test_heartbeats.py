@@ -63,6 +63,15 @@ def test_the_hard_deadline_holds(store, agent, run):
     assert run(submit(agent))["code"] == "stale_lease"
 
 
+def test_an_agent_that_reports_progress_keeps_its_lease(store, agent, run):
+    for _ in range(6):
+        run(asyncio.sleep(400))
+        run(agent.call("heartbeat", **LEASE, progress="testing"))
+    run(submit(agent))
+
+    assert state(store) == ("done", 0)
+
+
 def test_heartbeats_follow_a_renewal(store, agent, run):
     run(asyncio.sleep(300))
     token = run(agent.call("heartbeat", **LEASE, renew=True))["fencing_token"]

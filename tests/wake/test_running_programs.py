@@ -124,7 +124,7 @@ def test_agents_need_no_common_ancestor_if_init_is_restricted(
 ) -> None:
     """That is how `docker exec` starts processes in a container with `no-new-privileges`."""
     agent = psutil.Process(output_of(start(flagged(AGENT))))
-    monkeypatch.setattr(confinement, "_restricted_lineage", lambda _: frozenset())
+    monkeypatch.setattr(confinement, "_restricted_lineage", frozenset)
     monkeypatch.setattr(confinement, "_is_restricted", {os.getpid(), agent.pid}.__contains__)
     assert confinement.is_confined(agent)
     monkeypatch.setattr(confinement, "_is_restricted", {1, os.getpid(), agent.pid}.__contains__)

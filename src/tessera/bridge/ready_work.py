@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Collection, Mapping
+from collections.abc import Container, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -60,7 +60,7 @@ class ReadyWork:
             self._wakes.withdraw(
                 w for w in self._wakes.open if w.endpoint_id not in present or self._is_moot(w)
             )
-            while self._wake_one(present, idle):
+            while self._wake_one({agent: present[agent] for agent in idle}, present):
                 self._wakes.read()
         troubles = {
             each["name"]: self._hindrance(each) or self.trouble(each["endpoint_id"]) for each in agents
@@ -86,7 +86,9 @@ class ReadyWork:
             )  # a written one is acknowledged soon
             if is_needless or (is_idle and wake.is_lost(self._now_ms())):
                 self._wakes.withdraw([wake])
-        if is_idle and self._wakes_in_vain(agent) < JOINED_WAKES_MAX and self._wake_one(present, [agent]):
+        may_wake = is_idle and self._wakes_in_vain(agent) < JOINED_WAKES_MAX
+        # An agent that has only just joined may be missing from `present`, so all wakes are trusted.
+        if may_wake and self._wake_one({agent: present[agent]}, self._wakes.latest):
             self._wakes.read()
 
     def trouble(self, agent: str) -> str | None:
@@ -127,11 +129,17 @@ class ReadyWork:
         last = self._wakes.latest.get(agent)
         return last.reason.reminders + 1 if last and last.undone(self._tasks) else 0
 
-    def _wake_one(self, present: Mapping[str, str], idle: Collection[str]) -> bool:
-        """Wake an idle agent for a task that none is expected to claim. Return True if one was woken."""
-        now_ms = self._now_ms()
-        latest = {agent: wake for agent, wake in self._wakes.latest.items() if agent in present}
-        promised = [wake.reason.task for wake in latest.values() if wake.is_promising(now_ms)]
+    def _wake_one(self, idle: Mapping[str, str], trusted: Container[str]) -> bool:
+        """Wake an idle agent for a task that none is expected to claim. Return True if one was woken.
+
+        Args:
+            idle: The names of the idle agents, by endpoint id.
+            trusted: The endpoints whose recent wakes may still lead to a claim.
+        """
+        now_ms, latest = self._now_ms(), self._wakes.latest
+        promised = [
+            w.reason.task for w in latest.values() if w.endpoint_id in trusted and w.is_promising(now_ms)
+        ]
         task = next((task for task in self._tasks if task not in promised), None)
         free = [
             each for each in idle if each not in latest or latest[each].allows_another(self._tasks, now_ms)
@@ -141,7 +149,7 @@ class ReadyWork:
         agent = min(free, key=lambda each: latest[each].seq if each in latest else 0)
         if not self._wakes.send(agent, Reason(task, self._wakes_in_vain(agent))):
             return False
-        log.info("rule %s: waking %s for task %s", self._rule.name, present[agent], task.task_id)
+        log.info("rule %s: waking %s for task %s", self._rule.name, idle[agent], task.task_id)
         return True
 
     def _idle(self, agents: list[Endpoint]) -> list[str]:

@@ -6,6 +6,7 @@ Why: docs/decisions/clients-and-workers.md#the-lease-follows-the-work
 from __future__ import annotations
 
 from enum import Enum, auto
+from math import inf
 from typing import Final
 
 from msgspec import Struct
@@ -34,7 +35,7 @@ class Work(Struct, frozen=True):
 
     started_at: float
     active_at: float  # when the agent was last working, waiting for an answer, or prompted
-    reported_at: float | None = None  # of its last progress report
+    reported_until: float = -inf  # until when its last progress report counts as work
     reminders: int = 0
     is_reminded: bool = False  # and it has not reported progress or received news since
 
@@ -47,7 +48,8 @@ def observed(work: Work, activity: Activity, now: float, *, is_asking: bool) -> 
 
 def reported(work: Work, now: float) -> Work:
     """Record a progress report."""
-    return replace(work, active_at=now, reported_at=now, is_reminded=False)
+    until = now + (PROGRESS_SECONDS << work.reminders)
+    return replace(work, active_at=now, reported_until=until, is_reminded=False)
 
 
 def informed(work: Work, now: float) -> Work:
@@ -57,7 +59,7 @@ def informed(work: Work, now: float) -> Work:
 
 def reminded(work: Work, now: float) -> Work:
     """Record a reminder."""
-    return replace(work, active_at=now, reported_at=None, reminders=work.reminders + 1, is_reminded=True)
+    return replace(work, active_at=now, reminders=work.reminders + 1, is_reminded=True)
 
 
 def judge(work: Work, activity: Activity, now: float) -> Verdict:
@@ -76,12 +78,10 @@ def is_overdue(work: Work, now: float) -> bool:
 def _by_activity(work: Work, activity: Activity, now: float) -> Verdict:
     if activity == "ended":
         return Verdict.RELEASE
-    if work.reported_at is not None and now - work.reported_at < PROGRESS_SECONDS << work.reminders:
-        return Verdict.RENEW
     if activity == "unknown":
-        return Verdict.LET_EXPIRE
+        return Verdict.RENEW if now < work.reported_until else Verdict.LET_EXPIRE
     patience = BACKGROUND_SECONDS << work.reminders if activity == "background" else IDLE_SECONDS
-    excess = now - work.active_at - patience
+    excess = now - max(work.active_at + patience, work.reported_until)
     if excess < 0:
         return Verdict.RENEW
     if work.is_reminded or excess >= UNREACHABLE_SECONDS:

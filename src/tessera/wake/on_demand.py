@@ -14,7 +14,7 @@ from tessera.wake.paths import make_private, state_directory
 
 RESTART_US: Final = 10_000_000  # between attempts
 LOG_BYTES_MAX: Final = 1 << 20  # a longer log is emptied at the next start
-_PRIVATE: Final = ("TESSERA_KEY", "CLAUDE_CODE_MESSAGING_TOKEN")  # the service outlives their agent
+_PRIVATE: Final = ("TESSERA_KEY", "CLAUDE_CODE_", "CLAUDECODE")  # prefixes of variables of just one session
 
 
 def log_path(environ: Mapping[str, str] = os.environ) -> Path:
@@ -22,19 +22,29 @@ def log_path(environ: Mapping[str, str] = os.environ) -> Path:
     return state_directory(environ) / "service.log"
 
 
+def leave_agent() -> None:
+    """Continue in a process that does not descend from the agent whose MCP server started this one.
+
+    Claude Code trusts messages from its own descendants. It would never hold a wake for approval, so any of
+    the user's processes could prompt it through this service. Call this before starting a thread.
+    """
+    from tessera.wake.sessions import confinement
+
+    confinement.remember_ancestors()
+    if os.fork():
+        os._exit(0)
+
+
 class ServiceStarter:
     """Starts the wake service. If several processes do so, all services but one exit immediately."""
 
     def __init__(self, environ: Mapping[str, str], runtime: Runtime) -> None:
         self._environ, self._runtime = environ, runtime
-        self._process: subprocess.Popen[bytes] | None = None
         self._started_us: int | None = None
 
     def __call__(self) -> None:
         """Start the service, unless an earlier start may still succeed."""
         now_us = self._runtime.elapsed_us()
-        if self._process is not None and self._process.poll() is None:
-            return
         if self._started_us is not None and now_us - self._started_us < RESTART_US:
             return
         self._started_us = now_us
@@ -42,12 +52,13 @@ class ServiceStarter:
         path = log_path(self._environ)
         is_long = path.exists() and path.stat().st_size > LOG_BYTES_MAX
         with path.open("wb" if is_long else "ab") as log:
-            self._process = subprocess.Popen(
+            subprocess.run(
                 [sys.executable, "-P", "-m", "tessera", "wake", "serve", "--until-unused"],
-                env={name: value for name, value in self._environ.items() if name not in _PRIVATE},
+                env={name: value for name, value in self._environ.items() if not name.startswith(_PRIVATE)},
                 cwd="/",
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 start_new_session=True,  # so that it survives the terminal, for the other agents
+                check=False,  # it returns in `leave_agent`, and the caller finds out whether the service runs
             )

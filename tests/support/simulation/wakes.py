@@ -120,13 +120,16 @@ class WakeHost:
         self._run(self._service.close())
         self._loop.close()
 
+    def wait_for_deliveries(self) -> None:
+        self.cluster.sleep(max(1, self.down_until - self.cluster.now))
+
     def _run(self, work):
         with unsimulated():
             return self._loop.run_until_complete(work)
 
     def _deliver(self) -> None:
         while True:
-            self.cluster.sleep(max(1, self.down_until - self.cluster.now))
+            self.wait_for_deliveries()
             self._run(self._service.dispatcher.step())
             self._run(self._service.dispatcher.idle())
             for agent in self.agents.values():

@@ -29,9 +29,11 @@ def serve(until_unused: bool) -> None:
     import logging
 
     from tessera.core.runtime import real_runtime
-    from tessera.wake import daemon, gita_registry
+    from tessera.wake import daemon, gita_registry, on_demand
     from tessera.wake.paths import run_directory, state_directory
 
+    if until_unused:
+        on_demand.leave_agent()
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
     code = daemon.serve(
         run_directory(),

@@ -41,7 +41,7 @@ def is_confined(process: psutil.Process) -> bool:
 def remember_ancestors() -> None:
     """Note the ancestors from which this process inherited `NoNewPrivs`, because they may exit later."""
     if sys.platform == "linux":
-        _restricted_lineage(os.getpid())
+        _restricted_lineage()
 
 
 def _shares_restriction(process: psutil.Process) -> bool:
@@ -51,14 +51,14 @@ def _shares_restriction(process: psutil.Process) -> bool:
     with suppress(OSError):  # /proc may hide the processes of other users
         if _is_restricted(_INIT_PID):  # `docker exec` starts processes that do not descend from it
             return True
-    return not _restricted_lineage(os.getpid()).isdisjoint([process, *process.parents()])
+    return not _restricted_lineage().isdisjoint([process, *process.parents()])
 
 
 def _has_further_sandbox(process: psutil.Process) -> bool:
     """Return True if a process has more seccomp filters than this one, or runs in Tessera's own sandbox."""
     if _status(process.pid, "Seccomp_filters") > _status(os.getpid(), "Seccomp_filters"):
         return True
-    ancestors = set(process.parents()) - _restricted_lineage(os.getpid())
+    ancestors = set(process.parents()) - _restricted_lineage()
     return any(map(_supervises_sandbox, ancestors))
 
 
@@ -68,10 +68,10 @@ def _supervises_sandbox(process: psutil.Process) -> bool:
 
 
 @functools.cache
-def _restricted_lineage(pid: int) -> frozenset[psutil.Process]:
-    """Return those of a process and its ancestors that had `NoNewPrivs` at the first call."""
+def _restricted_lineage() -> frozenset[psutil.Process]:
+    """Return those of this process and its ancestors that had `NoNewPrivs` at the first call."""
     lineage = set()
-    process: psutil.Process | None = psutil.Process(pid)
+    process: psutil.Process | None = psutil.Process()
     with suppress(OSError, psutil.Error):
         while process is not None and _is_restricted(process.pid):
             lineage.add(process)

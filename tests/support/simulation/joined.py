@@ -1,0 +1,162 @@
+"""Agent programs with real MCP sessions and bridges, on a simulated machine that can sleep and reboot."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import threading
+from concurrent.futures import Future
+from contextlib import closing
+from dataclasses import replace
+from itertools import count
+
+from tessera.bridge.conversation import Conversation, Host
+from tessera.bridge.joined_session import Team
+from tessera.bridge.joining import Joining
+from tessera.bridge.rules import queue_rule
+from tessera.core.limits import SECOND_US
+from tessera.mcp import joined_tools, peer_tools, tool_server
+from tessera.mcp.agent_session import AgentSession
+from tessera.mcp.lease_tokens import LeaseTokens
+from tessera.messages import Mail
+from tessera.wake.presence import Member, Presence, Process, Route, RunningBridge
+from tessera.wake.sessions import own_agent
+from tessera.wake.sessions.session import Session
+from tests.support.simulation.loops import ScheduledLoop
+from tests.support.simulation.wakes import Agent, WakeHost
+
+STORE = "store"
+
+
+class Machine(WakeHost):
+    """A wake service that does nothing while no wake is open, so that days pass quickly."""
+
+    def __init__(self, cluster, directory):
+        self._has_wakes = threading.Event()
+        super().__init__(cluster, directory)
+        self.running = set()  # process ids
+        self.presence = Presence(directory / "state", lambda process: process.pid in self.running)
+        self.mail = Mail(directory / "mail", runtime=cluster.runtime)
+        self._pids, self._slept_us = count(1), 0
+        elapsed_us = cluster.runtime.elapsed_us
+        self.runtime = replace(cluster.runtime, elapsed_us=lambda: elapsed_us() - self._slept_us)
+
+    def start(self, turn, **options):
+        """Start an idle agent, which calls `turn(agent, prompt)` for each wake."""
+        agent = Program(self, turn, **options)
+        fields = {"name": agent.node.name, "repos": ["api"], "kind": "file", "target": {"path": "/unused"}}
+        agent.endpoint_id = self.handle("register", **fields)["endpoint_id"]
+        self.agents[agent.endpoint_id] = agent
+        agent.start_server()
+        return agent
+
+    def start_listed_bridge(self):
+        """Start a bridge by hand, as `tessera wake bridge --queue q` does."""
+        rule = queue_rule("q", "api")
+        route = Route(rule.queue, rule.kind, rule.wake, rule.endpoint)
+        self.presence.save(RunningBridge("bridge", STORE, [route], self.new_process()))
+        return self.start_bridge(rule)
+
+    def new_process(self):
+        self.running.add(pid := next(self._pids))
+        return Process(pid, "")
+
+    def members(self):
+        return self.presence.running(Member)
+
+    def suspend(self, seconds):
+        """Close the laptop. Its monotonic clock does not count the time."""
+        for agent in self.agents.values():
+            agent.node.freeze(seconds)
+        self._slept_us += seconds * SECOND_US
+        self.cluster.sleep(seconds)
+
+    def close(self):
+        self.mail.close()
+        super().close()
+
+    def handle(self, op, **fields):
+        if op == "send":
+            self._has_wakes.set()
+        return super().handle(op, **fields)
+
+    def wait_for_deliveries(self):
+        self._has_wakes.clear()
+        if not self.wakes(state=["pending", "awaiting_ack"]):
+            self._has_wakes.wait()
+        super().wait_for_deliveries()
+
+
+class Program(Agent, own_agent.Agent):
+    """An agent program and its MCP server. Without `joins`, it has the tools of a plain `mcp install`."""
+
+    def __init__(self, machine, turn, *, joins=True):
+        super().__init__(machine, lambda _: turn(self, self.prompts[-1]), is_native=True)
+        self._machine, self._joins = machine, joins
+        self._process = self._server = machine.new_process()
+        self.prompts = []
+        self.clear()
+
+    def clear(self):
+        """Start a new conversation."""
+        self._conversation = self._machine.runtime.new_id("c")
+        self.name = f"{self.program} {self._conversation}"
+
+    def start_server(self):
+        machine = self._machine
+        host = Host(self, self._server, STORE, machine, machine.presence, machine.runtime)
+        self.holder = Conversation(host, "")
+        if self._joins:
+            team = Team(["q"], STORE, lambda _: self.node.store, machine.mail, "pc.api-agent-", "/api", int)
+            joining = Joining(host, team)
+            self.holder = joining.session("")
+            self.node.spawn(joining.run)
+        self._form = "joined" if self._joins else "short"
+        tokens = LeaseTokens(machine.directory / "leases")
+        self._session = AgentSession(self._execute, self.holder, tokens, machine.runtime, self._form)
+        self._loop = Future()
+        self.node.spawn(self._serve)
+
+    def kill(self):
+        self._machine.running.discard(self._process.pid)
+        self.node.kill()
+
+    def call(self, tool, **arguments):
+        """Return a tool's structured result, its text, or its error document."""
+        result = asyncio.run_coroutine_threadsafe(self._call(tool, arguments), self._loop.result()).result()
+        if result.is_error:
+            return json.loads(result.text)
+        return json.loads(bytes(result.structured)) if result.structured else result.text
+
+    def claim(self):
+        """Claim a task, and return the arguments that name its lease, or None."""
+        lease = self.call("claim", queue="q", worker="agent").get("lease")
+        return lease and {name: lease[name] for name in ("task_id", "fencing_token")}
+
+    async def write(self, delivery, gate):
+        self.prompts.append(delivery.message.body)
+        return await super().write(delivery, gate)
+
+    def sessions(self):
+        return {"": Session(self.program, self._conversation, self._process.pid, "", "/api", "/unused")}
+
+    def conversation(self, thread):
+        return self._conversation
+
+    def activity(self, conversation):
+        return "ended" if conversation != self._conversation and self.status == "idle" else self.status
+
+    def _serve(self):
+        with closing(ScheduledLoop(self.node.scheduler)) as loop:
+            self._loop.set_result(loop)
+            loop.run_forever()
+
+    async def _call(self, tool, arguments):
+        if tool in peer_tools.TOOLS:
+            return await peer_tools.call(self.holder, tool, arguments)
+        if self._joins:
+            arguments = joined_tools.with_identity(tool, arguments, self.holder.name, ["q"])
+        return await tool_server.call(self._form, tool, arguments, self._session.execute)
+
+    async def _execute(self, tool, arguments):
+        return self.node.store.door.call(tool.row.name, tool.ask(arguments)[1])

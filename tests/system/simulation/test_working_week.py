@@ -1,0 +1,147 @@
+"""Joined agents work for a week, with long tasks, declines, usage limits, `/clear` and reboots."""
+
+from collections import Counter
+from contextlib import closing
+from random import Random
+
+from tessera.bridge import joining
+from tessera.bridge.ready_work import JOINED_WAKES_MAX
+from tessera.cli.mcp.set_up import CRASHES_MAX
+from tessera.mcp import heartbeats
+from tests.support import long_runs
+from tests.support.simulation.cluster import simulated
+from tests.support.simulation.joined import Machine
+
+MINUTE, HOUR = 60, 3_600
+AGENTS = 2
+DAY_HOURS = 6
+IDLE_SECONDS_MAX = 4 * MINUTE  # one before the reminder and one after it, and the slow polling of this test
+BEHAVIOURS = ("quick", "long", "hours", "declined", "asks", "forgets", "limit", "cleared")
+
+
+@long_runs.cases("seed", *range(20))
+def test_a_week(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr(joining, "POLL_SECONDS", 40)
+    monkeypatch.setattr(joining, "SEARCH_SECONDS", HOUR)
+    monkeypatch.setattr(heartbeats, "CHECK_SECONDS", 20)
+    with (
+        simulated(str(tmp_path / "store.db"), seed) as cluster,
+        closing(Machine(cluster, tmp_path)) as machine,
+    ):
+        week = Week(cluster, machine, Random(seed))
+        week.play()
+        week.check_outcome()
+
+
+class Week:
+    """Each task's kind is the behaviour of the first agent that claims it, or of all if it is `declined`."""
+
+    def __init__(self, cluster, machine, random):
+        self._cluster, self._machine, self._random, self._store = cluster, machine, random, cluster.store
+        self._agents = []
+        self._working = {}  # task id: the agent that is in the middle of it
+        self._idle_since = {}  # task id: when its holder stopped, with nothing to wait for
+        self._asked = {}  # task id: the lease of the agent that waits for an answer
+        self._limited_until = Counter()
+        self._started = set()
+        self._store.define_queue("q", max_crashes=CRASHES_MAX)  # the default hard cap needs more renewals
+
+    def play(self):
+        self._reboot()
+        for day in range(7):
+            if day < 5:
+                for kind in self._random.sample(BEHAVIOURS, len(BEHAVIOURS)):
+                    self._store.enqueue(queue="q", kind=kind, brief={})
+                    self._pass(DAY_HOURS * HOUR / len(BEHAVIOURS))
+                    if self._random.random() < 0.1:
+                        self._reboot()
+            else:
+                self._pass(DAY_HOURS * HOUR)
+            self._idle_since.clear()
+            self._machine.suspend((24 - DAY_HOURS) * HOUR)
+            if day % 2:
+                self._reboot()
+
+    def check_outcome(self):
+        assert self._cluster.now > 7 * 24 * HOUR - HOUR
+        tasks = self._store.tasks(limit=100).tasks
+        assert len(tasks) == 5 * len(BEHAVIOURS)
+        wakes = Counter()
+        for agent in self._machine.agents.values():
+            wakes.update(task.task_id for task in tasks for prompt in agent.prompts if task.task_id in prompt)
+        for task in tasks:
+            if task.kind == "declined":
+                assert "returned this task unfinished 3 times" in task.park_reason
+            else:
+                assert task.state == "done", task
+                assert len(self._store.results(task.task_id)) == 1
+        assert max(wakes.values()) <= AGENTS * JOINED_WAKES_MAX
+        assert wakes.total() < 5 * len(tasks), wakes
+
+    def _pass(self, seconds):
+        until = self._cluster.now + seconds
+        while self._cluster.now < until:
+            self._cluster.sleep(MINUTE)
+            for task_id, since in list(self._idle_since.items()):
+                if self._store.task(task_id).state != "leased":
+                    del self._idle_since[task_id]
+                else:
+                    assert self._cluster.now - since < IDLE_SECONDS_MAX, f"{task_id} stays with an idle agent"
+            if self._random.random() < 0.02:
+                for question in self._store.questions(open=True).questions:
+                    if question.kind == "asks":
+                        self._store.answer(question.question_id, "Yes.")
+
+    def _reboot(self):
+        for agent in self._agents:
+            agent.kill()
+        self._working.clear()
+        self._idle_since.clear()
+        self._cluster.sleep(self._random.choice([30, 10 * MINUTE]))
+        self._agents = [self._machine.start(self._turn) for _ in range(AGENTS)]
+        assert {member.name for member in self._machine.members()} == {"pc.api-agent-1", "pc.api-agent-2"}
+
+    def _turn(self, agent, prompt):
+        if self._cluster.now < self._limited_until[agent] or "You still hold" in prompt:
+            return
+        if "new note or answer" in prompt:
+            lease = next(lease for task_id, lease in self._asked.items() if task_id in prompt)
+            agent.call("heartbeat", **lease)
+            self._finish(agent, lease, MINUTE)
+        while (lease := agent.claim()) and self._work(agent, lease):
+            pass
+
+    def _work(self, agent, lease):
+        """Act on a task. Return False if that ends the agent's turn."""
+        task_id = lease["task_id"]
+        assert task_id not in self._working, f"{task_id} was taken from a working agent"
+        self._idle_since.pop(task_id, None)
+        kind = self._store.task(task_id).kind
+        if kind == "declined":
+            agent.call("release", **lease, reason="Not possible.")
+            return True
+        if task_id in self._started or kind in ("quick", "long", "hours"):
+            self._finish(agent, lease, {"long": 12 * MINUTE, "hours": 2 * HOUR}.get(kind, MINUTE))
+            return True
+        self._started.add(task_id)
+        if kind == "asks":
+            self._asked[task_id] = lease
+            agent.call("ask", **lease, question="May I?")
+            return False
+        if kind == "limit":
+            self._limited_until[agent] = self._cluster.now + HOUR
+        if kind == "cleared":
+            agent.clear()
+        self._idle_since[task_id] = self._cluster.now
+        return False
+
+    def _finish(self, agent, lease, seconds):
+        self._working[lease["task_id"]] = agent
+        for _ in range(seconds // MINUTE):  # in steps, so that no work is done while the laptop sleeps
+            self._cluster.sleep(MINUTE)
+        receipt = agent.call("submit", **lease, output="done")
+        if receipt.get("code") == "invalid_state":  # an answer to an earlier attempt's question has arrived
+            agent.call("heartbeat", **lease)
+            receipt = agent.call("submit", **lease, output="done")
+        assert receipt.get("state") == "done", f"a working agent's result was rejected: {receipt}"
+        del self._working[lease["task_id"]]
