@@ -196,6 +196,15 @@ def test_a_cleaned_checkout_keeps_its_store_and_is_repaired_by_the_suggested_com
     assert [each["command"] for each in run.json("status")["attention"]] == ["codex"]
 
 
+def test_a_moved_repository_keeps_its_store_and_asks_for_its_settings(run, home, monkeypatch):
+    install(run)
+    run("enqueue", "jobs", "k", "{}")
+    monkeypatch.chdir((home / "api").rename(home / "moved"))
+
+    commands = [each["command"] for each in run.json("status")["attention"]]
+    assert commands == ["tessera mcp install claude --queue jobs"]
+
+
 def test_a_set_up_by_hand_is_told_about_its_missing_bridge(run, home):
     (home / ".config/gita").mkdir(parents=True)
     (home / ".config/gita/repos.csv").write_text(f"{home / 'api'},api,,\n")

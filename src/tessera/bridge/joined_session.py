@@ -67,6 +67,7 @@ class JoinedSession(Conversation):
         self._mail_key: str | None = None
         self._endpoint: Endpoint | None = None
         self._wake_problem: Problem | None = None
+        self._is_detached = False  # the user has turned off its wakes
         self._work: dict[str, ReadyWork] = {}
         self._take_name("")
 
@@ -81,13 +82,14 @@ class JoinedSession(Conversation):
         return self._endpoint is not None
 
     def is_woken_for(self, queues: Collection[str]) -> bool:
-        is_served = self._session is not None and set(queues) <= set(self._team.queues)
-        return is_served or super().is_woken_for(queues)
+        is_reachable = self._session is not None and not self._is_detached
+        return (is_reachable and set(queues) <= set(self._team.queues)) or super().is_woken_for(queues)
 
     def attach(self, session: Session | None) -> None:
         """Follow the session into or out of its terminal. Start the wake service if necessary."""
         before, self._session = self._session, session
         self._endpoint = self._wake_problem = None
+        self._is_detached = False
         if session is None:
             if before is not None:  # it is no longer listed, but its terminal keeps the name
                 self._report(replace(self._member, process=Process(0, "")))
@@ -114,7 +116,8 @@ class JoinedSession(Conversation):
         except TesseraError as error:
             problem = Problem(f"cannot get tasks or mail: {error.detail}", "tessera doctor")
         endpoint_id = self._endpoint and self._endpoint["endpoint_id"]
-        self._report(replace(self._member, endpoint_id=endpoint_id, activity=shown, problem=problem))
+        state = "detached" if self._is_detached else shown
+        self._report(replace(self._member, endpoint_id=endpoint_id, activity=state, problem=problem))
 
     def peers(self) -> str:
         """List the sessions that have joined the store's queues on this machine."""
@@ -150,11 +153,25 @@ class JoinedSession(Conversation):
     def _name_endpoint(self, session: Session) -> None:
         endpoint = self._own(self._live())
         if endpoint is None:
-            self._wake_problem = _unreachable(session)
+            self._explain_missing_endpoint(session)
             return
         if self.name not in endpoint["aliases"]:
             self._host.wakes.call("alias", name=self.name, endpoint_id=endpoint["endpoint_id"])
         self._endpoint = endpoint
+
+    def _explain_missing_endpoint(self, session: Session) -> None:
+        found = self._host.wakes.call("sessions")["sessions"]
+        own = next((each for each in found if each["session_id"] == session.session_id), None)
+        if session.trouble:
+            reason = delay_reasons.explained(session.trouble)
+        elif own is None:
+            reason = "the wake service does not find it"
+        elif own["repo"] is None:
+            reason = "its repository is not in gita's list, so run `tessera mcp install` with --queue again"
+        else:
+            self._is_detached = own["endpoint_id"] is None
+            return
+        self._wake_problem = Problem(f"cannot be woken: {reason}", "tessera wake doctor")
 
     def _wake_if_needed(self, activity: str) -> Problem | None:
         if self._endpoint is None:
@@ -202,9 +219,3 @@ class JoinedSession(Conversation):
         with suppress(OSError):  # a full disk must not stop the wakes
             if member != self._member and names.update(self._host.presence, self._member, member):
                 self._member = member
-
-
-def _unreachable(session: Session) -> Problem:
-    if session.trouble:
-        return Problem(f"cannot be woken: {delay_reasons.explained(session.trouble)}", "tessera wake doctor")
-    return Problem("is not known to the wake service, or was detached", "tessera wake doctor")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 from typing import Final
 
 from tessera.core.errors import RateLimited, StaleLease, TesseraError, Unavailable
@@ -21,6 +22,7 @@ from tessera.mcp.lease_policy import Verdict, Work
 from tessera.mcp.news import News
 from tessera.mcp.tool_catalog import Execute, internal
 
+log = logging.getLogger("tessera.mcp")
 CHECK_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 5
 RENEWAL_SECONDS_MAX: Final = 30  # before the first hard deadline, so that the agent's own token lasts long
@@ -83,6 +85,9 @@ class Heartbeats:
                     if not _is_passing(error):
                         return  # the agent's next call gets the same error
                     seconds = min(self._interval, RETRY_SECONDS_MAX)
+                except Exception:  # the lease matters more than whatever failed
+                    log.exception("cannot look after a lease; trying again")
+                    seconds = self._interval
         finally:
             self._holder.unfinished.discard(self._task_id)
             if self._wake_key is not None:

@@ -52,8 +52,12 @@ class Member(Struct, frozen=True):
     terminal: Process | None  # None for a run that cannot be woken, such as `claude -p`
     process: Process  # its MCP server
     endpoint_id: str | None = None
-    activity: str = "unknown"  # busy, idle or blocked
+    activity: str = "unknown"  # busy, idle, blocked, or detached by the user
     problem: Problem | None = None
+
+    def serves(self, queue: str) -> bool:
+        """Return True if the session is meant to be woken for a queue."""
+        return queue in self.queues and self.terminal is not None and self.activity != "detached"
 
 
 class Route(Struct, frozen=True):

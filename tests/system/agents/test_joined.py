@@ -126,6 +126,10 @@ def test_two_repositories_a_worktree_mail_clear_and_a_reboot(home, start, stack,
     start("claude")
     assert worker_of(api, waiting) == "api-claude-1"
 
+    home.run("tessera", "wake", "detach", status(home)["agents"][0]["name"])
+    until(lambda: status(home)["agents"][0]["state"] == "detached", "the agent to be detached")
+    assert status(home)["attention"] == []
+
 
 def test_a_wake_that_claude_code_holds_is_explained(home, start):
     home.env["IS_SANDBOX"] = "1"  # allows the flag for root

@@ -71,11 +71,17 @@ def joining_entry(
     return _entry(client, [*joins, "--name", name, *_tool_set(wide)], url, key_file)
 
 
+def servers_in(client: str, path: Path, project: Path | None = None) -> Mapping[str, Any]:
+    """Return the servers in a configuration file, or in a project's section of it, by name."""
+    if client == "codex":
+        return table(_toml(text_of(path), path), _TABLE)
+    section = () if project is None else ("projects", str(project))
+    return table(json_object(path), *section, "mcpServers")
+
+
 def worker_stores(client: str, path: Path) -> list[str]:
     """Return the stores that the worker tools in a configuration file name."""
-    settings = json_object(path) if client == "claude" else _toml(text_of(path), path)
-    servers = table(settings, "mcpServers" if client == "claude" else _TABLE)
-    commands = [table(servers, name).get("args") for name in servers]
+    commands = [table(server).get("args") for server in servers_in(client, path).values()]
     own = [args for args in commands if isinstance(args, list) and args[:3] == ["mcp", "stdio", "--short"]]
     return [str(value) for args in own for option, value in pairwise(args) if option == "--store"]
 

@@ -15,6 +15,7 @@ from typing import Final
 from tessera.cli.mcp import config_files
 from tessera.cli.mcp.config_files import Entry
 from tessera.core.agent_files import text_of
+from tessera.core.errors import InvalidRequest
 from tessera.core.repository_store import Repository
 
 CODEX_FILE: Final = Path(".codex", "config.toml")
@@ -39,8 +40,18 @@ def checkouts(repository: Repository) -> list[Path]:
 
 def text_with(client: str, path: Path, repository: Repository, name: str, entry: Entry | None) -> str:
     """Return the text of a client's file with the repository's server `name` set, or removed if None."""
-    project = repository.main if path.name == ".claude.json" else None
-    return config_files.text_with(client, path, name, entry, project)
+    return config_files.text_with(client, path, name, entry, _section(path, repository))
+
+
+def has_server(client: str, path: Path, repository: Repository, name: str) -> bool:
+    """Return False if a client's file is known to lack the repository's server `name`."""
+    with suppress(InvalidRequest, OSError):
+        return name in config_files.servers_in(client, path, _section(path, repository))
+    return True
+
+
+def _section(path: Path, repository: Repository) -> Path | None:
+    return repository.main if path.name == ".claude.json" else None
 
 
 def exclude_file(repository: Repository) -> Path:

@@ -74,12 +74,13 @@ def install(request: Request, queues: list[str], url: str, key_file: str | None,
     )
     earlier = before.server(client, name)
     files = list(dict.fromkeys([*(earlier.files if earlier else ()), *map(str, paths)]))
+    installed = Installed(client, name, queues, files, settings=request.settings is not None)
     registration = _edit(
         gita_registry.registry_path(),
         lambda: gita_entries.with_repository(gita_registry.registry_path(), repository.main)[0],
     )
     after = SetUp(
-        [*(each for each in before.servers if each != earlier), Installed(client, name, queues, files)],
+        [*(each for each in before.servers if each != earlier), installed],
         before.registered or bool(registration),
     )
     steps = [*_store_steps(repository, url, key, queues), *registration]

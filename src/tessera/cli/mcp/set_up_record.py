@@ -19,6 +19,7 @@ class Installed(Struct, frozen=True):
     name: str
     queues: list[str]
     files: list[str]
+    settings: bool = False  # the user has chosen the file
 
 
 class SetUp(Struct, frozen=True):

@@ -53,7 +53,7 @@ class Agents:
 
         Set `has_workers` if some of the queue's tasks are running, so that a missing agent is no problem.
         """
-        members = [each for each in self.members if queue in each.queues and each.terminal is not None]
+        members = [each for each in self.members if each.serves(queue)]
         if any(each.problem is None and each.activity != "busy" for each in members):
             return None
         if members:
@@ -71,12 +71,13 @@ class Agents:
         return self._without_bridge(queue)
 
     def set_up_problems(self) -> Iterator[Reason]:
-        """Yield the checkouts that lack Codex's file, because they are new or were cleaned."""
+        """Yield the settings that lack their entry, as in a new worktree or a cleaned or moved repository."""
         for installed in self._installed:
-            if self._repository is not None and installed.files[0].endswith(str(project_files.CODEX_FILE)):
-                for checkout in project_files.checkouts(self._repository):
-                    if not (checkout / project_files.CODEX_FILE).exists():
-                        yield Reason(f"Codex is not set up in {checkout}", _install_command(installed))
+            if self._repository is None or installed.settings:
+                continue
+            for file in project_files.files(installed.client, self._repository, os.environ):
+                if not project_files.has_server(installed.client, file, self._repository, installed.name):
+                    yield Reason(f"{file} does not set up {installed.client}", _install_command(installed))
 
     @property
     def is_set_up(self) -> bool:

@@ -74,7 +74,7 @@ class Problem(Struct, frozen=True):
 
 
 class JoinedAgent(Struct, frozen=True):
-    """An agent that has joined queues. `state` is busy, idle, blocked or unknown."""
+    """An agent that has joined queues. `state` is busy, idle, blocked, detached or unknown."""
 
     name: str
     program: str
