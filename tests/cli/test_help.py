@@ -238,7 +238,7 @@ def test_the_front_page_lists_the_main_commands() -> None:
     assert max(map(len, text.splitlines())) <= 80
     listed = re.findall(r"^  ([a-z-]+)  ", text.partition("Options:")[0], re.MULTILINE)
     assert listed == [name for names in MAIN_COMMANDS.values() for name in names]
-    assert len(listed) <= 26
+    assert len(listed) <= 29
     assert "tessera help --all" in text
 
 

@@ -15,6 +15,7 @@ from tessera.mcp import tool_server
 from tessera.wake.paths import state_directory
 from tessera.wake.presence import Member, Presence, Problem, Process, store_id, this_process
 from tests.cli.conftest import Cli
+from tests.system.agents.waiting import until
 
 STORE = ".git/tessera/tessera.db"
 
@@ -194,6 +195,17 @@ def test_a_cleaned_checkout_keeps_its_store_and_is_repaired_by_the_suggested_com
     run(*problem["command"].split()[1:], "--yes")
 
     assert [each["command"] for each in run.json("status")["attention"]] == ["codex"]
+
+
+def test_an_agent_that_has_rejoined_is_not_listed_as_unresponsive(run):
+    install(run)
+    run("queues", "define", "jobs", "--lease-seconds", "1")
+    run("enqueue", "jobs", "k", "{}")
+    run("claim", "jobs", "--worker", "pc.api-claude-1")
+    until(lambda: run("reap") and "stopped responding" in run("status").stdout, "the lease to expire")
+    join()
+
+    assert "stopped responding" not in run("status").stdout
 
 
 def test_a_moved_repository_keeps_its_store_and_asks_for_its_settings(run, home, monkeypatch):

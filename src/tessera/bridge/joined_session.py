@@ -114,7 +114,7 @@ class JoinedSession(Conversation):
             self._endpoint = None
             problem = Problem(f"cannot be woken: {error.detail}", "tessera wake doctor")
         except TesseraError as error:
-            problem = Problem(f"cannot get tasks or mail: {error.detail}", "tessera doctor")
+            problem = Problem(f"cannot get tasks or mail ({error.detail}). If that lasts, restart it")
         endpoint_id = self._endpoint and self._endpoint["endpoint_id"]
         state = "detached" if self._is_detached else shown
         self._report(replace(self._member, endpoint_id=endpoint_id, activity=state, problem=problem))

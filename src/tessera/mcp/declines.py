@@ -29,8 +29,8 @@ async def decline(execute: Execute, held: HeldLease, reason: str, delay_seconds:
         task = await held.run(internal("release"), {"delay_seconds": delay})
     else:
         question = (
-            f"Agents returned this task unfinished {earlier + 1} times, most recently {worker}: {reason} "
-            "To queue it again, answer with advice for the next agent. Otherwise cancel it."
+            f"Agents returned task {task_id} unfinished {earlier + 1} times, most recently {worker}: "
+            f"{reason} To queue it again, answer with advice for the next agent. Otherwise cancel it."
         )
         task = await held.run(internal("park"), {"reason": question})
     with suppress(TesseraError):  # the lease has ended, and a missing note only allows one more decline

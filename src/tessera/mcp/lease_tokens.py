@@ -14,6 +14,8 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from tessera.core.atomic_write import atomic_write
+
 KEPT_SECONDS: Final = 7 * 86_400
 
 
@@ -67,8 +69,6 @@ class LeaseTokens:
 
 
 def _write(file: Path, chain: Chain) -> None:
-    from tessera.core.atomic_write import atomic_write  # imported lazily: Windows lacks it
-
     file.parent.mkdir(parents=True, exist_ok=True)
     with atomic_write(file) as opened:
         opened.write(msgspec.json.encode(chain))

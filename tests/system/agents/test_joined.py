@@ -163,3 +163,25 @@ def test_each_codex_terminal_uses_its_own_key(home, start, stack, tmp_path):
 
     until(lambda: "does not grant access" in str(status(home)["attention"]), "the refusal")
     assert store.task(task_id).attempts == 0
+
+
+@pytest.mark.parametrize("command", ["claude --allowedTools mcp__tessera -p", "codex exec"])
+def test_a_single_run_with_the_plain_tools_outlasts_the_hard_cap(home, model, stack, command):
+    store = stack.enter_context(tessera.open(home.project / "tessera.db"))
+    store.define_queue("jobs", heartbeat_seconds=2, lease_seconds=6, max_attempts=20)
+    task_id = store.enqueue(queue="jobs", kind="k", brief={})
+
+    def was_renewed():
+        task = store.task(task_id)
+        return task.fencing_token > task.attempts
+
+    def script():
+        lease = document((yield Call("claim", {"queue": "jobs", "worker": "w"})))["lease"]
+        until(was_renewed, "a renewal")
+        yield Call("submit", {name: lease[name] for name in ("task_id", "fencing_token")})
+
+    model.script, model.script_for = script, None
+    home.run("tessera", "mcp", "install", command.split()[0], "--yes")
+    home.run(*command.split(), "Work on the queue.", seconds=400)
+
+    assert (store.task(task_id).state, was_renewed()) == ("done", True)

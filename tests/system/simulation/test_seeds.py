@@ -75,8 +75,8 @@ def skip_the_grace_period(patch):
 
 def never_remind(patch):
     patch.setattr(
-        "tessera.bridge.ready_work._Wake.allows_another",
-        lambda wake, tasks, _: not wake.was_ignored(tasks) and wake.state != "pending",
+        "tessera.bridge.sent_wakes.Wake.allows_another",
+        lambda wake, tasks, _: not wake.undone(tasks) and wake.state != "pending",
     )
 
 

@@ -71,7 +71,7 @@ class Week:
             wakes.update(task.task_id for task in tasks for prompt in agent.prompts if task.task_id in prompt)
         for task in tasks:
             if task.kind == "declined":
-                assert "returned this task unfinished 3 times" in task.park_reason
+                assert "unfinished 3 times" in task.park_reason
             else:
                 assert task.state == "done", task
                 assert len(self._store.results(task.task_id)) == 1

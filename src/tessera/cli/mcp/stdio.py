@@ -26,7 +26,7 @@ from tessera.mcp.protocol import Result, Server
 if TYPE_CHECKING:
     from tessera.cli.mcp.conversations import Conversations
     from tessera.cli.mcp.launch import Launch
-    from tessera.mcp.tool_catalog import Execute, Tool
+    from tessera.mcp.tool_catalog import Tool
 
 log = logging.getLogger("tessera.mcp")
 JOIN_SECONDS: Final = 0.5  # after the start, so that the imports for joining do not delay the handshake
@@ -62,24 +62,11 @@ async def _serve(launch: Launch, held: bool) -> None:
 
         return Conversations(launch, lambda key: partial(execute, key))
 
-    @cache
-    def on_windows() -> Execute:
-        """Return the tools without knowledge of the agent, because its discovery needs a POSIX system."""
-        from tessera.core.runtime import real_runtime
-        from tessera.mcp.agent_session import AgentSession
-        from tessera.mcp.holder import Holder
-        from tessera.mcp.lease_tokens import LeaseTokens
-
-        backend = partial(execute, launch.key)
-        return AgentSession(backend, Holder(), LeaseTokens(), real_runtime(), launch.form).execute
-
     async def call(thread: str, name: str, arguments: dict[str, Any]) -> Result:
         if held:
             return await tool_server.call(
                 launch.form, name, arguments, partial(execute, launch.key), held=True
             )
-        if sys.platform == "win32":
-            return await tool_server.call(launch.form, name, arguments, on_windows())
         return await conversations().call(thread, name, arguments)
 
     def join() -> None:

@@ -96,7 +96,9 @@ class Agents:
     def _not_started(self, installed: Installed) -> Reason:
         if problem := next(self.set_up_problems(), None):
             return problem._replace(text=f"no agent has joined, and {problem.text}")
-        text = "no agent has joined: start one in this repository, or restart one that predates the set-up"
+        text = (
+            "no agent has joined yet: start one in this repository, or restart one that predates the set-up"
+        )
         return Reason(text, config_files.start_command(installed.client, installed.name))
 
     def _without_bridge(self, queue: str) -> Reason | None:

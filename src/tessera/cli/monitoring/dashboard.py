@@ -187,11 +187,11 @@ def read_dashboard(
     suspended = {name: each.suspended for name, each in health.items() if each.suspended}
     swarms = {name: reported.of_queue(store, name) for name in with_landings(totals)}
     tasks = [task for own in swarms.values() for task in own]
+    agents = None if url is None else Agents(url)
+    members = agents.members if agents else []
     busy = {worker.worker for worker in workers if worker.tasks}
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
 
-    agents = None if url is None else Agents(url)
-    members = agents.members if agents else []
     waiting = _waiting_for_agents(agents, totals, paused) if agents else {}
 
     problems = [
@@ -205,7 +205,9 @@ def read_dashboard(
         *islice(_agent_problems(members, waiting), ROWS_MAX),
         *islice(_stalled({name: each for name, each in stalled.items() if name not in waiting}), ROWS_MAX),
     ]
-    running = [*islice(_running(store, workers, now_us), ROWS_MAX), *_sessions(idle, waiting=False)]
+    joined = {member.name for member in members}  # they respond, even if a lease expired under their name
+    shown = [worker for worker in workers if worker.tasks or worker.worker not in joined]
+    running = [*islice(_running(store, shown, now_us), ROWS_MAX), *_sessions(idle, waiting=False)]
     if approvals.QUEUE in totals:
         running += _paused_accounts(store, now_us)
     attention = [row.problem for row in problems if row.problem] + [

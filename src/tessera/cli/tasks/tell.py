@@ -56,7 +56,9 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
         note = steering.checked(text)
         store.send_message(task_id, _value(text))
         store.note(note, task.task_id, worker=os.environ.get("TESSERA_WORKER") or user_name())
-        click.echo("Sent as a note for the task's next claim, and as a message for `context.receive`.")
+        click.echo(
+            "Sent as a note for the task's agent or next claim, and as a message for `context.receive`."
+        )
 
 
 def _is_coding_task(store: Tessera, task_id: str) -> bool:

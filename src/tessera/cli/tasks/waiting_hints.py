@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -57,7 +56,7 @@ class WaitReporter:
         if task.not_before is not None and task.not_before > health.time:
             return f"it is delayed until {task.not_before[:19].replace('T', ' ')} UTC"
         queue = health.queues.get(task.queue)
-        if sys.platform == "win32" or queue is None or queue.oldest_ready_age_seconds is None:
+        if queue is None or queue.oldest_ready_age_seconds is None:
             return None
         from tessera.cli.monitoring.agents import Agents
 
