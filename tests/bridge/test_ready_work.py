@@ -6,6 +6,7 @@ from itertools import pairwise
 import pytest
 
 from tessera.bridge.rules import Rule
+from tessera.errors import Forbidden
 from tests.support.simulation.wakes import WakeHost
 
 
@@ -95,6 +96,19 @@ def test_a_task_that_is_released_again_and_again_backs_off_and_is_reported(clust
     pauses = [later - earlier for earlier, later in pairwise(agent.woken_at)]
     assert pauses == pytest.approx([30, 60, 120, 240], abs=5)
     assert "keeps releasing it" in caplog.text
+
+
+def test_a_key_that_cannot_read_tasks_still_wakes_agents(cluster, host):
+    def forbid_reading(operation):
+        if operation == "task":
+            raise Forbidden
+
+    agent, (task_id,) = host.add_agent(do_one_task), enqueue(cluster)
+    cluster.store.release(task_id, cluster.store.claim("q", "w").fencing_token)
+    host.start_bridge().on_request = forbid_reading
+    cluster.sleep(5)
+
+    assert (len(agent.woken_at), cluster.store.task(task_id).state) == (1, "done")
 
 
 def test_an_answered_task_is_not_delayed_as_if_it_had_been_released(cluster, host):

@@ -17,6 +17,7 @@ import msgspec
 from tessera.bridge.recipients import Endpoint, recipients, reports_busy
 from tessera.bridge.rules import Rule
 from tessera.bridge.sent_wakes import Reason, SentWakes, Task, Wake
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import CLAIMS_PER_BATCH_MAX
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import ClaimableTask
@@ -81,9 +82,8 @@ class ReadyWork:
         self._wakes.read()
         self._wakes.follow_only(present)
         for wake in (each for each in self._wakes.open if each.endpoint_id == agent):
-            is_needless = (
-                self._is_moot(wake) and not wake.total_attempts
-            )  # a written one is acknowledged soon
+            # Withdrawing a written wake just before its acknowledgement would delay the next one.
+            is_needless = self._is_moot(wake) and not wake.total_attempts
             if is_needless or (is_idle and wake.is_lost(self._now_ms())):
                 self._wakes.withdraw([wake])
         may_wake = is_idle and self._wakes_in_vain(agent) < JOINED_WAKES_MAX
@@ -117,10 +117,12 @@ class ReadyWork:
     def _with_progress(self, found: ClaimableTask) -> Task:
         if not found.attempts:
             return Task(found.queue, found.task_id, 0)
-        task = self._store.task(found.task_id)
-        return Task(
-            found.queue, found.task_id, found.attempts, task.failures + task.parks + len(task.children)
-        )
+        try:
+            task = self._store.task(found.task_id)
+            progress = task.failures + task.parks + len(task.children)
+        except (Forbidden, NotFound, ScopeDenied):  # the key may claim the task, but not read it
+            progress = found.attempts
+        return Task(found.queue, found.task_id, found.attempts, progress)
 
     def _is_moot(self, wake: Wake) -> bool:
         return all(task.queue != wake.reason.task.queue for task in self._tasks)

@@ -24,7 +24,7 @@ from tessera.wake.paths import make_private
 
 
 class Process(Struct, frozen=True):
-    """A process, told apart from later ones with the same id by its start time."""
+    """A process, distinguished from later ones with the same id by its start time."""
 
     pid: int
     started: str

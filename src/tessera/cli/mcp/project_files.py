@@ -1,7 +1,7 @@
 """Where Claude Code and Codex keep the MCP servers of one project, and how to edit those files.
 
 Claude Code has a section for each repository in its own settings, which covers all worktrees. Codex reads
-only a file in the checkout, so each worktree needs a copy, and git is told to ignore it.
+only a file in the checkout, so each worktree needs a copy, which is excluded from git.
 """
 
 from __future__ import annotations

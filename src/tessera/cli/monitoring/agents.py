@@ -81,7 +81,7 @@ class Agents:
 
     @property
     def is_set_up(self) -> bool:
-        """True if this repository's agents start what they need by themselves."""
+        """True if this repository's agents start the wake service automatically."""
         return bool(self._installed)
 
     @cached_property

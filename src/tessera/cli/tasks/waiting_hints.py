@@ -1,4 +1,4 @@
-"""Tell the user why a queued task does not start."""
+"""Report why a queued task does not start."""
 
 from __future__ import annotations
 
