@@ -143,9 +143,10 @@ def test_the_tool_list_has_under_3000_tokens():
     assert {"put_record", "peers", "send_mail", "read_mail"} < {tool["name"] for tool in json.loads(listed)}
 
 
-def test_a_missing_agent_is_explained_everywhere(run):
+@pytest.mark.parametrize("ended", ["process", "terminal"])
+def test_a_missing_agent_is_explained_everywhere(run, ended):
     install(run)
-    join(process=Process(this_process().pid, "before the reboot"))
+    join(**{ended: Process(this_process().pid, "an earlier start")})
     start = "claude --allowedTools mcp__tessera"
 
     assert start in run("enqueue", "jobs", "k", "{}", "--id", "t").stderr

@@ -55,6 +55,11 @@ class Member(Struct, frozen=True):
     activity: str = "unknown"  # busy, idle, blocked, or detached by the user
     problem: Problem | None = None
 
+    @property
+    def processes(self) -> list[Process]:
+        """The processes that the session needs. Codex's MCP server outlives its terminal by a minute."""
+        return [self.process] if self.terminal is None else [self.process, self.terminal]
+
     def serves(self, queue: str) -> bool:
         """Return True if the session is meant to be woken for a queue."""
         return queue in self.queues and self.terminal is not None and self.activity != "detached"
@@ -77,6 +82,11 @@ class RunningBridge(Struct, frozen=True):
     routes: list[Route]
     process: Process
     problems: list[str] = []
+
+    @property
+    def processes(self) -> list[Process]:
+        """The processes that the bridge needs."""
+        return [self.process]
 
 
 Entry = TypeVar("Entry", Member, RunningBridge)
@@ -106,9 +116,9 @@ class Presence:
                 yield msgspec.json.decode(path.read_bytes(), type=kind)
 
     def running(self, kind: type[Entry], store: str | None = None) -> list[Entry]:
-        """Return the entries whose process is running, for one store or for all."""
+        """Return the entries whose processes are running, for one store or for all."""
         found = (each for each in self.all(kind) if store in (None, each.store))
-        return [each for each in found if self.is_running(each.process)]
+        return [each for each in found if all(map(self.is_running, each.processes))]
 
     def save(self, entry: Member | RunningBridge) -> None:
         """Write an entry, replacing the one with its name."""
