@@ -46,7 +46,8 @@ def mail(model):
 
 
 @pytest.fixture
-def stack():
+def stack(tmp_path):
+    """What to close after the test, and before its temporary directory is removed."""
     with ExitStack() as stack:
         yield stack
 
