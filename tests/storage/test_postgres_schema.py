@@ -175,3 +175,19 @@ def test_a_failed_migration_changes_nothing(dsn: str, tmp_path: Path) -> None:
     migrated(dsn, directory)
 
     assert (number, "later") in shape(dsn)[4]
+
+
+def test_every_table_can_be_published(dsn: str) -> None:
+    """Logical replication needs a primary key on each table, and omits unlogged tables."""
+    with tessera.open(dsn) as store, psycopg.connect(dsn, autocommit=True) as server:
+        server.execute("create publication everything for all tables")
+        unfit = server.execute(
+            "select relname from pg_class c where relnamespace = current_schema()::regnamespace "
+            "and relkind in ('r', 'p') and not (relpersistence = 'p' and relreplident = 'd' and exists ("
+            "select from pg_index where indrelid = c.oid and indisprimary and indimmediate))"
+        )
+        assert unfit.fetchall() == []
+
+        store.define_queue("q")
+        store.enqueue(queue="q", kind="new", brief={})
+        assert store.claim("q", "w") is not None

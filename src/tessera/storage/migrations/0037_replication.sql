@@ -1,0 +1,1 @@
+-- Only PostgreSQL's schema changes in this version.
