@@ -216,6 +216,7 @@ def _default(row: Row, field: msgspec.structs.FieldInfo) -> str:
     value = field.default if field.default is not msgspec.NODEFAULT else field.default_factory()  # type: Any
     if value is msgspec.UNSET:
         first = getattr(DEFAULTS, field.name) if row.verb is define_queue else _CREATION_DEFAULTS[field.name]
+        first = None if first is msgspec.UNSET else first
         return f"`{msgspec.json.encode(first).decode()}` on creation, otherwise unchanged"
     return f"`{msgspec.json.encode(value).decode()}`"
 

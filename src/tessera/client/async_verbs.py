@@ -65,6 +65,8 @@ class AsyncVerbs:
                 weight: The queue's relative share when a worker claims from several queues, from 1 to 1,000.
                     Default: 1.
                 paused: If True, no tasks can be claimed. Default: False.
+                turns_by: A label, such as "tenant". Within a priority, new tasks with different values of it
+                    take turns. Default: None, which means oldest first.
 
         Returns:
             The queue's complete settings.
@@ -3665,7 +3667,7 @@ class AsyncVerbs:
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 6 includes all data. Earlier formats leave out
+            format: The version of the export format. Format 7 includes all data. Earlier formats leave out
                 some data, so that older programs can read the export.
 
         Returns:

@@ -183,6 +183,8 @@ class Tessera(
                 weight: The queue's relative share when a worker claims from several queues, from 1 to 1,000.
                     Default: 1.
                 paused: If True, no tasks can be claimed. Default: False.
+                turns_by: A label, such as "tenant". Within a priority, new tasks with different values of it
+                    take turns. Default: None, which means oldest first.
 
         Returns:
             The queue's complete settings.

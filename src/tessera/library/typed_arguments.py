@@ -21,6 +21,7 @@ class QueueSettings(TypedDict, total=False):
     weight: int
     paused: bool
     max_crashes: int
+    turns_by: str | None
 
 
 class TaskFields(TypedDict, total=False):

@@ -24,13 +24,13 @@ CARRIED = (
     "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
     "object_heads", "blobs", "chunks", "transcripts", "steps", "step_blobs", "shared_limits",
     "task_waits", "group_members", "task_messages", "budgets", "task_labels", "budget_rules",
-    "removed_label_costs",
+    "removed_label_costs", "queue_turns",
 )  # fmt: skip
 REBUILT = (
     "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",
     "migrations", "meta", "lanes", "task_groups", "lock_requests", "receipt_nodes", "retention_progress",
     "instructions_shown", "import_links", "uploads", "node_roles", "shared_turns", "workers", "permits",
-    "places",
+    "places", "inbox",
 )  # fmt: skip
 OMITTED = {
     "events": ["events"],
@@ -279,7 +279,7 @@ class Scenario:
 
     def _settings(self) -> None:
         store = self.store
-        store.define_queue("idle", weight=3, lease_seconds=99, paused=True, max_crashes=2)
+        store.define_queue("idle", weight=3, lease_seconds=99, paused=True, max_crashes=2, turns_by="tenant")
         store.set_instructions("work", "Be brief.")
         store.set_instructions("work", "Test first.", kind="k")
         store.define_limit("work", at_once=9, per_minute=99)

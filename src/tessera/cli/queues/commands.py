@@ -49,6 +49,9 @@ def queues() -> None:
 @queues.command()
 @queue_name
 @settings
+@click.option(
+    "--turns-by", metavar="LABEL", help="Let the values of this label take turns. '' turns that off."
+)
 @click.option("--paused/--no-paused", default=None, help="Pause or resume the queue.")
 @options.prints
 @options.makes_store
@@ -61,7 +64,10 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
     Example:
       tessera queues define builds --heartbeat-seconds 30 --max-attempts 5
     """
-    emit(store.define_queue(name, **options.given(**given)))
+    changes = options.given(**given)
+    if given["turns_by"] == "":
+        changes["turns_by"] = None
+    emit(store.define_queue(name, **changes))
 
 
 @queues.command("list")

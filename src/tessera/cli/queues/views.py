@@ -21,12 +21,17 @@ def _backlog(answer: models.Backlog) -> Renderable:
     )
 
 
+def _state(queue: models.QueueConfig) -> str:
+    state = "paused" if queue.paused else "open"
+    return f"{state}, turns by {queue.turns_by}" if queue.turns_by else state
+
+
 @view
 def _queues(answer: models.Queues) -> Renderable:
     rows = (
         (
             queue.name,
-            "paused" if queue.paused else "open",
+            _state(queue),
             f"{queue.heartbeat_seconds} s",
             queue.miss_limit,
             f"{queue.lease_seconds} s",

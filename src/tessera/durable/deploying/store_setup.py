@@ -11,6 +11,8 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
+from msgspec import to_builtins
+
 from tessera import models
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
 from tessera.durable.costs.pauses import Limit
@@ -174,7 +176,8 @@ class StoreSetup:
     def _define_queue(self, name: str, *, is_needed: bool, **more: int) -> None:
         current: models.QueueConfig | None = self._queues.get(name)
         wanted = {**({} if current else NEW_QUEUE), **self._settings, **more}
-        changes: Any = {key: value for key, value in wanted.items() if getattr(current, key, None) != value}
+        stored = to_builtins(current) or {}
+        changes: Any = {key: value for key, value in wanted.items() if stored.get(key) != value}
         has_budget = "max_crashes" in wanted or (current and current.max_crashes)
         budget: Any = {} if has_budget else {"max_crashes": MAX_CRASHES}
         if not (changes or budget):

@@ -23,6 +23,7 @@ from tessera.features.lineage.cleanups import Cleanups
 from tessera.features.lineage.links import Links, Prerequisite, waiters_of
 from tessera.features.queue import briefs, handover, tasks, titles, unique_tasks
 from tessera.features.queue.endings import PARENT_ENDED
+from tessera.features.queue.limits import turns
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.transitions import NewTask
 from tessera.features.queue.waits import suspensions
@@ -279,7 +280,7 @@ class Selection:
             requirement=source.requirement,
             traceparent=brief.traceparent,
             title=titles.of_task(self._titles.get(source.serial), brief.text),
-            uses=source.uses,
+            uses=turns.uses_in(self._tx, tasks.queue_of(self._tx, source), source.uses, source.labels),
             budget=source.budget,
             labels=source.labels,
         )

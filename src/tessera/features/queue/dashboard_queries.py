@@ -98,7 +98,7 @@ class TaskPageRequest(Struct, frozen=True):
 
 def every_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> list[QueueConfig]:
     """Return the settings of every queue visible to the caller, sorted by name and not paginated."""
-    return [shown(row) for row in task_rows.visible_queues(tx, caller)]
+    return shown(tx, task_rows.visible_queues(tx, caller))
 
 
 def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked) -> ParkedTasks:

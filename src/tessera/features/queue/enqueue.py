@@ -18,7 +18,7 @@ from tessera.core.trace_context import well_formed
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue import briefs, removed_tasks, tasks, titles, unique_tasks
-from tessera.features.queue.limits import resources, task_groups
+from tessera.features.queue.limits import resources, task_groups, turns
 from tessera.features.queue.models import (
     Enqueued,
     EnqueuedBatch,
@@ -234,6 +234,8 @@ def _planned(
         if holder is not None and unique_tasks.holds_key(holder, tx.now):
             return NamedTask(holder.serial, holder.task_id, queue.queue, holder.state, queue.name, None)
     depends_on, pending_deps = _dependencies(caller, spec, known) if spec.depends_on else ((), 0)
+    uses = resources.encode(spec.uses, spec.alone) if spec.uses or spec.alone else None
+    labels = label_text.encode(spec.labels) if spec.labels else None
     task = NewTask(
         task_id=spec.task_id or runtime.new_id("t_"),
         queue=queue.queue,
@@ -249,11 +251,11 @@ def _planned(
         not_before=tx.now + int(spec.delay_seconds * SECOND_US) if spec.delay_seconds else None,
         traceparent=spec.traceparent and well_formed(spec.traceparent),
         cancel_at=_cancel_at(tx, spec) if spec.cancel_after_seconds else None,
-        uses=resources.encode(spec.uses, spec.alone) if spec.uses or spec.alone else None,
+        uses=turns.uses_in(tx, queue, uses, labels),
         budget=runtime.new_id("b_") if spec.budget_usd or spec.budget_tokens else None,
         budget_usd=spec.budget_usd,
         budget_tokens=spec.budget_tokens,
-        labels=label_text.encode(spec.labels) if spec.labels else None,
+        labels=labels,
     )
     if spec.unique_key is None:
         return task

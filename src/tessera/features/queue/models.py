@@ -53,7 +53,7 @@ NEWER: Final[dict[str, frozenset[str]]] = {
         {"title", "cancel_after_seconds", "unique_key", "unique_until", "unique_seconds", "uses", "alone"}
         | {"budget_usd", "budget_tokens", "labels"}
     ),
-    "queues": frozenset({"queues.max_crashes"}),
+    "queues": frozenset({"queues.max_crashes", "queues.turns_by"}),
     "submit": frozenset({"retry"}),
     "split": frozenset({"children.title", "children.uses", "children.alone", "children.labels"}),
     "task": frozenset({"cancel_at", "labels", "follow", "original"}),
@@ -83,6 +83,8 @@ class QueueConfig(Answer, frozen=True):
     paused: bool
     max_crashes: int | UnsetType = UNSET
     """The number of crashes in a row after which a task is dead. If absent, crashes count as failures."""
+    turns_by: str | UnsetType = UNSET
+    """The label whose values take turns. If absent, tasks of equal priority are claimed oldest first."""
 
 
 AfterResource = Annotated[str, Meta(max_length=200)]
@@ -107,6 +109,8 @@ class DefineQueue(Model, frozen=True):
     paused: bool | UnsetType = UNSET
     max_crashes: Annotated[int, Meta(ge=0, le=20)] | UnsetType = UNSET
     """The number of crashes in a row after which a task is dead. With 0, crashes count as failures."""
+    turns_by: Name | UnsetType | None = UNSET
+    """A label, such as `tenant`. New tasks with different values of it take turns. Null removes it."""
 
 
 class QueueRef(Model, frozen=True):

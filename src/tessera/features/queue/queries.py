@@ -65,7 +65,7 @@ def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames
         "queues_page", after=request.after or "", workspace_id=sight, limit=request.limit + 1
     )
     page, after = page_of(rows, request.limit, "name")
-    return Queues(queues=[shown(row) for row in page], next=after)
+    return Queues(queues=shown(tx, page), next=after)
 
 
 def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) -> TaskView:

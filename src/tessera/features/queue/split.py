@@ -26,7 +26,7 @@ from tessera.features.queue import (
     titles,
     transitions,
 )
-from tessera.features.queue.limits import resources, task_groups
+from tessera.features.queue.limits import resources, task_groups, turns
 from tessera.features.queue.models import Child, Children, FanOut, Split
 from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.features.queue.transitions import NewTask
@@ -170,6 +170,7 @@ def _child(
     if child.labels and queue.workspace_id is not None:  # its agents could charge other tenants' budgets
         raise InvalidRequest(f"children[{index}].labels: a task in a workspace cannot have labels: omit them")
     depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after))
+    labels = _labels(parent, child) if child.labels else parent.labels
     return NewTask(
         task_id=task_ids[index],
         queue=queue.queue,
@@ -185,9 +186,9 @@ def _child(
         depth=parent.depth + 1,
         title=titles.of_task(child.title, brief),
         traceparent=trace,
-        uses=_uses(parent, child),
+        uses=turns.uses_in(tx, queue, _uses(parent, child), labels),
         budget=parent.budget,
-        labels=_labels(parent, child) if child.labels else parent.labels,
+        labels=labels,
     )
 
 

@@ -210,6 +210,20 @@ order by name limit :limit;
 -- Get the next unused queue number.
 select coalesce(max(queue), 0) + 1 as value from queues;
 
+-- name: turn_labels
+-- row: Text
+-- remembered until: define_turns, remove_turns
+-- Get the `turns_by` settings as a JSON object, by queue number.
+select json_group_object(cast(queue as text), label) as value from queue_turns;
+
+-- name: define_turns
+-- Set a queue's `turns_by`.
+insert into queue_turns (queue, label) values (:queue, :label) on conflict (queue) do update set label = excluded.label;
+
+-- name: remove_turns
+-- Remove a queue's `turns_by`.
+delete from queue_turns where queue = :queue;
+
 -- name: define_queue
 -- Create a queue or update its settings.
 insert into queues (queue, name, heartbeat_seconds, miss_limit, lease_seconds, max_attempts, backoff_base_seconds,
@@ -571,7 +585,7 @@ where serial = :serial and revision = :revision - 1;
 -- Save the edited settings of an unleased task, unless it has changed since it was read. It can no longer be reclaimed.
 update tasks set queue = :queue, lane = (select lane from lanes where queue = :queue and kind = :kind and effect = :effect),
   priority = :priority, due = :due, not_before = :not_before, cancel_at = :cancel_at, updated_at = :updated_at,
-  lapse = null, revision = :revision
+  uses = :uses, lapse = null, revision = :revision
 where serial = :serial and revision = :revision - 1;
 
 -- name: promote_tasks

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, TesseraError
@@ -21,7 +22,7 @@ from tessera.core.states import READY, STATE_WORDS, WAITING
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue import briefs, event_log, handover, tasks, titles, transitions, unique_tasks
-from tessera.features.queue.limits import task_groups
+from tessera.features.queue.limits import task_groups, turns
 from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.features.triage.bulk_changes import each_allowed, new_id
 from tessera.features.triage.models import Edited, EditTasks
@@ -75,7 +76,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     passed_over |= {
         task_id: f"{other} in that queue has the same unique key" for task_id, other in taken.items()
     }
-    edits = [edit for edit in edits if edit.after.task_id not in taken]
+    edits = [_with_turns(tx, edit) for edit in edits if edit.after.task_id not in taken]
     lanes = tasks.missing_lanes(
         tx, {(edit.after.queue, edit.after.kind, edit.after.effect) for edit in edits}
     )
@@ -94,6 +95,13 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     _move_statistics(tx, [edit for edit in edits if edit.after.queue != edit.before.queue])
     runtime.reach("edit_tasks.written")
     return Edited(change_id=change_id, edited=[edit.after.task_id for edit in edits], passed_over=passed_over)
+
+
+def _with_turns(tx: Transaction, edit: Edit) -> Edit:
+    """Make an edited task follow the `turns_by` of its queue, which may be a new one."""
+    task = edit.after
+    uses = turns.uses_in(tx, tasks.queue_of(tx, task), task.uses, task.labels)
+    return replace(edit, after=replace(task, uses=uses))
 
 
 def _move_statistics(tx: Transaction, moved: list[Edit]) -> None:

@@ -54,7 +54,8 @@ from tessera.features.steps.models import (
 )
 from tessera.features.transcripts.models import EntryText, ExitCode, Label, StoredKind
 
-FORMAT: Final = 6
+FORMAT: Final = 7
+TURNS_FORMAT: Final = 7  # added the `turns_by` of queues
 MEANINGS_FORMAT: Final = 6  # added labels, the purposes of questions and the kinds of notes
 # An export has the lowest format that holds its data, so that earlier releases can read it if possible.
 FORMAT_MIN: Final = 2

@@ -22,7 +22,7 @@ from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue import define_queue, removed_tasks, tasks
-from tessera.features.queue.limits import label_budgets
+from tessera.features.queue.limits import label_budgets, turns
 from tessera.features.queue.limits.shared_limits import matching_limits
 from tessera.features.queue.rows import QueueRow
 from tessera.features.schedules.models import Missed, Overlap
@@ -30,6 +30,7 @@ from tessera.features.upkeep import export_files, export_steps, export_tasks, ta
 from tessera.features.upkeep.entries import (
     LATER_PARTS,
     MEANINGS_FORMAT,
+    TURNS_FORMAT,
     BudgetRuleEntry,
     CostEntry,
     GroupMember,
@@ -101,8 +102,12 @@ class _Reader:
         self._is_whole = request.queues is None and caller.queues is None
         self.left_out: dict[str, str] = {}
         self.not_exported: dict[str, int] = {}
-        has_meanings = request.what == "notes" and tx.one("has_declared_meanings", queues=self._numbers)
-        self.format_needed: int | UnsetType = MEANINGS_FORMAT if has_meanings else UNSET
+        self.format_needed = self._format_needed() if request.what == "notes" else UNSET
+
+    def _format_needed(self) -> int | UnsetType:
+        if self._names.keys() & turns.labels_by_queue(self._tx):
+            return TURNS_FORMAT
+        return MEANINGS_FORMAT if self._tx.one("has_declared_meanings", queues=self._numbers) else UNSET
 
     def pages(self) -> Pages:
         """Yield `(paging cursor, entries)` pairs for the type of data requested, such as tasks or feeds.
@@ -139,7 +144,9 @@ class _Reader:
                 )
                 for row in tx.all("limits_page", queue=queue.queue)
             ]
-            settings = to_builtins(define_queue.shown(queue))
+            settings = to_builtins(define_queue.shown(tx, [queue])[0])
+            if self._request.format < TURNS_FORMAT and settings.pop("turns_by", None):
+                self.left_out[f"turns_by of {queue.name}"] = "it needs export format 7: export again"
             yield queue.name, [{"type": "queue", **settings, "instructions": instructions, "limits": limits}]
 
     def _count_omissions(self) -> None:

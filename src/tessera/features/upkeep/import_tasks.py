@@ -33,7 +33,7 @@ from tessera.core.states import (
 from tessera.features.access import grants
 from tessera.features.data.recall import index
 from tessera.features.queue import briefs, failures, removed_tasks, schema_text, tasks, titles, unique_tasks
-from tessera.features.queue.limits import resources, task_groups
+from tessera.features.queue.limits import resources, task_groups, turns
 from tessera.features.queue.rows import KeyHolder, QueueRow, TaskRow
 from tessera.features.queue.waits import suspensions
 from tessera.features.statistics.rows import UncountedChange
@@ -223,6 +223,7 @@ class Tasks:
         parked = reason == INPUT
         parent = self._parent(entry)
         effect = EFFECT_RANK[entry.effect_class]
+        labels = label_text.encode(entry.labels or {})
         return ImportedTask(
             task_id=entry.task_id,
             queue=queue.queue,
@@ -246,8 +247,8 @@ class Tasks:
             parked_by=entry.parked_by if parked else None,
             last_error=entry.last_error,
             cancel_reason=entry.cancel_reason,
-            uses=resources.encode(entry.uses, entry.alone),
-            labels=label_text.encode(entry.labels or {}),
+            uses=turns.uses_in(self._tx, queue, resources.encode(entry.uses, entry.alone), labels),
+            labels=labels,
         )
 
     def _state(self, entry: TaskEntry) -> tuple[int, int | None]:

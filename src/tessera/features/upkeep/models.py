@@ -195,7 +195,7 @@ class ExportEntries(Model, frozen=True):
     """Comma-separated queue names. Default: all queues."""
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None
-    format: Annotated[int, Meta(ge=1, le=6)] = 1
+    format: Annotated[int, Meta(ge=1, le=7)] = 1
     """6 for a complete export. Earlier formats omit what their readers would reject."""
 
 

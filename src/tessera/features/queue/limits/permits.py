@@ -10,14 +10,13 @@ Why: docs/decisions/applications.md#limits-on-steps
 from __future__ import annotations
 
 from collections.abc import Sequence
-from hashlib import sha256
 from types import SimpleNamespace
 from typing import Final
 
 from msgspec.structs import replace
 
 from tessera.core.limits import SECOND_US
-from tessera.features.queue.limits import lines, resources, shared_usage
+from tessera.features.queue.limits import lines, resources, shared_usage, turns
 from tessera.features.queue.limits.rows import PermitUsage, Place
 from tessera.features.queue.limits.rules import MINUTE_US
 from tessera.features.queue.limits.shared_usage import SharedResources, SharedUsage
@@ -49,9 +48,7 @@ class Permits:
         shared, self._task, self._permit = SharedResources(tx), task, permit
         shared_usage.lock(tx)
         shared.read(uses)
-        tenant = sha256(f"{task.queue} {task.uses} {sorted(uses)}{task.labels or ''}".encode()).hexdigest()[
-            :16
-        ]
+        tenant = turns.tenant_of(task, uses)
         names = dict.fromkeys(uses) if in_line else shared.usages
         self._gates = [_Gate(tx, name, shared.usages.get(name), permit) for name in names]
         if any(gate.is_held for gate in self._gates):  # the request is a repeat

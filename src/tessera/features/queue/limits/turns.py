@@ -1,0 +1,62 @@
+"""Let tenants take turns in a queue that has the setting `turns_by`.
+
+Claims serve task groups in turn, and a task's resources decide its group. So each task in such a queue gets a
+resource that stands for its tenant. Its mark is `INSIDE`, which no limit, pause, view or export includes.
+
+Why: docs/decisions/limits.md#tenants-take-turns
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from hashlib import sha256
+from typing import Final
+
+import msgspec
+
+from tessera.core import label_text
+from tessera.core.canonical_json import json_text
+from tessera.features.queue.limits.resources import INSIDE
+from tessera.features.queue.rows import QueueRow, TaskRow
+from tessera.storage.port import Transaction
+
+_PREFIX: Final = f"{INSIDE} "  # no name of a user's resource starts with a space
+
+
+def labels_by_queue(tx: Transaction) -> Mapping[int, str]:
+    """Return the `turns_by` of each queue that has the setting."""
+    return _decoded(tx.one("turn_labels").value)
+
+
+def uses_in(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | None) -> str | None:
+    """Return the `uses` column of a task that enters `queue`. Tasks without the label count as one tenant."""
+    key = labels_by_queue(tx).get(queue.queue) if queue.limited else None
+    if key is None and uses is None:
+        return None
+    entries = [entry for entry in _entries(uses) if not entry.startswith(_PREFIX)]
+    if key is not None:
+        value = label_text.decode(labels).get(key, "")
+        entries.append(_PREFIX + _digest(f"{key}={value}"))
+    return json_text(sorted(entries)) if entries else None
+
+
+def tenant_of(task: TaskRow, step_uses: Sequence[str]) -> str:
+    """Return the tenant whose turn a step takes in the line for a limit."""
+    for entry in _entries(task.uses):
+        if entry.startswith(_PREFIX):
+            return entry.removeprefix(_PREFIX)
+    return _digest(f"{task.queue} {task.uses} {sorted(step_uses)}{task.labels or ''}")
+
+
+def _entries(uses: str | None) -> list[str]:
+    return msgspec.json.decode(uses or "[]", type=list[str])
+
+
+def _digest(text: str) -> str:
+    return sha256(text.encode()).hexdigest()[:16]
+
+
+@lru_cache(maxsize=16)
+def _decoded(text: str) -> Mapping[int, str]:
+    return msgspec.json.decode(text, type=dict[int, str])
