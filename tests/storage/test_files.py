@@ -148,13 +148,13 @@ def test_a_newer_store_is_rejected(tmp_path: Path, world: World) -> None:
 
 
 def test_an_upgrade_by_another_process_is_reported(tmp_path: Path) -> None:
-    """After a newer version adds columns to an open store, operations fail clearly and change nothing."""
+    """After a newer version renames a column of an open store, operations fail clearly and change nothing."""
     path = str(tmp_path / "s.db")
     with tessera.open(path) as store:
         store.define_queue("q")
         task_id = store.enqueue(queue="q", kind="k", brief={})
         with closing(open_sqlite(path)) as newer:
-            newer.execute("alter table tasks add column more integer not null default 0")
+            newer.execute("alter table tasks rename column lapse to renamed")
             newer.execute("insert into migrations select max(version) + 1, 'more', 1 from migrations")
         for call in (lambda: store.claim("q", "w"), lambda: store.task(task_id), store.tasks):
             with pytest.raises(Unavailable, match="a newer version of Tessera upgraded the store") as raised:

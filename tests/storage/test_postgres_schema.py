@@ -133,16 +133,16 @@ def test_a_newer_store_is_rejected(dsn: str) -> None:
 
 
 def test_an_upgrade_by_another_node_is_reported(dsn: str) -> None:
-    """After a newer version adds columns, prepared and new statements fail clearly and change nothing."""
+    """After a newer version renames a column, prepared and new statements fail clearly and change nothing."""
     with tessera.open(dsn) as store:
         store.define_queue("q")
         task_id = store.enqueue(queue="q", kind="k", brief={})
         store.task(task_id)
         with psycopg.connect(dsn, autocommit=True) as newer:
-            newer.execute("alter table tasks add column more bigint not null default 0")
+            newer.execute("alter table tasks rename column lapse to renamed")
             newer.execute("insert into migrations select max(version) + 1, 'more', 1 from migrations")
         for call in (lambda: store.task(task_id), lambda: store.claim("q", "w"), store.tasks):
-            with pytest.raises(Unavailable, match="a newer version of Tessera upgraded the store") as raised:
+            with pytest.raises(Unavailable, match="do not match this version of Tessera") as raised:
                 call()
             assert raised.value.definite
         assert store.counts(recount=True).queues["q"].ready == 1

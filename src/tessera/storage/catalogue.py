@@ -4,7 +4,7 @@ A subpackage keeps its statements in `statements.sql` and their row types in `ro
 headers, then a descriptive comment, then the SQL, with parameters written `:name`:
 
 - `-- name: x` names the statement.
-- `-- row: XRow` gives the row type, if the statement returns rows.
+- `-- row: XRow` gives the row type, if the statement returns rows. Its fields replace a `*` in the result.
 - `-- remembered until: y, z` is optional. It caches the result until statement `y` or `z` runs.
 
 Statements are written for SQLite, and the other databases share them where possible. Three optional files
@@ -35,6 +35,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.rows import Row
+from tessera.storage.result_columns import name_columns
 
 PACKAGE = Path(__file__).parent.parent
 # The packages that define SQL statements.
@@ -226,7 +227,10 @@ def _sql(text: str) -> str:
 def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
     text = block.text
     row, remembered = _ROW.search(text), _REMEMBERED.search(text)
+    row_type = _row_type(block.feature, row[1]) if row else None
     sql = _sql(text)
+    if row_type is not None:
+        sql = name_columns(sql, row_type.__struct_fields__)
     for original, replacement in dialect.words:
         sql = re.sub(rf"\b{original}\b", replacement, sql)
     params = _params(text)
@@ -236,7 +240,7 @@ def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
         text=_PARAMETER.sub(lambda found: places[found[1]], sql),
         params=params,
         bind=_binder(params),
-        row=_row_type(block.feature, row[1]) if row else None,
+        row=row_type,
         remembered_until=tuple(writer.strip() for writer in remembered[1].split(",")) if remembered else (),
         as_rows=dialect.name is not None and _AS_ROWS.search(text) is not None,
     )

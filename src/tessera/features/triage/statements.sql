@@ -158,7 +158,8 @@ order by j.created_at desc, j.job desc limit :limit;
 -- row: DailyCost
 -- The daily job costs of removed tasks, starting at day `since`. Null `queues` matches all.
 select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd, c.labels
-from (select *, '' as labels from removed_costs union all select * from removed_label_costs) c
+from (select day, queue, worker, model, jobs, unpriced, cost_usd, '' as labels from removed_costs
+  union all select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_label_costs) c
   cross join queues q on q.queue = c.queue
 where c.day >= :since and (:queues is null or c.queue in (select value from json_each(:queues)))
 order by c.day desc, c.queue, c.worker, c.model;

@@ -159,7 +159,8 @@ where t.cancel_reason is not null or t.requeued_from is not null
 -- row: DailyCost
 -- The daily job costs of removed tasks, starting at day `since`. Null `queues` matches all.
 select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd, c.labels
-from (select *, '' as labels from removed_costs union all select * from removed_label_costs) c
+from (select day, queue, worker, model, jobs, unpriced, cost_usd, '' as labels from removed_costs
+  union all select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_label_costs) c
   join queues q on q.queue = c.queue
 where c.day >= :since and (cast(:queues as text) is null
   or c.queue = any (array(select json_array_elements_text(cast(:queues as json))::bigint)))

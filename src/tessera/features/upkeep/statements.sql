@@ -607,7 +607,8 @@ from json_each(:task_ids) j cross join records r on r.store = :tombstones and r.
 -- row: CostRow
 -- The costs of removed tasks in a range of days, for the given queues (a JSON array of numbers).
 select day, queue, worker, model, jobs, unpriced, cost_usd, labels
-from (select *, '' as labels from removed_costs union all select * from removed_label_costs) c
+from (select day, queue, worker, model, jobs, unpriced, cost_usd, '' as labels from removed_costs
+  union all select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_label_costs) c
 where day >= :first and day <= :last and queue in (select value from json_each(:queues))
 order by day, queue, worker, model, labels;
 

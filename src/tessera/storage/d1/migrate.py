@@ -120,5 +120,6 @@ def statements_of(script: str) -> Iterator[str]:
 def _recorded(database: Database, applied: list[Migration]) -> Iterator[BoundStatement]:
     for version, name, _ in applied:
         yield bind_values(
-            "insert into migrations values (?1, ?2, ?3)", (version, name, database.runtime.now_us())
+            "insert into migrations (version, name, applied_at) values (?1, ?2, ?3)",
+            (version, name, database.runtime.now_us()),
         )

@@ -389,6 +389,7 @@ _NOT_RESPONDING: Final = "the database is not responding; try again"
 _SHARED_SESSION: Final = (
     "a connection pooler is sharing sessions: set pool_mode=transaction in the store's URL"
 )
+_OTHER_SCHEMA: Final = "the store's tables do not match this version of Tessera: run `tessera doctor`"
 _MESSAGES: dict[type[Exception], str] = {
     errors.DuplicatePreparedStatement: _SHARED_SESSION,
     errors.InvalidSqlStatementName: _SHARED_SESSION,
@@ -427,6 +428,8 @@ def translate_error(error: Exception) -> TesseraError:
     if error.diag.source_function == "RevalidateCachedQuery":  # a prepared statement's result columns changed
         return Unavailable(UPGRADED, definite=True)
     said = ". ".join(filter(None, (error.diag.message_primary, error.diag.message_hint))) or None
+    if isinstance(error, errors.UndefinedColumn | errors.UndefinedTable | errors.AmbiguousColumn):
+        return Unavailable(_OTHER_SCHEMA, definite=True, inside=said)
     if detail := _MESSAGES.get(type(error)):
         return Unavailable(detail, definite=True, inside=said)
     if detail := _OUTAGES.get(type(error)):

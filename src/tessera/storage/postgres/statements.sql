@@ -195,7 +195,7 @@ where :even_if_busy::bigint = 1 or holder.pid in (select pid from pg_stat_activi
 -- row: Scalar
 -- The time of a commit marker, after waiting for its transaction to end. If there is none, insert one with a
 -- negative time, which prevents that transaction from ever committing.
-insert into marks (writer, number, at) values (:writer, :number, - :at) on conflict (writer, number) do update set at = marks.at
+insert into marks (writer, number, at) values (:writer, :number, - :at::bigint) on conflict (writer, number) do update set at = marks.at
 returning at as value;
 
 -- name: remove_marks

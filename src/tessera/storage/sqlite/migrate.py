@@ -136,5 +136,8 @@ def _step(connection: apsw.Connection, runtime: Runtime, known: list[Migration])
 
 def _record(connection: apsw.Connection, runtime: Runtime, applied: list[Migration]) -> None:
     for version, name, _ in applied:
-        connection.execute("insert into migrations values (?, ?, ?)", (version, name, runtime.now_us()))
+        connection.execute(
+            "insert into migrations (version, name, applied_at) values (?, ?, ?)",
+            (version, name, runtime.now_us()),
+        )
     runtime.reach("migrate.written")

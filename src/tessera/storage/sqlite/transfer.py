@@ -114,7 +114,7 @@ class SqliteTarget(_Endpoint):
         migrate(self.connection, self._runtime)
         with self.connection:
             self.connection.execute("delete from buckets")
-            self.connection.execute("insert into meta values (?, ?)", (MARK, identity))
+            self.connection.execute("insert into meta (name, value) values (?, ?)", (MARK, identity))
 
     def last(self, table: Table) -> Row | None:
         return self.connection.execute(table.last_key_query()).fetchone()
@@ -125,7 +125,9 @@ class SqliteTarget(_Endpoint):
             if table.name in SMALL_TABLES:
                 kept = "where name <> ?" if table.name == "meta" else "where ?1 = ?1"
                 self.connection.execute(f"delete from {table.name} {kept}", (MARK,))
-            self.connection.executemany(f"insert into {table.name} values ({placeholders})", rows)
+            self.connection.executemany(
+                f"insert into {table.name} ({', '.join(table.columns)}) values ({placeholders})", rows
+            )
 
     def exchange(self, table: Table, keys: Iterable[Row], rows: Iterable[Row]) -> None:
         """Delete the rows with `keys`, then insert `rows`, replacing any that conflict."""

@@ -592,7 +592,8 @@ where q.name in (:name, :name || '.landing') and j.created_at >= :day * 86400000
 group by 1
 union all
 select '{}', 0, coalesce(sum(cost_usd), 0), 0
-from (select *, '' as labels from removed_costs union all select * from removed_label_costs) c
+from (select day, queue, worker, model, jobs, unpriced, cost_usd, '' as labels from removed_costs
+  union all select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_label_costs) c
 where day >= :day and queue in (select queue from queues where name in (:name, :name || '.landing'));
 
 -- name: spending_of_family

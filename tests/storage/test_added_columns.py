@@ -1,0 +1,118 @@
+"""A column that a newer version adds does not disturb running processes, and 0.5 never meets one."""
+
+import re
+from contextlib import closing
+
+import apsw
+import apsw.ext
+import psycopg
+import pytest
+
+import tessera
+from tessera.storage import catalogue
+from tessera.storage.postgres import migrate as postgres_schema
+from tessera.storage.postgres.connection import ENGINE
+from tessera.storage.result_columns import name_columns
+from tessera.storage.sqlite import migrate as sqlite_schema
+from tests.features.upkeep.export_scenario import Scenario
+from tests.support import raw_sql
+
+SCHEMA_OF_0_5 = 36
+TABLES = {
+    "sqlite": "select name from pragma_table_list where type = 'table' and name not like 'sqlite%'",
+    "postgres": "select tablename from pg_tables where schemaname = current_schema()",
+}
+COLUMNS = {
+    "sqlite": "select t.name, c.cid, c.name, c.type, c.'notnull', c.dflt_value "
+    "from pragma_table_list t, pragma_table_xinfo(t.name) c",
+    "postgres": "select table_name, ordinal_position, column_name, data_type, collation_name, is_nullable, "
+    "column_default from information_schema.columns where table_schema = current_schema()",
+}
+
+
+def add_columns(connection, engine):
+    """Give each table a different number of new columns than the next, so that no union can match up."""
+    for number, (table,) in enumerate(sorted(connection.execute(TABLES[engine]))):
+        for extra in range(1 + number % 3):
+            connection.execute(f"alter table {table} add column added_{extra} text")
+
+
+@pytest.mark.parametrize(
+    ("written", "named"),
+    [
+        ("select * from t", "select a, b, c from t"),
+        ("select f(1, ',)') as a, t.*, 2 * 3 as c from t", "select f(1, ',)') as a, t.b, 2 * 3 as c from t"),
+        ("select *, a is distinct from b, 1 from t", "select a, a is distinct from b, 1 from t"),
+        ("select distinct *, count(*) from t", "select distinct a, b, count(*) from t"),
+        ("select *, 1 from t union select * from u", "select a, b, 1 from t union select a, b, c from u"),
+        ("with u as (select * from t) select * from u", "with u as (select * from t) select a, b, c from u"),
+        ("delete from t returning *", "delete from t returning a, b, c"),
+    ],
+)
+def test_a_star_becomes_the_remaining_fields(written, named):
+    assert name_columns(written, ["a", "b", "c"]) == named
+
+
+def test_two_stars_are_rejected():
+    with pytest.raises(ValueError, match="only one"):
+        name_columns("select t.*, u.* from t, u", ["a", "b", "c"])
+
+
+@pytest.mark.parametrize("dialect", [catalogue.SQLITE, catalogue.D1], ids=["sqlite", "d1"])
+def test_no_statement_for_sqlite_changes_its_result(dialect):
+    connection = apsw.Connection(":memory:")
+    connection.execute(sqlite_schema.schema(sqlite_schema.migrations()))
+    add_columns(connection, "sqlite")
+    for name, statement in catalogue.load(dialect=dialect).items():
+        columns = apsw.ext.query_info(connection, statement.text).description
+        assert len(columns) == len(statement.row.__struct_fields__ if statement.row else ()), name
+
+
+def test_no_prepared_statement_on_postgres_changes_its_result(store_dsn):
+    statements = [*catalogue.load(dialect=catalogue.POSTGRES).values(), *ENGINE.values()]
+    statements += [each.locks for each in statements if each.locks]
+    with psycopg.connect(store_dsn, autocommit=True) as connection:
+        for each in statements:
+            assert not re.search(r"insert into \w+ (values|select)", each.text), each.name
+            connection.pgconn.prepare(each.name.encode(), each.text.encode())
+        add_columns(connection, "postgres")
+        for each in statements:
+            assert connection.pgconn.describe_prepared(each.name.encode()).error_message == b"", each.name
+            assert connection.pgconn.prepare(b"", each.text.encode()).error_message == b"", each.name
+
+
+@pytest.mark.parametrize("engine", TABLES)
+def test_an_open_store_keeps_working(engine, tmp_path, store_dsn, world):
+    url = store_dsn if engine == "postgres" else str(tmp_path / "store.db")
+    with tessera.open(url, runtime=world.runtime()) as store, closing(raw_sql.connect(url)) as newer:
+        store.define_queue("q")
+        scenario = Scenario(store, world)
+        scenario.submit(scenario.lease("earlier", "q"))
+        lease = scenario.lease("meanwhile", "q")
+        before = store.task(lease.task_id)
+
+        newer.execute("insert into migrations select max(version) + 1, 'more', 1 from migrations")
+        add_columns(newer, engine)
+
+        assert store.task(lease.task_id) == before
+        store.heartbeat(lease.task_id, lease.fencing_token)
+        scenario.submit(lease)
+        scenario.fill()
+        assert store.health().db_ok
+        assert store.verify().ok
+
+
+@pytest.mark.parametrize("engine", TABLES)
+def test_later_migrations_leave_the_columns_of_0_5_alone(engine, dsn):
+    """Processes of 0.5 use `select *`, and keep running during a rolling upgrade. Add a table instead."""
+    known = (sqlite_schema if engine == "sqlite" else postgres_schema).migrations()
+    with closing(apsw.Connection(":memory:") if engine == "sqlite" else psycopg.connect(dsn)) as connection:
+        connection.execute("\n".join(text for version, _, text in known if version <= SCHEMA_OF_0_5))
+        released = set(connection.execute(COLUMNS[engine]))
+        tables = {table for table, *_ in released}
+        for version, name, text in known:
+            if version > SCHEMA_OF_0_5:
+                connection.execute(text)
+                assert {row for row in connection.execute(COLUMNS[engine]) if row[0] in tables} == released, (
+                    name
+                )
