@@ -1,8 +1,8 @@
 """Creates and upgrades the schema of a PostgreSQL store. Safe when several nodes start concurrently.
 
 The first line of `schema_postgres.sql` names a schema version. A new database gets that file plus all later
-migrations. An older store gets its missing migrations. Everything runs in one transaction under an advisory
-lock, so a second node waits and then finds nothing to do.
+migrations, in one transaction under an advisory lock, so a second node waits and then finds nothing to do.
+An older store gets its missing migrations from `upgrade.py`.
 
 Migrations are additive and share SQLite's version numbers.
 """
@@ -16,13 +16,13 @@ import psycopg
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
+from tessera.storage.postgres.upgrade import MIGRATING, Upgrade
 from tessera.storage.sqlite import migrate as migrate_files
 from tessera.storage.sqlite.migrate import Migration
 
 SCHEMA = migrate_files.SCHEMA.with_name("schema_postgres.sql")
 MIGRATIONS = migrate_files.MIGRATIONS / "postgres"
 ADVISORY_CLASS: Final = 0x54455353  # "TESS": the default class of a store's advisory locks
-MIGRATING: Final = 1  # the lock for schema changes
 # Planner settings for write connections. They keep the plans that the statements were written for, whatever
 # the statistics say: joins in written order, index scans, and one generic plan per statement.
 PLANS: Final[dict[str, str]] = {
@@ -56,20 +56,18 @@ def migrate(
     it.
     """
     known = migrations(directory)
-    with connection.transaction():
-        if version_of(connection) == known[-1][0]:
-            if whole and is_part(connection):
-                raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
-            return
-        connection.execute("select pg_advisory_xact_lock(%s::int4, %s::int4)", (lock_class, MIGRATING))
-        # Later results wait for a synchronous commit, which covers this one too.
-        connection.execute("set local synchronous_commit = local")
-        version = version_of(connection)  # another node may have migrated while we waited
-        if version is None:
-            _require_empty(connection)
-            if lock_class != ADVISORY_CLASS:  # a marker for the statement `session`
-                connection.execute("create domain own_locks as boolean")
-        _upgrade(connection, runtime, known, version)
+    newest = known[-1][0]
+    version = version_of(connection) or _create(connection, runtime, known, lock_class)
+    if version > newest:
+        raise Unavailable(
+            f"this store was written by a newer Tessera (schema {version}, this version supports {newest}): "
+            "upgrade this node, or restore an older backup",
+            definite=True,
+        )
+    if whole and is_part(connection):
+        raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
+    if version < newest:
+        Upgrade(connection, runtime, lock_class).run([each for each in known if each[0] > version])
 
 
 def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
@@ -124,31 +122,32 @@ def _tables(connection: psycopg.Connection[Any]) -> set[str]:
     return {name for (name,) in rows}
 
 
-def _upgrade(
-    connection: psycopg.Connection[Any], runtime: Runtime, known: list[Migration], version: int | None
-) -> None:
-    newest = known[-1][0]
-    if version is None:
+def _create(
+    connection: psycopg.Connection[Any], runtime: Runtime, known: list[Migration], lock_class: int
+) -> int:
+    """Create a store, unless another node does so first. Return the store's schema version."""
+    with connection.transaction():
+        connection.execute("select pg_advisory_xact_lock(%s::int4, %s::int4)", (lock_class, MIGRATING))
+        if version := version_of(connection):
+            return version
+        _require_empty(connection)
+        # Later results wait for a synchronous commit, which covers this one too.
+        connection.execute("set local synchronous_commit = local")
+        if lock_class != ADVISORY_CLASS:  # a marker for the statement `session`
+            connection.execute("create domain own_locks as boolean")
         connection.execute(migrate_files.schema(known, SCHEMA).encode())
         _record(connection, runtime, [(number, name, "") for number, name in enumerate(_EARLIER, 1)])
         _record(connection, runtime, known[1:])
         connection.execute("insert into meta (name, words) values ('store_id', %s)", (runtime.new_id("st_"),))
-        return
-    if version > newest:
-        raise Unavailable(
-            f"this store was written by a newer Tessera (schema {version}, this version supports {newest}): "
-            "upgrade this node, or restore an older backup",
-            definite=True,
-        )
-    missing = [migration for migration in known if migration[0] > version]
-    for _, _, text in missing:
-        connection.execute(text.encode())
-    _record(connection, runtime, missing)
+    return known[-1][0]
 
 
 def _record(connection: psycopg.Connection[Any], runtime: Runtime, applied: list[Migration]) -> None:
     for version, name, _ in applied:
-        connection.execute("insert into migrations values (%s, %s, %s)", (version, name, runtime.now_us()))
+        connection.execute(
+            "insert into migrations (version, name, applied_at) values (%s, %s, %s)",
+            (version, name, runtime.now_us()),
+        )
     runtime.reach("migrate.written")
 
 
