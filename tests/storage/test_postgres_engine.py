@@ -21,11 +21,12 @@ from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.engine import PostgresEngine
 from tessera.storage.postgres.notifications import EVERYTHING, decoded, encoded
-from tessera.storage.postgres.workers import Runner
+from tessera.storage.postgres.pool import Pool
 from tessera.storage.postgres.writer import Writer
 from tessera.storage.remote_clock import Clock
 from tessera.testing import World
 from tessera.testing_postgres import Server, database
+from tests.storage.verified_store import run_batch
 
 
 def test_time_follows_the_database_and_never_decreases() -> None:
@@ -43,7 +44,7 @@ def test_time_follows_the_database_and_never_decreases() -> None:
 def test_a_commit_marker_proves_a_commit(dsn: str, store: tessera.Tessera) -> None:
     """A commit marker proves a commit. A transaction found to be uncommitted can never commit later."""
     database = Database(Dsn(dsn), real_runtime())
-    writer = Writer(database)
+    pool, writer = Pool(database), Writer(database)
 
     def note(tx: Transaction, runtime: Runtime) -> int:
         tx.write("set_meta", name="reaper_last_run", value=7)
@@ -58,7 +59,7 @@ def test_a_commit_marker_proves_a_commit(dsn: str, store: tessera.Tessera) -> No
     with pytest.raises(LostRace):
         writer.run([Job(note, ())])
     writer.close()
-    database.close()
+    pool.close()
 
 
 def test_a_commit_is_measured_once(dsn: str, store: tessera.Tessera) -> None:
@@ -179,10 +180,8 @@ def test_passwords_are_never_revealed(caplog: pytest.LogCaptureFixture, closed_p
     assert secret not in repr(found) + caplog.text
 
 
-def test_a_runner_gives_every_job_an_outcome(dsn: str, store: tessera.Tessera) -> None:
+def test_a_write_queue_gives_every_job_an_outcome(dsn: str, store: tessera.Tessera) -> None:
     """After a shared transaction fails, its operations run separately and only the faulty one fails."""
-    database = Database(Dsn(dsn), real_runtime())
-    runner = Runner(database)
 
     def good(tx: object, runtime: Runtime) -> str:
         return "good"
@@ -191,17 +190,13 @@ def test_a_runner_gives_every_job_an_outcome(dsn: str, store: tessera.Tessera) -
         raise ZeroDivisionError
 
     jobs = [Job(good, ()), Job(bad, ()), Job(good, ())]
-    runner.run(jobs)
+    run_batch(dsn, jobs)
     assert [jobs[0].outcome, jobs[2].outcome] == ["good", "good"]
     assert getattr(jobs[1].outcome, "code", None) == "internal"
-    runner.close()
-    database.close()
 
 
 def test_a_failing_callback_causes_no_retry(dsn: str, store: tessera.Tessera) -> None:
     """A failing after-commit callback neither repeats nor fails the operation."""
-    database = Database(Dsn(dsn), real_runtime())
-    runner = Runner(database)
     times: list[int] = []
 
     def failing_callback(tx: Transaction, runtime: Runtime) -> str:
@@ -211,9 +206,7 @@ def test_a_failing_callback_causes_no_retry(dsn: str, store: tessera.Tessera) ->
         return "done"
 
     job = Job(failing_callback, ())
-    runner.run([job])
-    runner.close()
-    database.close()
+    run_batch(dsn, [job])
 
     assert (job.outcome, times) == ("done", [1])
     assert store.health().reaper_last_run is not None

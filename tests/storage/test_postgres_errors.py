@@ -78,11 +78,11 @@ def test_a_url_is_shown_without_its_password(given: str, expected: str) -> None:
 
 
 def test_an_exhausted_pooler_queues_or_times_out(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With an exhausted pooler, connected threads serve the queue, and pools with no connection time out."""
+    """With an exhausted pooler, the open connection serves everything. Without one, requests time out."""
     with Pooler(dsn) as pooler, tessera.open(pooler.dsn) as store:
         store.define_queue("q")
         monkeypatch.setattr("tessera.storage.postgres.connection.CONNECT_SECONDS_MAX", 0.3)
-        monkeypatch.setattr("tessera.storage.postgres.workers.DATABASE_WAIT_SECONDS_MAX", 0.5)
+        monkeypatch.setattr("tessera.storage.postgres.retries.DATABASE_WAIT_SECONDS_MAX", 0.5)
         monkeypatch.setattr("tessera.storage.postgres.readers.DATABASE_WAIT_SECONDS_MAX", 0.5)
         pooler.is_full = True
         errors: list[TesseraError] = []
@@ -96,6 +96,13 @@ def test_an_exhausted_pooler_queues_or_times_out(dsn: str, monkeypatch: pytest.M
                 assert pooler.kept_waiting.wait(120)
                 real_runtime().sleep(1)  # longer than the connection timeouts set above
             assert len({task.result() for task in tasks}) == 8
+        assert store.claim("q", "w")
+        assert store.counts()
+        with psycopg.connect(dsn) as other:
+            other.execute(
+                "select pg_terminate_backend(pid, 60000) from pg_stat_activity "
+                "where datname = current_database() and pid <> pg_backend_pid()"
+            )
         for request in (lambda: store.claim("q", "w"), store.counts):
             with pytest.raises(
                 Unavailable, match=r"cannot be reached.*did not respond for 0\.3 s"

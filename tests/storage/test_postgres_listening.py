@@ -9,13 +9,17 @@ from contextlib import ExitStack, closing, contextmanager
 
 import psycopg
 import pytest
+from msgspec.structs import replace
 
 from tessera.core.runtime import real_runtime
 from tessera.storage.port import CommitSummary
+from tessera.storage.postgres.connection import ENGINE, Prepared
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.notifications import encoded
+from tessera.storage.postgres.pool import Pool
+from tessera.storage.postgres.statements import Pipeline
 from tests.support.waiting import until
 
 FILES = 1_100  # more than `select` supports
@@ -49,17 +53,17 @@ def is_notified(dsn: str, received: list[CommitSummary]) -> bool:
 
 def test_the_listener_works_with_many_open_files(dsn: str, store: object) -> None:
     """The listener works in a process with more than 1,024 open files."""
-    database, received = Database(Dsn(dsn), real_runtime()), list[CommitSummary]()
+    pool, received = Pool(Database(Dsn(dsn), real_runtime())), list[CommitSummary]()
     with many_open_files():
-        listener = Listener(database, received.append)
+        listener = Listener(pool, received.append)
         assert is_notified(dsn, received)
         listener.close()
-    database.close()
+    pool.close()
 
 
 def test_a_notification_during_the_listeners_own_query_is_reported(dsn: str, store: object) -> None:
     """The query reads it from the socket, which is then no longer readable."""
-    database, received = Database(Dsn(dsn), real_runtime()), list[CommitSummary]()
+    pool, received = Pool(Database(Dsn(dsn), real_runtime())), list[CommitSummary]()
     with psycopg.connect(dsn, autocommit=True) as other:
 
         def callback(summary: CommitSummary) -> None:
@@ -68,11 +72,12 @@ def test_a_notification_during_the_listeners_own_query_is_reported(dsn: str, sto
                 other.execute("select pg_notify('tessera', '')")
 
         class Notified(Listener):
-            def _check_stalled(self, connection: psycopg.Connection) -> None:
+            def _maintain(self, pipeline: Pipeline) -> None:
                 if len(received) == 2:
-                    connection.execute("select pg_notify('tessera', $1)", (encoded(NOTIFICATION, "other"),))
+                    notify = replace(ENGINE["listen"], name="notify", text="select pg_notify('tessera', $1)")
+                    pipeline.run(Prepared(notify), (encoded(NOTIFICATION, "other"),))
 
-        with closing(database), closing(Notified(database, callback)):
+        with closing(pool), closing(Notified(pool, callback)):
             until(lambda: any(summary.ready for summary in received))
 
 
@@ -80,7 +85,7 @@ def test_the_listener_recovers_from_any_error(
     dsn: str, store: object, caplog: pytest.LogCaptureFixture
 ) -> None:
     """After an unexpected error, the listener logs it and reconnects."""
-    database, received = Database(Dsn(dsn), real_runtime()), list[CommitSummary]()
+    pool, received = Pool(Database(Dsn(dsn), real_runtime())), list[CommitSummary]()
     failures = iter([ZeroDivisionError("unforeseen")])
 
     def callback(summary: CommitSummary) -> None:
@@ -88,8 +93,8 @@ def test_the_listener_recovers_from_any_error(
             raise failure
         received.append(summary)
 
-    listener = Listener(database, callback)
+    listener = Listener(pool, callback)
     assert is_notified(dsn, received)
     listener.close()
-    database.close()
+    pool.close()
     assert "not listening: unforeseen" in caplog.text

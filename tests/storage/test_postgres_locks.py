@@ -19,11 +19,10 @@ from tessera.storage.postgres.connection import SESSION, connect
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.engine import PostgresEngine
-from tessera.storage.postgres.workers import Runner, WorkerPool
 from tessera.storage.postgres.writer import Writer
 from tessera.surface import SURFACE
 from tessera.testing import World
-from tests.storage.verified_store import LOCK_LOG, QUEUE, wait_for_lock_waiter
+from tests.storage.verified_store import LOCK_LOG, QUEUE, run_batch, wait_for_lock_waiter
 
 HELD = """select from pg_locks l join pg_database d on d.oid = l.database
   where l.locktype = 'advisory' and l.granted and d.datname = current_database()"""
@@ -137,23 +136,14 @@ def test_lease_expiry_survives_a_deadlock(dsn: str, world: World) -> None:
 
 
 def test_a_retrying_claim_delays_no_other(dsn: str, store: tessera.Tessera) -> None:
-    """A retrying claim delays neither a successful claim in its batch nor a later empty claim."""
+    """A retrying claim does not delay a successful claim in its batch."""
     store.define_queue("other", **QUEUE)
     store.enqueue(queue="q", kind="k", brief={})
     store.enqueue(queue="other", kind="k", brief={})
-    database = Database(Dsn(dsn), real_runtime())
-    completed: list[list[Job]] = []
-    pool, runner = WorkerPool(database, "claiming", completed.append), Runner(database)
-    held, free, late = (Job(claim, (OWNER, Claim("w", queue=queue))) for queue in ("q", "other", "q"))
+    held, free = (Job(claim, (OWNER, Claim("w", queue=queue))) for queue in ("q", "other"))
     with psycopg.connect(dsn) as other:
         other.execute("select from tasks t join queues using (queue) where name = 'q' for update of t")
-        pool._run(runner, [held, free])
-        assert completed == [[free], [held]]
-        with pool._retry_lock:
-            pool._run(runner, [late])
-        assert completed == [[free], [held], [late]]
+        assert run_batch(dsn, [held, free]) == [[free], [held]]
 
     assert isinstance(free.outcome, Lease)
-    assert held.outcome == late.outcome == Empty(retry_after_seconds=1)
-    runner.close()
-    database.close()
+    assert held.outcome == Empty(retry_after_seconds=1)

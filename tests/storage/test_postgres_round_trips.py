@@ -20,8 +20,9 @@ from tessera.features.access.grants import OWNER
 from tessera.storage.jobs import Job
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
+from tessera.storage.postgres.pool import Pool, Use
 from tessera.storage.postgres.statements import PendingResult, Pipeline
-from tessera.storage.postgres.workers import WorkerPool
+from tessera.storage.postgres.workers import WriteQueue
 from tessera.storage.postgres.writer import Writer
 from tessera.testing import World
 from tessera.testing_postgres import Server
@@ -200,15 +201,15 @@ def test_a_caller_that_is_faster_than_the_writer_thread_keeps_its_connection(dsn
     connections = []
 
     def deliver(_):
-        connections.append(sum(runner.is_connected for runner in pool._runners))
+        connections.append(pool._open)
         if len(connections) < 3:
-            pool.add(Job(verb, (OWNER, request)))
+            queue.add(Job(verb, (OWNER, request)))
 
     with (
-        closing(Database(Dsn(dsn), real_runtime())) as database,
-        closing(WorkerPool(database, "pool", deliver)) as pool,
+        closing(Pool(Database(Dsn(dsn), real_runtime()))) as pool,
+        closing(WriteQueue(pool, Use.WRITE, deliver)) as queue,
     ):
-        pool.add(Job(verb, (OWNER, request)))
+        queue.add(Job(verb, (OWNER, request)))
         until(lambda: len(connections) == 3)
     assert connections == [1, 1, 1]
 
@@ -421,7 +422,7 @@ def test_an_enqueue_on_a_stopped_server_definitely_fails(monkeypatch):
         store.define_queue("q")
         warmed(store)
         server.end()
-        monkeypatch.setattr("tessera.storage.postgres.workers.DATABASE_WAIT_SECONDS_MAX", 0)
+        monkeypatch.setattr("tessera.storage.postgres.retries.DATABASE_WAIT_SECONDS_MAX", 0)
         with pytest.raises(Unavailable) as raised:
             enqueue(store)
     assert raised.value.definite

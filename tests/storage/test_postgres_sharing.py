@@ -22,6 +22,7 @@ from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.migrate import ADVISORY_CLASS, migrate
+from tessera.storage.postgres.pool import Pool
 from tessera.testing_postgres import Server
 from tests.storage.verified_store import LOCK_LOG, verified_store, wait_for_lock_waiter
 from tests.support.waiting import until
@@ -60,12 +61,12 @@ def test_nothing_is_left_in_the_pool(dsn: str, monkeypatch: pytest.MonkeyPatch) 
         before, url = sql(pooled, SESSION_STATE), f"{pooled}&schema=tq"
         with (
             verified_store(url) as store,
-            closing(Database(Dsn(url), real_runtime())) as database,
-            closing(Listener(database, received.append)),
+            closing(Pool(Database(Dsn(url), real_runtime()))) as pool,
+            closing(Listener(pool, received.append)),
         ):
-            until(lambda: len(received) == 2)  # on connecting, and on the first poll
+            until(lambda: len(received) == 1)  # on the first poll
             store.enqueue(queue="q", kind="k", brief={})
-            until(lambda: len(received) == 3)
+            until(lambda: len(received) == 2)
             assert store.claim("q", "w", idempotency_key="once")
             assert tessera.doctor(url).advice
             assert sql(pooled, SESSION_STATE) == before
@@ -84,7 +85,7 @@ def test_pooled_commits_are_synchronous(monkeypatch: pytest.MonkeyPatch) -> None
         sql(server.dsn, "select pg_reload_conf()")
         until(lambda: sql(pooled, "show synchronous_standby_names") == ["absent"])
         sql(server.dsn, "checkpoint")  # the checkpointer puts the setting into effect
-        monkeypatch.setattr("tessera.storage.postgres.workers.DATABASE_WAIT_SECONDS_MAX", 0.2)
+        monkeypatch.setattr("tessera.storage.postgres.retries.DATABASE_WAIT_SECONDS_MAX", 0.2)
         with pytest.raises(Unavailable, match="no synchronous standby"):
             store.define_queue("q")
 
@@ -114,10 +115,10 @@ def test_a_session_pooler_can_be_declared(store_dsn: str) -> None:
 def test_a_polling_node_counts_as_connected(store_dsn: str) -> None:
     with (
         pgbouncer(store_dsn) as pooled,
-        closing(Database(Dsn(pooled), real_runtime())) as database,
+        closing(Pool(Database(Dsn(pooled), real_runtime()))) as pool,
         connect(Dsn(store_dsn))[0] as command,
     ):
-        with closing(Listener(database, lambda _: None)):
+        with closing(Listener(pool, lambda _: None)):
             until(lambda: all(command.run("others_here", but=None) for _ in range(50)))
         until(lambda: not command.run("others_here", but=None))
 

@@ -15,6 +15,7 @@ from tessera.storage.postgres.connection import connect
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
+from tessera.storage.postgres.pool import Pool
 from tessera.testing import World
 from tests.storage.silent_proxy import SilentProxy
 from tests.storage.verified_store import verified_store
@@ -46,6 +47,7 @@ def test_writers_and_readers_reconnect(proxy: SilentProxy, caplog: pytest.LogCap
         store.queues()
         proxy.silence()
         store.define_queue("r")
+        proxy.silence()
         assert [queue.name for queue in store.queues()] == ["q", "r"]
         assert caplog.text.count(REPLACED) >= 2
         proxy.silences_all = True  # closing must end too
@@ -67,8 +69,8 @@ def test_the_listener_reconnects(
     received: list[CommitSummary] = []
     world = World()
     with (
-        closing(Database(Dsn(proxy.dsn), world.runtime())) as database,
-        closing(Listener(database, received.append)),
+        closing(Pool(Database(Dsn(proxy.dsn), world.runtime()))) as pool,
+        closing(Listener(pool, received.append)),
         verified_store(store_dsn) as other,
     ):
         until(lambda: received)
@@ -116,7 +118,7 @@ def test_a_slow_statement_may_fill_the_pool(store_dsn: str, monkeypatch: pytest.
 
 def test_a_server_that_never_responds_is_unavailable(store_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tessera.storage.postgres.connection.CONNECT_SECONDS_MAX", 2)
-    monkeypatch.setattr("tessera.storage.postgres.workers.DATABASE_WAIT_SECONDS_MAX", 0)
+    monkeypatch.setattr("tessera.storage.postgres.retries.DATABASE_WAIT_SECONDS_MAX", 0)
     with SilentProxy(store_dsn) as proxy, tessera.open(f"{proxy.dsn}&connect_timeout=2") as store:
         proxy.silences_all = True
         with pytest.raises(Unavailable, match="cannot be reached"):

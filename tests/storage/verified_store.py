@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import psycopg
 
 import tessera
+from tessera.core.runtime import real_runtime
+from tessera.storage.jobs import Job
+from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.dsn import Dsn
+from tessera.storage.postgres.pool import Pool, Use
+from tessera.storage.postgres.workers import WriteQueue
 from tests.support.waiting import until
 
 QUEUE = {"lease_seconds": 3_600, "heartbeat_seconds": 600}
@@ -24,6 +30,20 @@ def verified_store(dsn: str) -> Iterator[tessera.Tessera]:
         yield store
         assert store.counts(recount=True).agree
         assert store.verify().ok
+
+
+def run_batch(dsn: str, jobs: list[Job]) -> list[list[Job]]:
+    """Queue jobs so that they begin in one transaction. Return them as they were delivered."""
+    delivered: list[list[Job]] = []
+    with (
+        closing(Pool(Database(Dsn(dsn), real_runtime()))) as pool,
+        closing(WriteQueue(pool, Use.WRITE, delivered.append)) as queue,
+    ):
+        with queue._next_batch:
+            for job in jobs:
+                queue.add(job)
+        until(lambda: sum(map(len, delivered)) == len(jobs))
+    return delivered
 
 
 def wait_for_lock_waiter(dsn: str) -> None:

@@ -161,7 +161,9 @@ LATE_SECONDS: Final = 0.004  # or when operations have waited this long
 LARGE_BATCH_MIN: Final = 8  # a batch of this many results runs beside another, instead of in its transaction
 # delays before a claim retries tasks that were locked by other transactions
 CLAIM_RETRY_DELAYS_SECONDS: Final = (0.01, 0.03, 0.1)
-POOL_THREADS_MAX: Final = 3  # threads, and therefore connections, in each of the three pools
+WRITE_THREADS_MAX: Final = 3  # concurrent transactions for each type of write operation
+POOL_CONNECTIONS: Final = 4  # the default `pool_size` of a PostgreSQL store, including the listener
+SERVICE_POOL_CONNECTIONS: Final = 10  # the default `pool_size` of a service
 CLOCK_STEP_US: Final = 500_000  # a database clock that is this far behind is assumed to have been set back
 OLD_TRANSACTION_SECONDS: Final = 600  # warn about PostgreSQL transactions older than this
 POOLED_POLL_SECONDS: Final = 0.25  # how often a process behind a connection pooler polls for new events

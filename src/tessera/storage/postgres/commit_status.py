@@ -11,7 +11,7 @@ import psycopg
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, SECOND_US
-from tessera.storage.postgres.connection import UnknownOutcome, connect
+from tessera.storage.postgres.connection import UnknownOutcome
 from tessera.storage.postgres.database import Database
 
 log = logging.getLogger("tessera.storage")
@@ -29,15 +29,17 @@ def committed(database: Database, writer: str, number: int) -> bool:
     `UnknownOutcome` if the database does not respond in time.
     """
     until = database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
+    find_mark = database.prepared["find_mark"]
+    mark = find_mark.bind({"writer": writer, "number": number, "at": database.clock.last})
     while True:
         try:
-            connection, _ = connect(database.dsn)
-            with connection:
-                mark = {"writer": writer, "number": number, "at": database.clock.last}
+            with database.borrow(DATABASE_WAIT_SECONDS_MAX) as pipeline:
+                connection = pipeline.connection
+                connection.warnings.clear()
                 with database.disk.bounded(connection):
-                    found = connection.run("find_mark", **mark)
-            if not connection.warnings:
-                return bool(found >= 0)
+                    found = pipeline.run(find_mark, mark).only().value
+                if not connection.warnings:
+                    return bool(found >= 0)
         except (TesseraError, psycopg.Error) as error:
             log.info("could not check the outcome of a commit yet: %s", type(error).__name__)
         if database.closing.is_set() or database.runtime.elapsed_us() > until:

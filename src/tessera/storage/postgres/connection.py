@@ -47,22 +47,19 @@ ENCODING: Final = "UTF8"  # other database encodings cannot store every characte
 ENGINE: Final = catalogue.load(("storage/postgres",), catalogue.POSTGRES)
 
 POLL_SECONDS: Final = 0.1  # how often a waiting thread checks for a timeout
-_ALWAYS: Final = {
+# Every connection has the settings for writes, whose plans must not depend on statistics. Timeouts are in ms.
+SESSION: Final = {
     "lock_timeout": f"{LOCK_SECONDS_MAX * 1_000}",
     "default_transaction_isolation": "read committed",
-    "jit": "off",
-}
-# Settings for write connections, whose query plans must not depend on statistics. Timeouts are in ms.
-SESSION: Final = {
-    **_ALWAYS,
     **PLANS,
     "statement_timeout": f"{STATEMENT_SECONDS_MAX * 1_000}",
     # Limit how long a stalled process can hold locks.
     "idle_in_transaction_session_timeout": f"{IDLE_WRITE_SECONDS_MAX * 1_000}",
 }
-# Settings for read connections, whose queries may be long and scan whole tables.
-READ_SESSION: Final = {
-    **_ALWAYS,
+# What a read transaction overrides, since it may be long and scan whole tables. None is the server's default.
+READ_SETTINGS: Final[dict[str, str | None]] = {
+    **dict.fromkeys(PLANS),
+    "jit": "off",
     "statement_timeout": f"{QUERY_STATEMENT_SECONDS_MAX * 1_000}",
     "idle_in_transaction_session_timeout": f"{IDLE_QUERY_SECONDS_MAX * 1_000}",
 }
@@ -83,6 +80,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         # Called repeatedly while the server is silent, with the seconds elapsed. Raises an error to give up.
         self.on_silence = give_up_after(CONNECT_SECONDS_MAX)
         self.is_pooled = self.in_transaction = self._was_writable = self._sees_cursors_wait = False
+        self.is_silent = False  # the last long wait will get no response
         self._silent_seconds = 0.0
         self.add_notice_handler(self._note)
 
@@ -107,18 +105,17 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         # A pooler reports a process id of its own. It does not reveal its mode.
         mode = dsn.pool_mode or ("session" if self.info.backend_pid == session.process else "transaction")
         self.is_pooled = mode == "transaction"
-        self.configuration: dict[str, object] = {
-            "settings": msgspec.json.encode(
-                {"application_name": dsn.application_name, **settings, "search_path": session.search_path}
-            ).decode(),
-            "is_local": self.is_pooled,
-            "session": session.name,
+        self._settings = {
+            "application_name": dsn.application_name,
+            **settings,
+            "search_path": session.search_path,
         }
+        self.configuration = self._configuration(self._settings, is_local=self.is_pooled)
+        self.override({})
         if not self.is_pooled:
             self.run("configure", **self.configuration)
         self.has_wal_functions = self._probe_wal()
         self.on_silence = self._check_alive
-        self._statement_seconds = int(settings["statement_timeout"]) / 1_000 or QUERY_STATEMENT_SECONDS_MAX
         self._was_writable = not self._is_read_only()
         self._conninfo = make_conninfo(
             dsn.conninfo,
@@ -128,6 +125,23 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
             target_session_attrs="any",
             connect_timeout=CONNECT_SECONDS_MAX,
         )
+
+    def override(self, settings: Mapping[str, str | None], *, plan_prefix: str = "") -> None:
+        """Make a pipeline apply `settings` to each of its transactions, until the next call.
+
+        A cached plan keeps the settings that it was made with. Other planner settings therefore need a
+        `plan_prefix`, which gives their prepared statements separate names.
+        """
+        self.plan_prefix = plan_prefix
+        local = {**self._settings, **settings} if self.is_pooled else settings
+        self.local_configuration = self._configuration(local, is_local=True) if local else None
+        timeout = settings.get("statement_timeout") or self._settings["statement_timeout"]
+        self._statement_seconds = int(timeout) / 1_000 or QUERY_STATEMENT_SECONDS_MAX
+
+    def _configuration(self, settings: Mapping[str, object], *, is_local: bool) -> dict[str, object]:
+        """Return the parameters of the statement `configure`."""
+        text = msgspec.json.encode(settings).decode()
+        return {"settings": text, "is_local": is_local, "session": self.session.name}
 
     def _probe_wal(self) -> bool:
         try:
@@ -204,7 +218,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         if is_ready:
             self._silent_seconds = 0.0
         elif not self._silent_seconds:
-            self._silent_seconds, self._is_lost = seconds, False
+            self._silent_seconds, self.is_silent = seconds, False
             self._check_at = SILENCE_SECONDS_MAX + seconds
         else:
             self._silent_seconds += seconds
@@ -221,12 +235,12 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         """
         if seconds < self._check_at:
             return
-        if self._is_lost:
+        if self.is_silent:
             log.warning("a database connection has been silent for %.0f s; replacing it", seconds)
             raise psycopg.OperationalError(f"the server has not responded for {seconds:.0f} s")
-        self._is_lost = not self._may_respond(seconds)
+        self.is_silent = not self._may_respond(seconds)
         self._check_at = self._silent_seconds + (
-            IN_TRANSIT_SECONDS_MAX if self._is_lost else SILENCE_SECONDS_MAX
+            IN_TRANSIT_SECONDS_MAX if self.is_silent else SILENCE_SECONDS_MAX
         )
 
     def _may_respond(self, seconds: float) -> bool:

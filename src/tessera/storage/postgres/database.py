@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import cache
 
 import psycopg
@@ -19,6 +19,7 @@ from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, co
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.durability import Disk
 from tessera.storage.postgres.rows import Session
+from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.remote_clock import Clock
 
 
@@ -49,6 +50,9 @@ class SharedMetrics:
 class Database:
     """One process's handle on a PostgreSQL store."""
 
+    # Set by the pool. Lends a connection in place of a lost one, waiting at most the given seconds.
+    borrow: Callable[[float], AbstractContextManager[Pipeline]]
+
     def __init__(self, dsn: Dsn, runtime: Runtime) -> None:
         self.dsn = dsn
         self.runtime = runtime
@@ -69,6 +73,7 @@ class Database:
         self._spare: list[tuple[Connection, Session]] = [connect(dsn)]
         self.node = self._spare[0][1].name  # identifies this process's own notifications
         self.channel = self._spare[0][1].channel
+        self.is_pooled = self._spare[0][0].is_pooled
 
     @contextmanager
     def plain(self) -> Iterator[Connection]:
@@ -88,7 +93,7 @@ class Database:
         self.clock.instant(opening.now, 0)
 
     def connect(self) -> tuple[Connection, Session]:
-        """Return a connection for write transactions."""
+        """Return a new connection."""
         try:
             return self._spare.pop()  # the first caller gets the initial connection
         except IndexError:

@@ -1,4 +1,4 @@
-"""Parses a store's PostgreSQL URL: libpq's parameters, and Tessera's `schema` and `pool_mode`."""
+"""Parses a store's PostgreSQL URL: libpq's parameters, and Tessera's own."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tessera.storage.postgres.redacted import shown
 
 # Hosting providers add these to their URLs for other drivers. None of them affects security.
 _IGNORED: Final = "supa|workaround|pgbouncer|connection_limit|pool_timeout"
-_OWN_PARAMETER: Final = re.compile(rf"(?<=[?&])(schema|pool_mode|{_IGNORED})=([^&]*)&?")
+_OWN_PARAMETER: Final = re.compile(rf"(?<=[?&])(schema|pool_mode|pool_size|{_IGNORED})=([^&]*)&?")
 _DRIVER: Final = re.compile(r"^(\w+)\+\w+")  # as in SQLAlchemy's postgresql+psycopg://
 _SEARCH_PATH: Final = re.compile(r"(?<!\S)(?:-c\s*|--)search[_-]path=((?:\\.|\S)+)", re.IGNORECASE)
 
@@ -33,6 +33,7 @@ class Dsn:
             )
         if self.pool_mode not in (None, "session", "transaction"):
             raise InvalidRequest("invalid PostgreSQL URL: pool_mode must be session or transaction")
+        self.pool_size = _pool_size(own["pool_size"]) if "pool_size" in own else None
         url = _DRIVER.sub(r"\1", _OWN_PARAMETER.sub("", url))
         try:
             args = conninfo_to_dict(url)
@@ -79,6 +80,12 @@ class Dsn:
         for secret in self._secrets:
             text = text.replace(secret, "***")
         return text
+
+
+def _pool_size(text: str) -> int:
+    if not re.fullmatch(r"[0-9]{1,3}", text) or int(text) < 2:
+        raise InvalidRequest("invalid PostgreSQL URL: pool_size must be an integer from 2 to 999")
+    return int(text)
 
 
 def _problem(url: str) -> str:

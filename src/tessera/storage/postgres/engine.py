@@ -9,7 +9,7 @@ from typing import Any
 
 import psycopg
 
-from tessera.core.limits import LARGE_BATCH_MIN
+from tessera.core.limits import LARGE_BATCH_MIN, POOL_CONNECTIONS, SERVICE_POOL_CONNECTIONS
 from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job, answer, name_of
 from tessera.storage.port import CommitSummary, StoreStarting, Verb
@@ -17,10 +17,14 @@ from tessera.storage.postgres.connection import Unreachable, may_be_starting, tr
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
+from tessera.storage.postgres.pool import Pool, Use
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.postgres.schemas import set_up
-from tessera.storage.postgres.workers import WorkerPool
+from tessera.storage.postgres.workers import WriteQueue
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
+
+# Each type of write has its own queue, so that it shares no transaction with another type.
+_QUEUES = {"heartbeats": Use.HEARTBEAT, "holding": Use.RESULT, "claiming": Use.WRITE, "other": Use.WRITE}
 
 
 def _opened(url: str, runtime: Runtime) -> Database:
@@ -38,37 +42,39 @@ def _opened(url: str, runtime: Runtime) -> Database:
 
 
 class _Backend:
-    """The writer pools, reader connections and notification listener of one engine."""
+    """The connection pool of one engine, and the write queues, readers and listener that share it."""
 
-    def __init__(self, database: Database, deliver: Deliver) -> None:
+    def __init__(self, database: Database, default_size: int, deliver: Deliver) -> None:
         self._database = database
-        self._pools = {name: WorkerPool(database, name, deliver) for name in ("holding", "claiming", "other")}
-        self._readers = Readers(database)
+        self._pool = Pool(database, default_size)
+        self._queues = {name: WriteQueue(self._pool, use, deliver) for name, use in _QUEUES.items()}
+        self._readers = Readers(self._pool)
         self._listener: Listener | None = None
 
     def add(self, job: Job) -> None:
-        self.pool_of(job).add(job)
+        self.queue_of(job).add(job)
 
-    def pool_of(self, job: Job) -> WorkerPool:
-        return self._pools[self._database.hints.pools.get(name_of(job.verb), "other")]
+    def queue_of(self, job: Job) -> WriteQueue:
+        if job.urgent:
+            return self._queues["heartbeats"]
+        return self._queues[self._database.hints.pools.get(name_of(job.verb), "other")]
 
     def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
         return partial(self._readers.read_until, self._readers.until(), query, *args)
 
     def listen(self, callback: Callable[[CommitSummary], None]) -> None:
         self._database.watch = callback
-        self._listener = Listener(self._database, callback)
+        self._listener = Listener(self._pool, callback)
 
     def drain(self) -> None:
         self._database.closing.set()  # stop retrying if the database is unreachable
-        for pool in self._pools.values():
-            pool.close()
+        for queue in self._queues.values():
+            queue.close()
         if self._listener is not None:
             self._listener.close()
 
     def close(self) -> None:
-        self._readers.close()
-        self._database.close()
+        self._pool.close()
 
 
 class PostgresEngine(RemoteEngine):
@@ -81,12 +87,12 @@ class PostgresEngine(RemoteEngine):
 
     def _open(self, url: str, runtime: Runtime) -> _Backend:
         self._database = _opened(url, runtime)
-        return _Backend(self._database, answer)
+        return _Backend(self._database, POOL_CONNECTIONS, answer)
 
     def _start(self, job: Job) -> None:
         """Run a lone enqueue or step in the calling thread, which saves waking another and being woken."""
         self._check_open()
-        if self._database.hints.is_optimistic(job) and self._backend.pool_of(job).run_here(job):
+        if self._database.hints.is_optimistic(job) and self._backend.queue_of(job).run_here(job):
             answer([job])
         else:
             self.add(job)
@@ -115,4 +121,6 @@ class PostgresLoopEngine(RemoteLoopEngine):
             if may_be_starting(Dsn(url)):
                 raise StoreStarting(error.detail, definite=True, inside=error.inside) from error
             raise
-        super().__init__(partial(_Backend, self._database), self._database.meter, loop)
+        super().__init__(
+            partial(_Backend, self._database, SERVICE_POOL_CONNECTIONS), self._database.meter, loop
+        )

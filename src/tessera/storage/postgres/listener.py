@@ -12,15 +12,17 @@ import os
 import selectors
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 
 import psycopg
+from msgspec.structs import replace
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import IDLE_WRITE_SECONDS_MAX, LISTEN_SECONDS, POOLED_POLL_SECONDS, SECOND_US
 from tessera.storage.port import CommitSummary
-from tessera.storage.postgres.connection import Connection, connect
-from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.connection import ENGINE, Prepared
 from tessera.storage.postgres.notifications import EVERYTHING, decoded
+from tessera.storage.postgres.pool import STALL_SECONDS, Busy, Loan, Pool, Use
 from tessera.storage.postgres.statements import Pipeline
 
 log = logging.getLogger("tessera.storage")
@@ -30,12 +32,14 @@ class Listener:
     """A thread that passes commit notifications to a callback.
 
     If it may have missed a notification, it passes `EVERYTHING`, which means that any data may have changed.
-    It also passes `EVERYTHING` after a few seconds without notifications. Behind a connection pooler, which
-    delivers no notifications, it polls the event log instead.
+    It also passes `EVERYTHING` after a few seconds without notifications. It polls the event log instead
+    while the pool cannot spare a connection, and behind a connection pooler, which delivers no notifications.
     """
 
-    def __init__(self, database: Database, callback: Callable[[CommitSummary], None]) -> None:
-        self._database = database
+    def __init__(self, pool: Pool, callback: Callable[[CommitSummary], None]) -> None:
+        self._pool = pool
+        self._database = pool.database
+        self._has_started = self._has_failed = False
         self._callback = callback
         self._next_check = self._report_at = self._log_end = 0
         self._ends, self._end = os.pipe()
@@ -43,80 +47,90 @@ class Listener:
         self._thread.start()
 
     def close(self) -> None:
-        """Stop the thread and close its connection."""
+        """Stop the thread and return its connection."""
         os.write(self._end, b"\0")
         self._thread.join()
         os.close(self._end)
         os.close(self._ends)
 
     def _listen_forever(self) -> None:
-        outage_logged = False  # log each outage only once
         while not self._ended(0):
             try:
-                connection, _ = connect(self._database.dsn)
-                with connection:
-                    if not connection.is_pooled:
-                        # For notifications that a query reads from the socket.
-                        connection.add_notify_handler(lambda notice: self._deliver(notice.payload))
-                        connection.execute(f"listen {self._database.channel}")
-                    connection.run("sweep_marks")
-                    log.info("listening again" if outage_logged else "listening")
-                    outage_logged = False
-                    self._callback(EVERYTHING)
-                    while self._poll(connection) if connection.is_pooled else self._wait(connection):
-                        self._check_stalled(connection)
-                        if connection.became_read_only:
-                            raise psycopg.OperationalError(
-                                "the server no longer accepts writes, possibly after a failover"
-                            )
+                if not self._database.is_pooled:
+                    with suppress(Busy), self._pool.borrow(Use.LISTEN, POOLED_POLL_SECONDS) as loan:
+                        self._listen(loan)
+                        continue
+                with suppress(Busy), self._pool.borrow(Use.WRITE, POOLED_POLL_SECONDS) as loan:
+                    self._poll(loan.pipeline)
+                self._report_if_quiet()
+                if self._database.is_pooled:  # otherwise, the wait for the reserve is the pause
+                    self._ended(POOLED_POLL_SECONDS)
             except Exception as error:
-                if not outage_logged:
-                    outage_logged = True
+                if self._has_started or not self._has_failed:  # log each outage only once
                     reason = " ".join(str(error).split()) or type(error).__name__
                     expected = isinstance(error, psycopg.Error | TesseraError)
                     log.warning(
                         "not listening: %s", self._database.dsn.cleaned(reason), exc_info=not expected
                     )
-                self._callback(EVERYTHING)
-                if self._ended(1):
+                self._has_started, self._has_failed = False, True
+                self._report(EVERYTHING)
+                self._ended(1)
+
+    def _listen(self, loan: Loan) -> None:
+        """Pass on notifications until the listener closes or the pool needs the connection."""
+        pipeline = loan.pipeline
+        pgconn = pipeline.connection.pgconn
+        try:
+            pipeline.run(self._subscription("listen"))
+            self._maintain(pipeline)
+            self._report(EVERYTHING)
+            while not self._pool.wants_back(loan):
+                self._maintain(pipeline)
+                pgconn.consume_input()
+                while notice := pgconn.notifies():
+                    self._report(decoded(notice.extra.decode(), self._database.node))
+                self._report_if_quiet()
+                if self._ends in _readable([pgconn.socket, self._ends], STALL_SECONDS):
                     return
+            pipeline.run(self._subscription("unlisten"))
+        except BaseException:
+            pipeline.connection.close()  # a subscription that is never read would fill the server's queue
+            raise
 
-    def _wait(self, connection: Connection) -> bool:
-        """Wait for notifications and pass them on. Return False when the listener is closing."""
-        ready = _readable([connection.fileno(), self._ends], LISTEN_SECONDS)
-        if self._ends in ready:
-            return False
-        if not ready:
-            self._callback(EVERYTHING)
-            return True
-        connection.pgconn.consume_input()
-        while notice := connection.pgconn.notifies():
-            self._deliver(notice.extra.decode())
-        return True
+    def _subscription(self, name: str) -> Prepared:
+        """Return `listen` or `unlisten` for the store's channel, which cannot be a parameter."""
+        statement = ENGINE[name]
+        return Prepared(replace(statement, text=statement.text.replace("tessera", self._database.channel)))
 
-    def _deliver(self, payload: str) -> None:
-        if (news := decoded(payload, self._database.node)) is not None:
+    def _poll(self, pipeline: Pipeline) -> None:
+        """Report if there are new events."""
+        self._maintain(pipeline)
+        log_end = pipeline.run(self._database.prepared["log_end"]).only().value
+        if log_end != self._log_end:
+            self._log_end = log_end
+            self._report(EVERYTHING)
+
+    def _report(self, news: CommitSummary | None) -> None:
+        self._report_at = self._database.runtime.elapsed_us() + LISTEN_SECONDS * SECOND_US
+        if news is not None:
             self._callback(news)
 
-    def _poll(self, connection: Connection) -> bool:
-        """Report any new events, then pause. Return False when the listener is closing."""
-        before, self._log_end = (
-            self._log_end,
-            Pipeline(connection).run(self._database.prepared["log_end"]).only().value,
-        )
-        connection.pgconn.exit_pipeline_mode()
-        if self._log_end != before or self._database.runtime.elapsed_us() >= self._report_at:
-            self._report_at = self._database.runtime.elapsed_us() + LISTEN_SECONDS * SECOND_US
-            self._callback(EVERYTHING)
-        return not self._ended(POOLED_POLL_SECONDS)
+    def _report_if_quiet(self) -> None:
+        if self._database.runtime.elapsed_us() >= self._report_at:
+            self._report(EVERYTHING)
 
-    def _check_stalled(self, connection: Connection) -> None:
-        """Every few seconds, terminate other nodes' stalled transactions. This also tests the connection."""
+    def _maintain(self, pipeline: Pipeline) -> None:
+        """Clean up after crashed and stalled processes, when that is due. This also tests the connection."""
+        prepared = self._database.prepared
+        if not self._has_started:
+            pipeline.run(prepared["sweep_marks"])
+            log.info("listening again" if self._has_failed else "listening")
+            self._has_started = True
         now = self._database.runtime.elapsed_us()
         if now < self._next_check:
             return
         self._next_check = now + LISTEN_SECONDS * SECOND_US
-        if ended := connection.run("end_silent", seconds=IDLE_WRITE_SECONDS_MAX):
+        if ended := pipeline.run(prepared["end_silent"], (IDLE_WRITE_SECONDS_MAX,)).only().value:
             log.warning("terminated %d transactions of unresponsive nodes", ended)
 
     def _ended(self, seconds: float) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import Any
 
 import psycopg
@@ -14,6 +15,7 @@ from tessera.storage.postgres.connection import translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.migrate import is_part, migrations, version_of
+from tessera.storage.postgres.pool import Pool
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.postgres.rows import Server
 
@@ -46,7 +48,6 @@ def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
         database = Database(dsn, runtime)
     except TesseraError as refusal:
         return Facts(refusal=str(refusal), **facts)
-    readers = Readers(database, provisional=True)
     try:
         with database.plain() as connection:
             facts |= {"is_pooled": connection.is_pooled, "has_wal_functions": connection.has_wal_functions}
@@ -54,12 +55,13 @@ def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
             facts["schema"] = version_of(connection)
             facts["is_part"] = facts["schema"] is not None and is_part(connection)
         if facts["schema"] == known and not facts["is_part"]:
-            facts |= {"times": readers.read(times), "nouns": readers.read(nouns)}
+            with closing(Pool(database)) as pool:
+                readers = Readers(pool, provisional=True)
+                facts |= {"times": readers.read(times), "nouns": readers.read(nouns)}
     except TesseraError as refusal:
         facts["refusal"] = str(refusal)
     except psycopg.Error as error:
         facts["refusal"] = str(translate_error(error))
     finally:
-        readers.close()
         database.close()
     return Facts(**facts)

@@ -1,44 +1,49 @@
-"""Read-only connections. Each query sees one snapshot and takes no row locks."""
+"""Runs read-only operations. Each sees one snapshot and takes no row locks."""
 
 from __future__ import annotations
 
 import logging
-import threading
+from collections.abc import Callable
 from typing import Any
 
 import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import (
+    CONNECT_SECONDS_MAX,
     DATABASE_WAIT_SECONDS_MAX,
-    LOOK_SECONDS_MAX,
-    READERS_MAX,
     SECOND_US,
     STANDBY_QUERY_SECONDS_MAX,
 )
 from tessera.storage.port import Verb
 from tessera.storage.postgres.connection import (
-    READ_SESSION,
     UnknownOutcome,
-    connect,
     is_lost,
     translate_error,
 )
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.durability import READ_NOT_REPLICATED
+from tessera.storage.postgres.pool import Busy, Loan, Pool, Use
 from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.read_only import ReadOnly
 
 log = logging.getLogger("tessera.storage")
 _PAUSE_SECONDS = 0.1
+_INTERRUPTED = (
+    "the query was interrupted, because a running task needed the last database connection; "
+    "try again, or allow more connections"
+)
 
 
 class PostgresSnapshot(ReadOnly):
     """A read-only view of the store: one snapshot and one timestamp."""
 
-    __slots__ = ("_pipeline", "_prepared", "now", "version", "writable")
+    __slots__ = ("_before_statement", "_pipeline", "_prepared", "now", "version", "writable")
 
-    def __init__(self, database: Database, pipeline: Pipeline) -> None:
+    def __init__(
+        self, database: Database, pipeline: Pipeline, before_statement: Callable[[], None] | None
+    ) -> None:
+        self._before_statement = before_statement
         self._prepared = database.prepared
         self._pipeline = pipeline
         pipeline.enqueue(self._prepared["begin_snapshot"])
@@ -54,22 +59,20 @@ class PostgresSnapshot(ReadOnly):
         return rows[0] if rows else None
 
     def all(self, name: str, /, **params: object) -> list[Any]:
+        if self._before_statement is not None:
+            self._before_statement()
         statement = self._prepared[name]
         return self._pipeline.run(statement, statement.bind(params)).rows
 
 
 class Readers:
-    """A small pool of read connections, opened on demand. Each is used by one thread at a time."""
+    """Runs queries in their callers' threads, on borrowed connections."""
 
-    def __init__(self, database: Database, *, provisional: bool = False) -> None:
-        """Create the pool. With `provisional`, queries may return data that is not on disk yet."""
-        self._database = database
+    def __init__(self, pool: Pool, *, provisional: bool = False) -> None:
+        """With `provisional`, queries may return data that is not on disk yet."""
+        self._pool = pool
+        self._database = pool.database
         self._provisional = provisional
-        self._open: list[Pipeline] = []  # idle connections
-        self._slots = READERS_MAX  # how many more may be opened
-        self._changed = threading.Condition()
-        self._connect_error: Unavailable | None = None  # the error from the last connection attempt
-        self._closed = False
 
     def until(self) -> int:
         """Return the time at which a query that starts now should give up on an unreachable database."""
@@ -84,95 +87,66 @@ class Readers:
 
         `until` is when to give up, in microseconds on the monotonic clock (`runtime.elapsed_us()`).
         """
-        if (
-            (failure := self._connect_error)
-            and not self._open
-            and self._database.runtime.elapsed_us() >= until
-        ):
-            raise Unavailable(failure.detail, definite=True, inside=failure.inside)
+        if self._database.runtime.elapsed_us() >= until and (outage := self._pool.outage):
+            raise outage
         losses = 0
         while True:
-            pipeline = self._take()
+            loan = None
             try:
-                pipeline = pipeline or self._connected()
-                return self._run_query(pipeline, query, args)
+                with self._pool.borrow(Use.READ, DATABASE_WAIT_SECONDS_MAX) as loan:
+                    run = self._run_on_reserve if loan.is_reserve else self._run_query
+                    return run(loan, query, args)
             except psycopg.Error as error:
-                lost = pipeline is not None and is_lost(pipeline.connection, error)
-                if lost:  # the others are probably lost too, and each could take seconds to show it
-                    self._close_idle()
+                lost = loan is not None and is_lost(loan.pipeline.connection, error)
                 losses += lost  # always retry the first loss, even after the deadline
                 if not lost or not self._pause_for_retry(until, losses == 1):
                     translated = translate_error(error)
                     log.warning("query failed with %s: %s", type(error).__name__, translated)
                     raise translated from error
             except Unavailable as rejection:
-                if pipeline is not None or not self._pause_for_retry(until):
-                    log.log(logging.WARNING, "query failed: %s", rejection)
+                if loan is not None or isinstance(rejection, Busy) or not self._pause_for_retry(until):
+                    log.warning("query failed: %s", rejection)
                     raise
-            finally:
-                self._give_back(pipeline)
 
-    def close(self) -> None:
-        """Wait for running queries, then close all connections."""
-        with self._changed:
-            self._closed = True
-            self._changed.notify_all()  # wake threads that are waiting for a connection
-            self._changed.wait_for(
-                lambda: self._slots + len(self._open) == READERS_MAX, timeout=LOOK_SECONDS_MAX
-            )
-            self._close_idle()
+    def _run_on_reserve(self, loan: Loan, query: Verb, args: tuple[Any, ...]) -> Any:
+        """Run a query, but raise `Unavailable` if a heartbeat or a result needs its connection."""
+        connection = loan.pipeline.connection
+        usual = connection.on_silence
 
-    def _close_idle(self) -> None:
-        with self._changed:
-            while self._open:
-                self._open.pop().connection.close()
-                self._slots += 1
+        def give_way() -> None:
+            if self._pool.wants_back(loan):
+                raise Unavailable(_INTERRUPTED, definite=True)
 
-    def _take(self) -> Pipeline | None:
-        """Take an idle connection from the pool, or return None if the caller should open a new one.
+        def on_silence(seconds: float) -> None:
+            if connection.in_transaction and self._pool.wants_back(loan):
+                connection.cancel_safe(timeout=CONNECT_SECONDS_MAX)  # even a full server accepts this
+            usual(seconds)
 
-        None means that a slot in the pool is now reserved for the new connection. If the pool is full and
-        every connection is busy, this waits, and raises `Unavailable` after a timeout.
-        """
-        with self._changed:
-            free = self._changed.wait_for(
-                lambda: self._open or self._slots or self._closed, timeout=DATABASE_WAIT_SECONDS_MAX
-            )
-            if self._closed:
-                raise Unavailable("the store is closed", definite=True)
-            if not free:
-                raise Unavailable("all read connections are busy with long queries; try again", definite=True)
-            if self._open:
-                return self._open.pop()
-            self._slots -= 1
-            return None
-
-    def _give_back(self, pipeline: Pipeline | None) -> None:
-        with self._changed:
-            if pipeline is None or pipeline.connection.closed:
-                self._slots += 1
-            else:
-                self._open.append(pipeline)
-            self._changed.notify_all()
-
-    def _connected(self) -> Pipeline:
+        connection.on_silence = on_silence
         try:
-            pipeline = Pipeline(connect(self._database.dsn, READ_SESSION)[0])
-        except Unavailable as failure:
-            self._connect_error = failure
+            return self._run_query(loan, query, args, give_way)
+        except psycopg.errors.QueryCanceled:
+            give_way()
             raise
-        self._connect_error = None
-        return pipeline
+        finally:
+            connection.on_silence = usual
 
-    def _run_query(self, pipeline: Pipeline, query: Verb, args: tuple[Any, ...]) -> Any:
+    def _run_query(
+        self,
+        loan: Loan,
+        query: Verb,
+        args: tuple[Any, ...],
+        before_statement: Callable[[], None] | None = None,
+    ) -> Any:
         """Run a query, and wait until the data that it saw is durable.
 
         Commits are visible before they reach the disk. Waiting ensures that a crash cannot undo data that was
         already returned.
         """
-        database, rejection = self._database, None
+        database, pipeline = self._database, loan.pipeline
+        rejection = None
         try:
-            tx = PostgresSnapshot(database, pipeline)
+            tx = PostgresSnapshot(database, pipeline, before_statement)
             try:
                 result = query(tx, database.runtime, *args)
             except TesseraError as error:

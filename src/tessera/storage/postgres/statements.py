@@ -65,7 +65,7 @@ class Pipeline:
         # Pending results, the names of statements that are being prepared, and None for each sync point.
         self._expected: list[PendingResult | str | None] = []
         self._sent = 0  # how many of these have been sent
-        self._is_configured = False  # in a pool: the next statement's transaction has its settings
+        self._is_configured = False  # the next statement's transaction has its local settings
 
     @property
     def is_quiet(self) -> bool:
@@ -75,22 +75,23 @@ class Pipeline:
     def enqueue(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         """Queue a statement for the next round trip."""
         values, formats = _encoded(params)
-        if self.connection.is_pooled:
-            self._configure_pooled(statement)
+        if configuration := self.connection.local_configuration:
+            self._configure(statement, configuration)
         if self.connection.is_pooled or _has_long_list(params):
             sql = self.connection.scoped(statement.text)
             return self._expect(statement, partial(self._pg.send_query_params, sql, values, None, formats))
-        name = statement.name.encode()
-        if statement.name not in self._prepared:
-            self._prepared.add(statement.name)
+        key = self.connection.plan_prefix + statement.name
+        name = key.encode()
+        if key not in self._prepared:
+            self._prepared.add(key)
             self._commands.append(
                 partial(self._pg.send_prepare, name, self.connection.scoped(statement.text))
             )
-            self._expected.append(statement.name)
+            self._expected.append(key)
         return self._expect(statement, partial(self._pg.send_query_prepared, name, values, formats))
 
-    def _configure_pooled(self, statement: Prepared) -> None:
-        """Queue the session's settings if `statement` is the first of its transaction.
+    def _configure(self, statement: Prepared, configuration: dict[str, object]) -> None:
+        """Queue local settings if `statement` is the first of its transaction.
 
         Statements outside `begin` and `commit` share an implicit transaction until the round trip ends.
         """
@@ -98,7 +99,7 @@ class Pipeline:
             self._is_configured = False
         elif not self._is_configured:
             self._is_configured = True
-            self.enqueue(_CONFIGURE, _CONFIGURE.bind(self.connection.configuration))
+            self.enqueue(_CONFIGURE, _CONFIGURE.bind(configuration))
 
     def _expect(self, statement: Prepared, command: Callable[[], None]) -> PendingResult:
         self._commands.append(command)

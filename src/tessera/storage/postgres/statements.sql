@@ -28,6 +28,14 @@ select count(*) as value from pg_stat_activity a
 where a.wait_event_type is distinct from 'Client' and a.pid in (select l.pid from pg_locks l where l.locktype = 'advisory' and l.objsubid = 1
   and (l.classid::bigint << 32 | l.objid::bigint) = hashtextextended(:session::text, 0));
 
+-- name: listen
+-- Subscribe to the notifications of commits.
+listen tessera;
+
+-- name: unlisten
+-- End the subscription to the notifications of commits.
+unlisten tessera;
+
 -- name: log_end
 -- row: Scalar
 -- The sequence number of the latest event. `others_here` looks for the comment.

@@ -19,6 +19,7 @@ from tessera.storage.postgres.connection import connect, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.other_nodes import IN_USE, require
+from tessera.storage.postgres.pool import Pool
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.postgres.schemas import set_up
 from tessera.storage.transfer_tables import (
@@ -228,8 +229,8 @@ class PostgresTarget(_Endpoint):
             )
 
     def look(self, query: Verb, *args: Any) -> Any:
-        with closing(Database(self._dsn, self._runtime)) as database, closing(Readers(database)) as readers:
-            return readers.read(query, *args)
+        with closing(Pool(Database(self._dsn, self._runtime))) as pool:
+            return Readers(pool).read(query, *args)
 
     def finish(self) -> None:
         """Advance the id sequences and mark the store's migration as complete, in one transaction.
