@@ -41,6 +41,9 @@ bench-durable: .venv/bench postgres  ## compare durable steps and typed tasks wi
 	$(BIN)/python -m benchmarks.remote_steps
 	$(BIN)/python -m benchmarks.conversation
 
+bench-limits: .venv/dev postgres  ## measure steps under provider limits and tenants' budgets on a distant PostgreSQL server
+	$(BIN)/python -m benchmarks.remote_limits
+
 bench-streams: .venv/dev postgres  ## measure the delay of 100 streams from a worker to their readers
 	$(BIN)/python -m benchmarks.streams
 
@@ -48,4 +51,4 @@ bench-postgres: .venv/dev postgres  ## compare Tessera with bare SQL on PostgreS
 	$(BIN)/python -m benchmarks.postgres
 	$(BIN)/python -m benchmarks.floor_postgres
 
-.PHONY: bench bench-service bench-data bench-swarm bench-peers bench-pages bench-durable bench-streams bench-postgres
+.PHONY: bench bench-service bench-data bench-swarm bench-peers bench-pages bench-durable bench-limits bench-streams bench-postgres
