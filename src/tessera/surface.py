@@ -355,7 +355,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "steps.admission.start_step", "StartStep", "StepAdmission", "/v1/steps/start", _HOLDER, "work",
-        idempotent=True,
+        idempotent=True, many="steps.admission.start_many",
     ),
     Row(
         "steps.charges.record_costs", "RecordCosts", "StepsRecorded", "/v1/steps/costs", _QUEUE, "work",

@@ -13,6 +13,8 @@ def test_hints_name_only_statements_that_exist(engine: str) -> None:
     declared = hints.load(engine)
     names = {*declared.skip_locked, *declared.skip_checks, *declared.may_change, *declared.followed_by}
     names.update(*declared.followed_by.values())
+    names.update(declared.operation_locks, declared.statement_locks, declared.takes_free_locks)
+    names.update(declared.checked_empty, declared.assumed_empty, declared.optimistic_writes)
     assert names
     assert names <= catalogue.stores().keys()
 
@@ -29,6 +31,6 @@ def test_hints_of_several_features_are_merged() -> None:
 def test_cancel_locks_the_task_with_its_descendants() -> None:
     locks = hints.Locks()
     for add_locks in hints.load("POSTGRES").locks:
-        add_locks(locks, "cancel", Cancel(task_id="t1", reason="obsolete"))
+        add_locks(locks, None, "cancel", Cancel(task_id="t1", reason="obsolete"))
     assert locks == hints.Locks(tasks={"t1"}, families={"t1"})
     assert not hints.Locks().tasks

@@ -265,25 +265,6 @@ def test_a_batch_of_steps_takes_a_constant_number(dsn, store, trips):
     assert [len(store.steps(each.task_id).steps) for each in leases] == [4, *[3] * 49]
 
 
-def test_a_shared_transaction_takes_its_locks_before_it_charges_a_budget(dsn, store, trips):
-    """Otherwise it deadlocks with one that holds the lock on labels' budgets, and asks about that budget."""
-    store.define_budget("tenant", usd=1)
-    paying, starting = warmed(store, labels={"tenant": "a"}), store.claim("q", "w")
-
-    def job(operation, lease, **fields):
-        body = msgspec.json.encode(dict(task_id=lease.task_id, fencing_token=1, **fields))
-        verb, request = decode_operation(operation, body)
-        return Job(verb, (OWNER, request))
-
-    charge = job("record_steps", paying, steps=[dict(key="call", name="call", cost_usd=2)])
-    trips.clear()
-    with closing(Database(Dsn(dsn), real_runtime())) as database, closing(Writer(database)) as writer:
-        writer.run([charge, job("start_step", starting)])
-    sent = [name for trip in trips for name in trip]
-    assert sent.index("label_budgets_to_change") < sent.index("charge_named_budgets")
-    assert not store.start_step(starting.task_id, 1).may_start
-
-
 def test_the_server_chooses_the_time(dsn, trips):
     with simulated(dsn) as (world, store):
         lease = warmed(store)

@@ -17,7 +17,8 @@ A statement marked `-- rows: as arrays` writes many rows at once. PostgreSQL rec
 parameter. D1 receives one JSON array, which the SQL reads as the table `given_rows`. SQLite runs the
 statement once per row.
 
-`server_now` is the timestamp that PostgreSQL chose for an optimistic transaction, and otherwise null.
+`server_now` is the timestamp that PostgreSQL chose for an optimistic transaction or a prefetched query, and
+otherwise null.
 
 Why: docs/decisions/postgres.md#one-sql-catalogue
 """
@@ -92,7 +93,11 @@ SQLITE = Dialect(None, "?", (("given_rows j cross join ", ""), ("server_now", "n
 POSTGRES = Dialect(
     "postgres",
     "$",
-    (("cross join", "join"), ("server_now", "nullif(current_setting('tessera.now', true), '')::bigint")),
+    (
+        ("cross join", "join"),
+        ("instr", "strpos"),
+        ("server_now", "nullif(current_setting('tessera.now', true), '')::bigint"),
+    ),
 )
 # D1 is SQLite behind a JSON API. Multi-row writes receive their rows, `given_rows`, as one JSON array.
 D1 = Dialect("d1", "?", (("given_rows", "json_each(?)"), ("server_now", "null")))

@@ -19,6 +19,7 @@ from msgspec.structs import astuple
 from tessera.core.rows import Row
 from tessera.storage.catalogue import FEATURES, PACKAGE
 from tessera.storage.jobs import Job, grouped, name_of
+from tessera.storage.lock_order import Kind, Lock, Locks
 from tessera.storage.port import Verb
 
 
@@ -53,18 +54,8 @@ class Planner(Protocol):
         """Look up the result of query `name` in the engine's local cache. Return the row, or None."""
 
 
-class Locks(Struct):
-    """The locks that a transaction takes before its operations run."""
-
-    tasks: set[str] = set()
-    ending: set[str] = set()  # the `tasks` that may finish, and so unblock other tasks
-    families: set[str] = set()  # tasks to lock together with their descendants
-    ancestors: bool = False  # lock the `tasks` together with their ancestors
-    claim_keys: set[str] = set()  # idempotency keys of claims
-    requeues: bool = False  # take the lock that serializes requeues
-
-
 Calls = Sequence[tuple[Any, Any]]  # the (caller, request) pairs of one operation
+LocksOf = Callable[[Any], Iterable[Lock]]  # receives a request, or a statement's parameters as attributes
 
 
 class Hints(Struct, frozen=True):
@@ -82,11 +73,15 @@ class Hints(Struct, frozen=True):
     pools: Mapping[str, str] = {}
 
     # PostgreSQL: functions that add the locks for an operation's name and request.
-    locks: tuple[Callable[[Locks, str, Any], None], ...] = ()
-    # PostgreSQL: by statement, a function that returns True if its lock must precede the locks on tasks.
-    first_locks: Mapping[str, Callable[[Planner, str, Any], bool]] = {}
-    # PostgreSQL: operations that run last in a shared transaction, because no lock may follow their writes.
-    run_last: frozenset[str] = frozenset()
+    locks: tuple[Callable[[Locks, Planner, str, Any], None], ...] = ()
+    # PostgreSQL: by operation name, the locks that a request needs even if it runs on cached rows.
+    request_locks: Mapping[str, LocksOf] = {}
+    # PostgreSQL: by query, the locks that must precede all of an operation's reads. Without one, it reruns.
+    operation_locks: Mapping[str, LocksOf] = {}
+    # PostgreSQL: by statement, the locks that must precede it, including those on shared rows that it writes.
+    statement_locks: Mapping[str, LocksOf] = {}
+    # PostgreSQL: by statement that skips locked rows, the last kind of lock that it takes.
+    takes_free_locks: Mapping[str, Kind] = {}
     # PostgreSQL: by operation name, a function that returns the number of entries in a request.
     sizes: Mapping[str, Callable[[Any], int]] = {}
     # PostgreSQL: row types that may be used only while the task with their `serial` is locked.
@@ -104,6 +99,8 @@ class Hints(Struct, frozen=True):
     optimistic_writes: frozenset[str] = frozenset()
     # PostgreSQL: queries that such a request may skip, because a unique index then rejects its insert.
     assumed_empty: frozenset[str] = frozenset()
+    # PostgreSQL: queries that such a request assumes to be empty, which the server checks.
+    checked_empty: frozenset[str] = frozenset()
     # PostgreSQL: by operation name, a function that splits such a request, passes each part to its first
     # argument and joins the results. Only the first part's leases and API key are checked on the server.
     in_parts: Mapping[str, Callable[[Callable[[Any], Any], Any], Any]] = {}
@@ -124,6 +121,27 @@ class Hints(Struct, frozen=True):
         """Return True if the job may run on cached rows."""
         accepts = self.optimistic.get(name_of(job.verb))
         return accepts is not None and accepts(job.args[-1])
+
+    def locks_of_jobs(self, planner: Planner, jobs: list[Job]) -> Locks:
+        """Return the locks that the requests in `jobs` are known to need."""
+        locks = Locks(others=self.locks_of_requests(jobs))
+        for job in jobs:
+            for add_locks in self.locks if job.args else ():
+                add_locks(locks, planner, name_of(job.verb), job.args[-1])
+        return locks
+
+    def locks_of_requests(self, jobs: list[Job]) -> set[Lock]:
+        """Return the `request_locks` of `jobs`."""
+        locks: set[Lock] = set()
+        for job in jobs:
+            if locks_of := self.request_locks.get(name_of(job.verb)):
+                locks.update(locks_of(job.args[-1]))
+        return locks
+
+    def locks_of_rows(self, statement: str, rows: Iterable[Any]) -> set[Lock]:
+        """Return the locks that must precede a statement that runs for each of `rows`."""
+        locks_of = self.statement_locks.get(statement)
+        return {lock for row in rows for lock in locks_of(row)} if locks_of else set()
 
     def reads_of(self, planner: Planner, operation: Verb, args: Iterable[tuple[Any, ...]]) -> Iterator[Read]:
         """Yield the reads that an operation is likely to make. `args` has one argument tuple per call."""

@@ -7,7 +7,8 @@ from typing import Any
 
 from tessera.features.queue.models import Empty, EnqueuedBatch, TaskBatch, TaskSpec
 from tessera.features.queue.rows import Descendant, NamedTask, ResultRow, TaskRow
-from tessera.storage.hints import Hints, Locks
+from tessera.storage.hints import Hints, Planner
+from tessera.storage.lock_order import Kind, Lock, Locks
 
 _CLAIMS = ("claim", "claim_batch")
 _SUBMITS = ("submit", "submit_batch", "submit_and_claim")
@@ -16,17 +17,18 @@ _HEARTBEATS = ("heartbeat", "heartbeat_batch", "reclaim")
 _POOLS = dict.fromkeys(_CLAIMS, "claiming") | dict.fromkeys((*_HEARTBEATS, *_SUBMITS), "holding")
 _LISTS = ("submits", "heartbeats", "tasks", "appends")  # the request fields whose entries name tasks
 _CANDIDATES = frozenset({"next_ready", "next_ready_in_lanes", "next_grouped", "first_in_groups"})
+_SKIP_LOCKED = _CANDIDATES | {"lapsed_in_queue", "due_in_queue", "expired_in_queue"}
 _SKIP_CHECKS = frozenset({"passed_over", "passed_over_in_lanes", "groups_passed_over"})
 _TASKS_PER_PART = 64
 
 
-def _add_locks(locks: Locks, operation: str, request: Any) -> None:
+def _add_locks(locks: Locks, planner: Planner, operation: str, request: Any) -> None:
     """Add to `locks` the task ids and idempotency keys that must be locked before `request` runs."""
     claims = operation in _CLAIMS or operation == "submit_and_claim"
     if claims and isinstance(key := getattr(request, "idempotency_key", None), str):
-        locks.claim_keys.add(key)
+        locks.others.add(Lock(Kind.CLAIM_KEYS, (key,)))
     if operation in ("requeue", "requeue_tasks"):  # these also lock relatives that the request does not name
-        locks.requeues = True
+        locks.others.add(Lock(Kind.REQUEUES))
     parts = [request, *(part for name in _LISTS for part in getattr(request, name, ()))]
     ids = {part.task_id for part in parts if isinstance(getattr(part, "task_id", None), str)}
     ids.update(getattr(request, "task_ids", ()))
@@ -58,7 +60,8 @@ POSTGRES = Hints(
     locks=(_add_locks,),
     sizes={"submit_and_claim": lambda request: len(request.submits)},
     locked_rows=(TaskRow, NamedTask, Descendant),
-    skip_locked=_CANDIDATES | {"lapsed_in_queue", "due_in_queue", "expired_in_queue"},
+    skip_locked=_SKIP_LOCKED,
+    takes_free_locks=dict.fromkeys(_SKIP_LOCKED - {"next_grouped"}, Kind.TASKS),
     skip_checks=_SKIP_CHECKS,
     empty_results=(Empty,),
     optimistic={"enqueue": _is_plain, "enqueue_batch": lambda batch: all(map(_is_plain, batch.tasks))},

@@ -27,7 +27,6 @@ def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release)
     pauses = []
     if request.pause_seconds:
         things = queue_limits.pause_targets(task, request.resource)
-        queue_limits.lock_for_release(tx, task, things)
         pauses = queue_limits.planned(tx, queue, things, request.pause_seconds, None, may_shorten=False)
     runtime.reach("release.read")
 

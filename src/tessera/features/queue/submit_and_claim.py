@@ -75,8 +75,8 @@ def submit_and_lease(
 def _may_share(tx: Transaction, claims: Claims) -> bool:
     """Return True if any of the claims may be subject to a cross-queue limit.
 
-    If so, the caller must save the task results before it runs the claims. Such claims need a global lock,
-    and waiting for it must not delay the results.
+    If so, the caller must save the task results before it runs the claims. Such claims lock the limit, and
+    an ended lease may have freed it.
     """
     names = {name for _, each in claims if each.limit for name in (each.queue, *(each.queues or ())) if name}
     return shared_usage.apply_to(tx, (tx.one("queue_named", name=name) for name in sorted(names)))

@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-from tessera.core.errors import InvalidRequest
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from tessera.core.batch_outcomes import only, result_or_error
+from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
 from tessera.features.queue import leases
 from tessera.features.queue.limits import budgets
 from tessera.features.queue.limits.permits import Permits
+from tessera.features.queue.limits.step_limits import StepLimits
+from tessera.features.queue.rows import TaskRow
 from tessera.features.steps.models import StartStep, StepAdmission
 from tessera.storage.port import Transaction
 
@@ -19,31 +26,66 @@ def start_step(tx: Transaction, runtime: Runtime, caller: Caller, request: Start
     If the workflow's budget is spent, one question asks a person for more. The task can wait for the answer
     with `update_waits`. Repeating a request with the same `permit` counts the step only once.
     """
-    if request.uses and request.permit is None:
-        raise InvalidRequest("permit: a step that uses resources needs a name for its permit")
-    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
-    gets_budget = budgets.needs_own(tx, task, request.budget_usd, request.budget_tokens)
-    # A task with labels declares its amounts on every run, even on one that starts no step.
-    only_declares = task.labels and (request.budget_usd or request.budget_tokens)
-    shortage = budgets.Shortage(tx, task, asks=not only_declares, waits=False, with_labels=not request.nested)
-    needs_permits = request.permit is not None and request.uses and not shortage.is_spent
-    permits = (
-        Permits(tx, task, str(request.permit), request.uses, in_line=request.join_line)
-        if needs_permits
-        else None
-    )
+    return only(start_many(tx, runtime, [(caller, request)]))
+
+
+def start_many(
+    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, StartStep]]
+) -> list[StepAdmission | TesseraError]:
+    """Process `start_step` requests in order, with one read of each limit. A rejection affects no other."""
+    admissions = _Admissions(StepLimits(tx, (request.uses for _, request in requests)))
+    outcomes = [result_or_error(admissions.decide, tx, caller, request) for caller, request in requests]
+    calls = admissions.limits.calls()
     runtime.reach("start_step.read")
 
-    if gets_budget:
-        budgets.create(tx, task, runtime.new_id("b_"), request.budget_usd, request.budget_tokens)
-    shortage.write(tx, runtime)
-    if permits is not None:
-        permits.write(tx, tx.now + round(queue.heartbeat_seconds * SECOND_US) if request.hold else None)
+    admissions.write(tx, runtime)
+    calls.write(tx, admissions.key_id)
     runtime.reach("start_step.written")
-    wait_seconds = permits.wait_seconds if permits else None
-    return StepAdmission(
-        not shortage.is_spent and wait_seconds is None,
-        shortage.is_spent,
-        wait_seconds or None,
-        permits.suspend_after_seconds if permits else None,
-    )
+    return outcomes
+
+
+class _Admissions(Struct):
+    """The decisions that a transaction has made, but not written yet."""
+
+    limits: StepLimits
+    key_id: str | None = None  # of the last lease that asked for permits
+    declared: dict[int, tuple[TaskRow, StartStep]] = {}  # the tasks that get their own budget, by serial
+    shortages: list[budgets.Shortage] = []
+    permits: list[tuple[Permits, int | None]] = []  # with how long they are held
+
+    def decide(self, tx: Transaction, caller: Caller, request: StartStep) -> StepAdmission:
+        """Decide whether a step may start, or raise an error."""
+        if request.uses and request.permit is None:
+            raise InvalidRequest("permit: a step that uses resources needs a name for its permit")
+        task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
+        if budgets.needs_own(tx, task, request.budget_usd, request.budget_tokens):
+            self.declared.setdefault(task.serial, (task, request))
+        is_over_budget = self._is_over_budget(tx, task, request)
+        if is_over_budget or not request.uses:
+            return StepAdmission(not is_over_budget, is_over_budget, None)
+        permits = Permits(tx, self.limits, task, str(request.permit), request.uses, in_line=request.join_line)
+        self.permits.append((permits, round(queue.heartbeat_seconds * SECOND_US) if request.hold else None))
+        self.key_id = task.key_id
+        wait_seconds = permits.wait_seconds
+        return StepAdmission(wait_seconds is None, False, wait_seconds or None, permits.suspend_after_seconds)
+
+    def _is_over_budget(self, tx: Transaction, task: TaskRow, request: StartStep) -> bool:
+        if not budgets.need_review(tx, task):
+            return False
+        # A task with labels declares its amounts on every run, even on one that starts no step.
+        asks = not (task.labels and (request.budget_usd or request.budget_tokens))
+        shortage = budgets.Shortage(tx, task, asks=asks, waits=False, with_labels=not request.nested)
+        for earlier in self.shortages:
+            shortage.leave_to(earlier)
+        self.shortages.append(shortage)
+        return shortage.is_spent
+
+    def write(self, tx: Transaction, runtime: Runtime) -> None:
+        """Save the budgets, questions, permits and places."""
+        for task, request in self.declared.values():
+            budgets.create(tx, task, runtime.new_id("b_"), request.budget_usd, request.budget_tokens)
+        for shortage in self.shortages:
+            shortage.write(tx, runtime)
+        self.limits.forget_old_permits()
+        for permits, hold_us in self.permits:
+            permits.write(tx, hold_us)

@@ -21,7 +21,7 @@ from tessera.features.queue import tasks
 from tessera.features.queue.limits import budgets, lines
 from tessera.features.queue.rows import JobRow, TaskRow
 from tessera.features.queue.token_counts import tokens_in
-from tessera.features.steps.models import NewStep, RecordCosts, StepCost, StepsRecorded
+from tessera.features.steps.models import NewStep, RecordCosts, RecordSteps, StepCost, StepsRecorded
 from tessera.storage.port import Transaction
 
 UNKNOWN_MODEL: Final = "unknown"
@@ -53,6 +53,11 @@ def record_costs(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
     return StepsRecorded(existing)
 
 
+def costs_of(request: RecordSteps | RecordCosts) -> Sequence[NewStep | StepCost]:
+    """Return the entries of a request that may have a cost or a permit."""
+    return request.steps if isinstance(request, RecordSteps) else request.costs
+
+
 def job_ids(task_id: str, costs: Iterable[NewStep | StepCost]) -> dict[str, str]:
     """Return the id of the model job for each key that has an amount. An id can be charged only once."""
     return {
@@ -66,8 +71,7 @@ class Charges:
     """The costs and returned permits that a transaction has accepted, but not written yet."""
 
     def __init__(self) -> None:
-        self._jobs: list[JobRow] = []
-        self._budgeted: list[tuple[TaskRow, list[JobRow]]] = []
+        self._jobs: list[tuple[TaskRow, list[JobRow]]] = []
         self._permits: list[SimpleNamespace] = []
 
     def add(
@@ -97,26 +101,23 @@ class Charges:
                 self._permits.append(
                     SimpleNamespace(permit=cost.permit, serial=task.serial, now=tx.now, tokens=tokens)
                 )
-        self._jobs += jobs
-        if jobs and budgets.may_cover(tx, task):
-            self._budgeted.append((task, jobs))
+        if jobs:
+            self._jobs.append((task, jobs))
         return existing
 
     def next_in_line(self, tx: Transaction) -> lines.Calls:
         """Find a waiting task for each returned permit."""
         permits = json_text(sorted({each.permit for each in self._permits}))
-        freed = (
-            Counter(row.value for row in tx.all("awaited_permits", permits=permits)) if self._permits else {}
-        )
+        rows = tx.all("awaited_permits", permits=permits, now=tx.now) if self._permits else []
+        freed = Counter(row.value for row in rows)
         uncalled = {name: [each for each in lines.front(tx, name) if each.due_at > tx.now] for name in freed}
         return lines.Calls(tx, (each for name, count in freed.items() for each in uncalled[name][:count]))
 
     def write(self, tx: Transaction, calls: lines.Calls) -> None:
         """Save the costs as model jobs, charge the budgets, and pass the permits on."""
         if self._jobs:
-            tx.save_all("insert_job", self._jobs)
-        self._budgeted.sort(key=lambda pair: (pair[0].labels or "", pair[0].budget or ""))  # avoids deadlocks
-        for task, jobs in self._budgeted:
+            tx.save_all("insert_job", [job for _, jobs in self._jobs for job in jobs])
+        for task, jobs in self._jobs:
             usd, tokens = sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(job.usage) for job in jobs)
             budgets.charge(tx, task, usd, tokens)
         if self._permits:

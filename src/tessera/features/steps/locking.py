@@ -4,42 +4,50 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tessera.core.canonical_json import json_text
-from tessera.features.steps.charges import job_ids
-from tessera.features.steps.models import RecordSteps, StartStep
+from tessera.features.queue.limits.locking import SHARED_RULES, charge_locks
+from tessera.features.steps.charges import costs_of, job_ids
+from tessera.features.steps.models import RecordCosts, RecordSteps, StartStep
 from tessera.features.transcripts.rows import Relative
-from tessera.storage.hints import Calls, Hints, Locks, Planner, Read
+from tessera.storage.hints import Hints, Planner
+from tessera.storage.lock_order import Kind, Lock, Locks
 
 _POOLS = dict.fromkeys(("record_steps", "record_costs", "start_step", "append_streams"), "holding")
 
 
-def _reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
-    for _, request in calls:
-        if isinstance(request, RecordSteps):
-            keys = json_text([step.key for step in request.steps])
-            yield planner.read("steps_keyed", task_id=request.task_id, keys=keys)
-            if ids := job_ids(request.task_id, request.steps):
-                yield planner.read("jobs_among", job_ids=json_text([*ids.values()]))
-        elif isinstance(request, StartStep):
-            task = planner.recall("task_named", task_id=request.task_id)
-            if task is not None and task.budget is not None:
-                yield planner.read("budget_named", budget=task.budget)
+def _start_locks(request: StartStep) -> Iterator[Lock]:
+    for name in request.uses:
+        yield from (SHARED_RULES, Lock(Kind.PERMITS, ("resource", name)))
 
 
-def _add_locks(locks: Locks, operation: str, request: object) -> None:
-    """Lock the ancestors of a task that streams. Doing so after locking the task could deadlock."""
+def _return_locks(request: RecordSteps | RecordCosts) -> Iterator[Lock]:
+    """Lock the resources of returned permits, so that no task joins a line unseen and misses its call."""
+    permits = {cost.permit for cost in costs_of(request)} | {getattr(request, "hold", None)}
+    if locks := [Lock(Kind.PERMITS, ("permit", permit)) for permit in permits if permit]:
+        yield from (SHARED_RULES, Lock(Kind.PERMITS, ("task", request.task_id)), *locks)
+        if job_ids(request.task_id, costs_of(request)):  # these locks precede those on permits
+            yield from charge_locks(request)
+
+
+def _add_locks(locks: Locks, planner: Planner, operation: str, request: object) -> None:
+    """Lock the ancestors of a task that streams."""
     steps = request.steps if isinstance(request, RecordSteps) else ()
     locks.ancestors |= operation == "append_streams" or any(step.stream_end for step in steps)
 
 
 POSTGRES = Hints(
     locks=(_add_locks,),
-    run_last=frozenset({"record_steps", "record_costs"}),  # they lock the budgets that they charge
+    request_locks={"start_step": _start_locks, "record_steps": _return_locks, "record_costs": _return_locks},
     locked_rows=(Relative,),
     pools=_POOLS,
-    prefetch=(_reads,),
-    optimistic={"record_steps": lambda request: not any(step.blobs or step.permit for step in request.steps)},
-    optimistic_writes=frozenset({"insert_step", "insert_job", "charge_budget", "charge_named_budgets"}),
-    assumed_empty=frozenset({"steps_keyed", "jobs_among"}),
+    optimistic={
+        "start_step": lambda request: not (request.budget_usd or request.budget_tokens),
+        "record_steps": lambda request: not any(step.blobs for step in request.steps),
+    },
+    optimistic_writes=frozenset({"insert_step", "insert_job", "charge_budget", "charge_named_budgets"})
+    | {"insert_permit", "end_permit", "forget_permits", "withdraw_place"},
+    assumed_empty=frozenset({"steps_keyed", "jobs_among", "resources_of_permit"}),
+    checked_empty=frozenset(
+        {"budgets_to_review", "contended_usage", "places_of_task", "line_front", "awaited_permits"}
+    ),
 )
 D1 = Hints(pools=_POOLS)

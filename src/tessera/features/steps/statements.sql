@@ -100,7 +100,7 @@ select m.job_id as value from json_each(:job_ids) j cross join jobs m on m.job_i
 
 -- name: awaited_permits
 -- row: Text
--- List the resources of the unreturned permits in `permits` (a JSON array), if they have a line.
+-- List the resources of the unreturned permits in `permits` (a JSON array), if a task in their line awaits a call.
 select p.resource as value from json_each(:permits) j cross join permits p on p.permit = j.value
-where p.ended_at is null and exists (select 1 from places w where w.resource = p.resource)
+where p.ended_at is null and (select 1 from places w where w.resource = p.resource and w.due_at + 0 > coalesce(server_now, :now) limit 1) = 1
 order by p.resource;

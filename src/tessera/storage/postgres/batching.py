@@ -2,20 +2,26 @@
 
 Writes never wait for a response: their results arrive with the next read or the commit. Reads are checked for
 rows that the transaction has not locked. If there are any, the operation is rerun with those rows locked.
+
+A write that needs a lock is held back, with all later ones, so that their locks can be taken together and in
+order.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from types import SimpleNamespace
 from typing import Any
 
-from tessera.core.limits import CACHED_ROWS_MAX, ROWS_SENT_AHEAD
+from tessera.core.limits import CACHED_ROWS_MAX, OPTIMISTIC_PAUSE_TRANSACTIONS, ROWS_SENT_AHEAD
 from tessera.storage.hints import Read
+from tessera.storage.lock_order import Kind, Lock
 from tessera.storage.postgres import leased_tasks
 from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.database import Database
-from tessera.storage.postgres.missing_locks import LockKey, MissingLocks
+from tessera.storage.postgres.locks.held import Bound, HeldLocks
+from tessera.storage.postgres.missing_locks import MissingLocks
 from tessera.storage.postgres.statements import PendingResult, Pipeline
 
 
@@ -30,10 +36,13 @@ class Batching:
         self.invalidates_caches = False  # the commit must invalidate every node's cache
         self.passed_over = False  # a claim found only tasks that others have locked
         self.tasks: dict[str, Any] = {}  # for `LeasedTasks`; None if the new version is unknown
-        self.locked: set[int] = set()  # serials of the locked tasks
-        self.locks: set[LockKey] = set()  # other locks, by statement and parameters
+        self.doubts = 0  # counts down; until it is 0, no query is assumed to pass `checked_empty`
+        self.locks = HeldLocks(database.prepared)
+        self.held_back: list[Bound] = []  # writes that must follow the `wanted` locks
+        self.wanted: set[Lock] = set()
         self.missing = MissingLocks(stop_early=True)  # for the current run
         self.seen: dict[Read, list[Any]] = {}  # reads since the last write
+        self.repeatable: list[Read] = []  # the reads since the last write that a rerun can prefetch
         self.cache: dict[str, dict[tuple[object, ...], Any]] = {}
 
     def prepared(self, name: str) -> Prepared:
@@ -58,10 +67,11 @@ class Batching:
         A statement that changes no rows counts as a write conflict and aborts the transaction.
         """
         statement = self.database.prepared[name]
+        self._want_locks(name, [SimpleNamespace(**params)])
         if statement.as_rows:
             self._write_rows(statement, [tuple(params[param] for param in statement.params)])
             return
-        self.enqueue(statement.checked, statement.bind(params))
+        self._queue_write(statement.checked, statement.bind(params))
         self._forget(name)
 
     def save_all(self, name: str, rows: Sequence[Any], *, must_change: bool = True) -> None:
@@ -70,17 +80,61 @@ class Batching:
         is_leased = name in leased_tasks.LEASING
         if (is_leased or name == "save_task") and rows and hasattr(rows[0], "task_id"):
             self.tasks.update({row.task_id: row if is_leased else None for row in rows})
+        self._want_locks(name, rows)
         if statement.as_rows:
             self._write_rows(statement, list(map(statement.values_of, rows)))
             return
         for row in rows:
-            self.enqueue(statement.checked if must_change else statement, statement.values_of(row))
+            self._queue_write(statement.checked if must_change else statement, statement.values_of(row))
         self._forget(name)
 
     def enqueue(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         """Queue a statement for the next round trip."""
         assert self.pipeline is not None
+        if self.wanted:
+            self.take_wanted_locks()
         return self.pipeline.enqueue(statement, params)
+
+    def take_wanted_locks(self) -> None:
+        """Take the locks that statements have asked for, and queue the writes that were held back.
+
+        This costs a round trip only if a lock is out of order. Raises `LockBusy` if such a lock is not free.
+        """
+        assert self.pipeline is not None
+        if not self.wanted:
+            return
+        self.locks.take(self.pipeline, self.wanted)
+        self.wanted.clear()
+        if self.locks.attempts:
+            self.flush()
+        for statement, values in self.held_back:
+            self._queue_write(statement, values)
+        self.held_back.clear()
+
+    def _want_locks(self, name: str, rows: Sequence[Any]) -> None:
+        self.wanted |= self.database.hints.locks_of_rows(name, rows) - self.locks.requested
+
+    def _queue_write(self, statement: Prepared, values: tuple[object, ...]) -> None:
+        if self.wanted:
+            self.held_back.append((statement, values))
+        else:
+            self.enqueue(statement, values)
+
+    def _queue_read(self, read: Read) -> PendingResult:
+        statement, hints = self.prepared(read.name), self.database.hints
+        if read.name in hints.statement_locks:
+            params = dict(zip(statement.params, read.values, strict=True))
+            self._want_locks(read.name, [SimpleNamespace(**params)])
+        queued = self.enqueue(statement, read.values)
+        if read.name in hints.takes_free_locks:
+            self.locks.note(hints.takes_free_locks[read.name])
+        else:
+            self._repeat_in_rerun(statement, read)
+        return queued
+
+    def _repeat_in_rerun(self, statement: Prepared, read: Read) -> None:
+        if statement.reads_server_now or "now" not in statement.params:  # a rerun has a later time
+            self.repeatable.append(read)
 
     def enqueue_named(self, name: str, /, **params: object) -> PendingResult:
         """Queue a statement by name."""
@@ -90,46 +144,65 @@ class Batching:
     def enqueue_rows(self, statement: Prepared, rows: Sequence[tuple[object, ...]]) -> None:
         """Queue a multi-row statement."""
         if len(rows) == 1:
-            self.enqueue(statement.single, rows[0])
+            self._queue_write(statement.single, rows[0])
         else:
-            self.enqueue(statement, arrays_of(rows))
+            self._queue_write(statement, arrays_of(rows))
 
     def flush(self) -> None:
         """Send the queued statements and wait for their results."""
         assert self.pipeline is not None
         self.pipeline.flush()
+        self.locks.confirm()
 
     def _write_rows(self, statement: Prepared, rows: list[tuple[object, ...]]) -> None:
         assert self.pipeline is not None
         self.enqueue_rows(statement, rows)  # the statement fails unless it changes every row
-        if not self.wrote or len(rows) >= ROWS_SENT_AHEAD:  # the server works while the rest is encoded
-            self.pipeline.send()
+        if not self.wanted and (not self.wrote or len(rows) >= ROWS_SENT_AHEAD):
+            self.pipeline.send()  # the server works while the rest is encoded
         self._forget(statement.name)
 
     def _rows(self, statement: Prepared, params: dict[str, object]) -> list[Any]:
         """Return a query's rows, cached until the next write or lock."""
         hints = self.database.hints
         key = Read(statement.name, statement.bind(params))
+        if statement.lock or statement.name in hints.operation_locks:
+            self._require_locks(statement, params)
         rows = self.seen.get(key)
         if rows is None:
-            self._require_lock(statement, params)
-            queued = self.enqueue(statement, key.values)
+            queued = self._queue_read(key)
             self.flush()
             rows = queued.rows
             self.cache_read(key, rows)
-            self.passed_over = self.passed_over or (statement.name in hints.skip_checks and rows[0].value > 0)
+        if statement.name in hints.skip_checks and rows[0].value > 0:
+            self.passed_over = True
+        if rows and statement.name in hints.checked_empty:
+            self.doubts = OPTIMISTIC_PAUSE_TRANSACTIONS
         if rows and isinstance(rows[0], hints.locked_rows):
             self._check(statement.name, rows)
         if rows and statement.name == leased_tasks.QUERY:
             self.tasks[rows[0].task_id] = rows[0]
         return rows
 
-    def prefetch(self, reads: Sequence[Read]) -> None:
-        """Send `reads` after the queued statements, and cache their results."""
-        queued = {read: self.enqueue(self.prepared(read.name), read.values) for read in dict.fromkeys(reads)}
+    def fetch(self, reads: Sequence[Read]) -> dict[Read, PendingResult]:
+        """Send `reads` after the queued statements, and wait for their results."""
+        clock = self.database.clock
+        needs_time = any(self.prepared(read.name).reads_server_now for read in reads)
+        if needs_time:
+            self.enqueue_named("set_server_now", scripted=clock.scripted(), not_before=clock.last)
+        results = {read: self._queue_read(read) for read in dict.fromkeys(reads)}
+        if needs_time:
+            self.enqueue_named("clear_server_now")
         self.flush()
-        for read, result in queued.items():
-            self.cache_read(read, result.rows)
+        return results
+
+    def cache_fetched(self, results: dict[Read, PendingResult]) -> None:
+        """Cache the results of `fetch`. Those that used the server's time count as read at `now`."""
+        for (name, values), result in results.items():
+            if result.statement.reads_server_now:
+                params = dict(zip(result.statement.params, values, strict=True))
+                self.cache_read(self.read(name, **params | {"now": self.now}), result.rows)
+            else:
+                self.cache_read(Read(name, values), result.rows)
 
     def cache_read(self, read: Read, rows: list[Any]) -> None:
         """Cache `rows` as the result of the query `read`, until the next write or lock.
@@ -158,16 +231,20 @@ class Batching:
     def _forget(self, name: str) -> None:
         self.wrote = True
         self.seen.clear()
+        self.repeatable.clear()
         for forgotten in self.database.forgets.get(name, ()):
             self.cache.pop(forgotten, None)
             self.invalidates_caches = True  # the commit invalidates other connections' caches too
 
-    def _require_lock(self, statement: Prepared, params: dict[str, object]) -> None:
-        if statement.lock is None:
-            return
-        bound = statement.lock.bind(params)
-        if (statement.name, bound) not in self.locks:
-            self.missing.add_statement((statement.name, bound), statement.lock)
+    def _require_locks(self, statement: Prepared, params: dict[str, object]) -> None:
+        """Request a rerun of the operation unless it holds the locks that a query needs."""
+        if statement.lock:
+            needed = {Lock(Kind.ROWS, (statement.name, *statement.lock.bind(params)))}
+        else:
+            needed = set(self.database.hints.operation_locks[statement.name](SimpleNamespace(**params)))
+        if missing := needed - self.locks.requested:
+            self._repeat_in_rerun(statement, Read(statement.name, statement.bind(params)))
+            self.missing.add(missing)
 
     def _check(self, name: str, rows: Sequence[Any]) -> None:
         """Request a rerun of the operation if it is unsafe to use the task `rows` from the query `name`.
@@ -179,11 +256,11 @@ class Batching:
           that time does not run backwards for the task.
         """
         if name in self.database.hints.skip_locked:
-            self.locked.update(row.serial for row in rows)
-        unlocked = [row.serial for row in rows if row.serial not in self.locked]
+            self.locks.tasks.update(row.serial for row in rows)
+        unlocked = [Lock(Kind.TASKS, (row.serial,)) for row in rows if row.serial not in self.locks.tasks]
         changed = max(getattr(row, "updated_at", 0) for row in rows)
         if unlocked or changed > self.now:
-            self.missing.add_tasks(unlocked, changed if changed > self.now else 0)
+            self.missing.add(unlocked, changed if changed > self.now else 0)
 
     def read(self, name: str, /, **params: object) -> Read:
         """Describe the query `name` with these `params` as a `Read`, without running it."""

@@ -30,12 +30,13 @@ from tessera.core.limits import (
     SILENCE_SECONDS_MAX,
     STATEMENT_SECONDS_MAX,
 )
-from tessera.core.rows import Row
+from tessera.core.rows import Row, Scalar
 from tessera.storage import catalogue
 from tessera.storage.catalogue import Statement
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.array_parameters import for_one_row
 from tessera.storage.postgres.dsn import Dsn
+from tessera.storage.postgres.locks.attempts import without_waiting
 from tessera.storage.postgres.migrate import ADVISORY_CLASS, PLANS
 from tessera.storage.postgres.rows import Session
 from tessera.storage.sqlite.migrate import UPGRADED
@@ -44,7 +45,7 @@ log = logging.getLogger("tessera.storage")
 
 VERSION_LEAST: Final = 150_000
 ENCODING: Final = "UTF8"  # other database encodings cannot store every character
-ENGINE: Final = catalogue.load(("storage/postgres",), catalogue.POSTGRES)
+ENGINE: Final = catalogue.load(("storage/postgres", "storage/postgres/locks"), catalogue.POSTGRES)
 
 POLL_SECONDS: Final = 0.1  # how often a waiting thread checks for a timeout
 # Every connection has the settings for writes, whose plans must not depend on statistics. Timeouts are in ms.
@@ -482,6 +483,7 @@ class Prepared:
         self.columns = len(statement.row.__struct_fields__) if statement.row else None
         self.until = statement.remembered_until
         self.as_rows = statement.as_rows
+        self.reads_server_now = "tessera.now" in statement.text
         locks = statement.locks
         self.lock = None if locks is None else Prepared(replace(locks, name=f"lock_{locks.name}"))
 
@@ -490,6 +492,18 @@ class Prepared:
         """A version of this write that fails if it changes no row, so that a commit can be sent with it."""
         text = f"with changed as ({self.text} returning 1) select 1 / count(*) from changed"  # noqa: S608
         return Prepared(replace(self._statement, name=f"checked_{self.name}", text=text))
+
+    @cached_property
+    def checked_empty(self) -> Prepared:
+        """A version of this query that fails if it finds a row, so that a commit can be sent with it."""
+        text = f"select 1 / (count(*) = 0)::int from ({self.text}) found"  # noqa: S608
+        return Prepared(replace(self._statement, name=f"empty_{self.name}", text=text, row=None))
+
+    @cached_property
+    def attempt(self) -> Prepared:
+        """A version of this locking statement that never waits, and returns 1 if it got all its locks."""
+        text = without_waiting(self.text)
+        return Prepared(replace(self._statement, name=f"try_{self.name}", text=text, row=Scalar))
 
     @cached_property
     def single(self) -> Prepared:

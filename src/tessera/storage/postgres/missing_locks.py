@@ -14,9 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from tessera.storage.postgres.connection import Prepared
-
-LockKey = tuple[str, tuple[object, ...]]  # the reading statement's name and the lock's parameters
+from tessera.storage.lock_order import Lock
 
 
 class Unlocked(Exception):
@@ -30,32 +28,25 @@ class MissingLocks:
     needed.
     """
 
-    __slots__ = ("_stop_early", "not_before", "serials", "statements")
+    __slots__ = ("_stop_early", "locks", "not_before")
 
     def __init__(self, *, stop_early: bool) -> None:
         self._stop_early = stop_early
-        self.serials: set[int] = set()
-        self.statements: dict[LockKey, Prepared] = {}
+        self.locks: set[Lock] = set()
         self.not_before = 0  # the latest change to a row, if it is later than the transaction's clock
 
     def __bool__(self) -> bool:
-        return bool(self.serials or self.statements or self.not_before)
+        return bool(self.locks or self.not_before)
 
-    def add_tasks(self, serials: Iterable[int], not_before: int) -> None:
-        """Request a rerun of the current operation, with more tasks locked or with a later clock.
+    def add(self, locks: Iterable[Lock], not_before: int = 0) -> None:
+        """Request a rerun of the current operation, with more locks or with a later clock.
 
         Args:
-            serials: The row numbers of the tasks to lock first.
+            locks: The locks to take first.
             not_before: The earliest timestamp that the rerun may use, or 0 for any.
         """
-        self.serials.update(serials)
+        self.locks.update(locks)
         self.not_before = max(self.not_before, not_before)
-        if self._stop_early:
-            raise Unlocked
-
-    def add_statement(self, key: LockKey, lock: Prepared) -> None:
-        """Request a rerun of the current operation, with the locking statement `lock` executed first."""
-        self.statements[key] = lock
         if self._stop_early:
             raise Unlocked
 
@@ -65,5 +56,5 @@ class MissingLocks:
         A rerun is needed if the operation read a row without locking it, or read a row that was updated after
         the transaction's timestamp.
         """
-        if self.serials or self.statements or self.not_before:
+        if self.locks or self.not_before:
             raise Unlocked

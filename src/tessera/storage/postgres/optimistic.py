@@ -15,10 +15,12 @@ from typing import Any
 from tessera.core.errors import TesseraError
 from tessera.core.limits import NEVER_US
 from tessera.storage.jobs import Job, name_of, run_grouped
+from tessera.storage.lock_order import Kind, Lock
 from tessera.storage.pending import Pending, RemoteTransaction
 from tessera.storage.port import Overdue
 from tessera.storage.postgres import leased_tasks
 from tessera.storage.postgres.batching import Batching
+from tessera.storage.postgres.locks.held import LockBusy
 from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import PendingResult
 
@@ -34,11 +36,11 @@ class OptimisticTransaction(RemoteTransaction):
         now: A lower bound of the transaction's timestamp, which the server chooses.
         deadline: When the first lease or API key that was read expires.
         tasks: The tasks that must be unchanged, by serial.
-        writes: Functions that queue the writes.
+        writes: Functions that queue the writes, and the checks of queries that must be empty.
         opening: The timestamp that the server chooses. None until the transaction has begun.
     """
 
-    __slots__ = ("_assumed", "_hints", "_writer", "deadline", "now", "opening", "tasks", "writes")
+    __slots__ = ("_assumed", "_hints", "_locks", "_writer", "deadline", "now", "opening", "tasks", "writes")
 
     now: int
 
@@ -50,6 +52,7 @@ class OptimisticTransaction(RemoteTransaction):
         self.writes: list[Callable[[], None]] = []
         self.opening: PendingResult | None = None
         self._assumed = assumed
+        self._locks: set[Lock] = set()
 
     def run(self, jobs: list[Job]) -> bool:
         """Run the jobs and queue their writes.
@@ -57,6 +60,7 @@ class OptimisticTransaction(RemoteTransaction):
         Return False if one needs the database, as every rejection does. The caller must then roll back.
         """
         runtime, first = self._writer.database.runtime, jobs[0]
+        self._locks = self._hints.locks_of_requests(jobs)
         try:
             if len(jobs) == 1 and (in_parts := self._hints.in_parts.get(name_of(first.verb))):
                 first.outcome = in_parts(partial(self._run_part, first), first.args[-1])
@@ -65,7 +69,8 @@ class OptimisticTransaction(RemoteTransaction):
                 if any(isinstance(job.outcome, Exception) for job in jobs):
                     return False
                 self._queue_writes()
-        except (NeedsDatabase, Overdue, TesseraError):
+            self._writer.take_wanted_locks()
+        except (NeedsDatabase, LockBusy, Overdue, TesseraError):
             return False
         return self.opening is not None
 
@@ -85,9 +90,13 @@ class OptimisticTransaction(RemoteTransaction):
         """Queue the start of the transaction, and the checks of its assumptions."""
         writer = self._writer
         writer.enqueue_named("begin")
+        writer.wanted = {lock for lock in self._locks if lock.kind < Kind.TASKS}
+        writer.take_wanted_locks()
         if self.tasks:
             check = writer.prepared("check_leases")
             writer.enqueue_rows(check, list(map(check.values_of, self.tasks.values())))
+            writer.locks.note(Kind.TASKS)
+        writer.wanted = self._locks - writer.locks.requested
         return writer.enqueue_named(
             "check_opening",
             scripted=writer.database.clock.scripted(),
@@ -105,9 +114,16 @@ class OptimisticTransaction(RemoteTransaction):
         return row
 
     def all(self, name: str, /, **params: object) -> list[Any]:
-        if name not in self._hints.assumed_empty:
+        if name in self._hints.checked_empty and not self._writer.doubts:
+            self.writes.append(partial(self._check_empty, name, params))
+        elif name not in self._hints.assumed_empty:
             raise NeedsDatabase
         return []
+
+    def _check_empty(self, name: str, params: dict[str, object]) -> None:
+        statement = self._writer.prepared(name)
+        self._writer.enqueue(statement.checked_empty, statement.bind(params))
+        self._writer.wrote = True  # only the commit of a write checks that the caches are current
 
     def write(self, name: str, /, **params: object) -> None:
         raise NeedsDatabase
@@ -118,6 +134,7 @@ class OptimisticTransaction(RemoteTransaction):
     def save_all(self, name: str, rows: Sequence[Any], *, must_change: bool = True) -> None:
         if name not in self._hints.optimistic_writes:
             raise NeedsDatabase
+        self._locks |= self._hints.locks_of_rows(name, rows)
         self.writes.append(partial(self._writer.save_all, name, rows, must_change=must_change))
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:

@@ -63,6 +63,15 @@ select set_config('tessera.now', clock.now::text, true)::bigint / (clock.now < :
        or exists (select from pg_stat_get_wal_senders())))::int as value
 from (select coalesce(:scripted::bigint, (extract(epoch from clock_timestamp()) * 1000000)::bigint) as now offset 0) clock;
 
+-- name: set_server_now
+-- Let prefetched queries read the time as `server_now`, before the client knows it.
+select set_config('tessera.now', greatest(:not_before::bigint,
+  coalesce(:scripted::bigint, (extract(epoch from clock_timestamp()) * 1000000)::bigint))::text, true);
+
+-- name: clear_server_now
+-- Make later statements use the client's timestamp again.
+select set_config('tessera.now', '', true);
+
 -- name: check_leases
 -- Lock tasks, oldest first. Fail unless each is unchanged, and its lease lasts at least as long as assumed.
 select 1 / (count(*) = cardinality(:serial::bigint[]))::int from (
@@ -71,66 +80,6 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int from (
     join tasks t on t.serial = v.serial join leases h on h.serial = v.serial
   where t.revision = v.revision and t.fencing_token = v.fencing_token and h.claimed_at = v.claimed_at and h.expires_at >= v.expires_at
   order by t.serial for no key update of t) unchanged;
-
--- name: lock_tasks
--- row: Scalar
--- Lock tasks by id and by serial, oldest first. For tasks that may end (`ending` is 1), also lock their
--- parents and dependents.
-with named as materialized (
-  select n.serial, n.parent, n.dependents, j.ends
-  from unnest(:task_ids::text[], :ending::smallint[]) j (task_id, ends) join tasks n on n.task_id = j.task_id collate "C"
-)
-select t.serial as value from tasks t where t.serial = any (array(
-  select serial from named
-  union
-  select j.value::bigint from json_array_elements_text(:serials::json) j (value)
-  union
-  select parent from named where ends = 1 and parent is not null
-  union
-  select d.dependent from named n join task_deps d on d.dependency = n.serial where n.ends = 1 and n.dependents > 0
-)) order by t.serial for no key update of t;
-
--- name: lock_families
--- row: Scalar
--- Lock tasks with their unfinished descendants, parents and dependents, oldest first.
-with recursive family (serial) as (
-  select n.serial from json_array_elements_text(:task_ids::json) j (value) join tasks n on n.task_id = j.value
-  union
-  select t.serial from family f join lateral (select serial, state from tasks where parent = f.serial offset 0) t on t.state < 3
-)
-select t.serial as value from tasks t where t.serial = any (array(
-  select serial from family
-  union
-  select n.parent from json_array_elements_text(:task_ids::json) j (value) join tasks n on n.task_id = j.value
-  where n.parent is not null
-  union
-  select d.dependent from family f join task_deps d on d.dependency = f.serial
-)) order by t.serial for no key update of t;
-
--- name: lock_ancestors
--- row: Scalar
--- Lock tasks and, transitively, their parents, predecessors and successors, oldest first.
-with recursive relatives as (
-  select serial, parent, requeued_from from tasks where task_id = any (array(select json_array_elements_text(:task_ids::json)))
-  union select t.* from relatives r join lateral (
-    select serial, parent, requeued_from from tasks where serial in (r.parent, r.requeued_from)
-    union all select serial, parent, requeued_from from tasks where requeued_from = r.serial offset 0) t on true
-)
-select t.serial as value from tasks t where t.serial = any (array(select serial from relatives))
-order by t.serial for no key update of t;
-
--- name: lock_claim_keys
--- row: Scalar
--- Serialize claims that share an idempotency key, so that a duplicate on any node waits for the first one's
--- lease. The hash's seed includes the store's lock class.
-select count(pg_advisory_xact_lock(hashtextextended(k.key, 6072340420451722 + 1413829459))) as value
-from (select value as key from json_array_elements_text(:keys::json) order by value) k;
-
--- name: lock_requeues
--- row: Text
--- Serialize requeues. Two that start from different members of a family would lock its tasks in opposite
--- orders.
-select pg_advisory_xact_lock(1413829459, 9)::text as value;
 
 -- name: keep_instant
 -- Store the timestamp of a transaction that writes no event.

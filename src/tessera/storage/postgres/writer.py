@@ -1,8 +1,8 @@
 """Runs write transactions on one PostgreSQL connection.
 
-A transaction first locks the tasks named in its requests. It reads the clock afterwards, so that its
-timestamp follows any earlier change to those tasks. If an operation needs other rows, the writer locks those
-too and reruns the operation.
+A transaction first locks the tasks and other resources named in its requests. It reads the clock afterwards,
+so that its timestamp follows any earlier change to them. If an operation needs other rows, the writer locks
+those too and reruns the operation. If waiting for them could deadlock, it restarts the whole transaction.
 
 Writes share the round trip of a later read or the commit. A write that changes no row has conflicted with
 another transaction, and causes a rollback.
@@ -23,7 +23,6 @@ from typing import Any
 import psycopg
 from psycopg.pq import TransactionStatus
 
-from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.core.limits import (
     CLOSING_DISK_SECONDS_MAX,
@@ -34,20 +33,21 @@ from tessera.core.limits import (
     SECOND_US,
 )
 from tessera.core.states import STATES
-from tessera.storage.hints import Locks, Read
-from tessera.storage.jobs import AGAIN, Backlog, Job, name_of, run_grouped
+from tessera.storage.hints import Read
+from tessera.storage.jobs import AGAIN, Backlog, Job, run_grouped
+from tessera.storage.lock_order import Locks
 from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
-from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.batching import Batching
 from tessera.storage.postgres.commit_status import committed
 from tessera.storage.postgres.connection import Lost, conflict_of, give_up_after, is_lost
 from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.locks.held import LockBusy
 from tessera.storage.postgres.missing_locks import MissingLocks
 from tessera.storage.postgres.notifications import encoded
 from tessera.storage.postgres.optimistic import OptimisticTransaction
 from tessera.storage.postgres.rows import Opening
-from tessera.storage.postgres.statements import PendingResult, Pipeline
+from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.postgres.transaction import PostgresTransaction
 
 log = logging.getLogger("tessera.storage")
@@ -149,6 +149,7 @@ class Writer(Batching):
 
     def _run_with_locks(self, jobs: list[Job]) -> None:
         self._pause -= 1
+        self.doubts = max(0, self.doubts - 1)
         self._execute(jobs)
         if self._has_written() and not self.database.disk.expects_confirmation(self._opening):
             if self._rollback():
@@ -159,9 +160,21 @@ class Writer(Batching):
 
     def _execute(self, jobs: list[Job]) -> None:
         """Begin a transaction and run the jobs in it, without committing."""
-        self._begin(jobs)
-        last = self.database.hints.run_last
-        run_grouped(sorted(jobs, key=lambda job: name_of(job.verb) in last), self._run_operation)
+        locks = self.database.hints.locks_of_jobs(self, jobs)
+        processed = [job.overdue_processed for job in jobs]
+        for _ in range(RELOCKS_MAX):
+            try:
+                self._begin(jobs, locks)
+                run_grouped(jobs, self._run_operation)
+                self.take_wanted_locks()
+                return
+            except LockBusy:
+                locks.others |= self.locks.requested
+            if self._rollback():
+                raise Lost
+            for job, count in zip(jobs, processed, strict=True):
+                job.overdue_processed, job.backlog = count, None
+        raise LostRace("locks")
 
     def _has_written(self) -> bool:
         return self.wrote or bool(self.pending.events)
@@ -172,33 +185,14 @@ class Writer(Batching):
             raise psycopg.OperationalError("the connection was lost")
         return self.pipeline
 
-    def _begin(self, jobs: list[Job]) -> None:
+    def _begin(self, jobs: list[Job], locks: Locks) -> None:
         """Begin a transaction, take the jobs' locks, read the clock and prefetch, all in one round trip."""
         self.connect()
         self.enqueue(self.prepared("begin"))
-        hints, locks = self.database.hints, Locks()
-        for job in jobs:
-            for add_locks in hints.locks if job.args else ():
-                add_locks(locks, name_of(job.verb), job.args[-1])
-        locking = []
-        if locks.requeues:
-            self.enqueue_named("lock_requeues")
-        if locks.claim_keys:
-            self.enqueue_named("lock_claim_keys", keys=json_text(sorted(locks.claim_keys)))
-        for name, is_needed in hints.first_locks.items():
-            lock = self.prepared(name).lock
-            if lock and any(is_needed(self, name_of(job.verb), job.args[-1]) for job in jobs if job.args):
-                self.enqueue(lock)
-                self.locks.add((name, ()))
-        if locks.families:
-            locking.append(self.enqueue_named("lock_families", task_ids=json_text(sorted(locks.families))))
-        if locks.ancestors:
-            locking.append(self.enqueue_named("lock_ancestors", task_ids=json_text(sorted(locks.tasks))))
-        if locks.tasks:
-            locking.append(self._lock_tasks(sorted(locks.tasks), locks.ending, []))
-        if locking:  # the server works while the reads are planned
+        self.locks.take(self._require_pipeline(), locks.others, locks)
+        if locks.tasks:  # the server works while the reads are planned
             self._require_pipeline().send()
-        self._read_clock(locking, reads=list(hints.reads_of_jobs(self, jobs)))
+        self._read_clock(list(self.database.hints.reads_of_jobs(self, jobs)))
 
     def _seconds_left(self, jobs: list[Job]) -> float:
         """Return the seconds until the earliest of the jobs' deadlines."""
@@ -207,40 +201,26 @@ class Writer(Batching):
         return max(0, until - now) / SECOND_US
 
     def _relock(self, missing: MissingLocks) -> None:
-        """Take the locks that an operation turned out to need, in one round trip.
+        """Take the locks that an operation turned out to need, and repeat its reads, in one round trip.
 
-        All processes lock in the same order, to avoid deadlocks. Waiting for a lock can take a while, so the
-        transaction's timestamp is refreshed afterwards.
+        Waiting for a lock can take a while, so the transaction's timestamp is refreshed afterwards.
         """
+        reads, self.repeatable = self.repeatable, []
         self.seen.clear()
-        locking = []
-        if missing.serials:
-            locking.append(self._lock_tasks([], set(), sorted(missing.serials)))
-        for key in sorted(missing.statements, key=str):
-            self.enqueue(missing.statements[key], key[1])
-        self.locks.update(missing.statements)
-        self._read_clock(locking, missing.not_before)
+        self.take_wanted_locks()
+        self.locks.take(self._require_pipeline(), missing.locks - self.locks.requested)
+        self._read_clock(reads, missing.not_before)
 
-    def _lock_tasks(self, task_ids: list[str], ending: set[str], serials: list[int]) -> PendingResult:
-        named = arrays_of([(task_id, task_id in ending) for task_id in task_ids] or [(None, None)])
-        return self.enqueue_named(
-            "lock_tasks", task_ids=named[0], ending=named[1], serials=json_text(serials)
-        )
-
-    def _read_clock(
-        self, locking: Sequence[PendingResult], not_before: int = 0, reads: Sequence[Read] = ()
-    ) -> None:
+    def _read_clock(self, reads: Sequence[Read], not_before: int = 0) -> None:
         """Set the transaction's timestamp from the database's clock, and prefetch `reads`.
 
-        `locking` holds lock statements that are already queued. They run first, so the clock is read only
-        once the locks are held.
+        Locking statements that are already queued run first, so the clock is read only once they hold.
         """
         queued = self.enqueue_named("opening", scripted=self.database.clock.scripted())
-        self.prefetch(reads)
-        for lock in locking:
-            self.locked.update(row.value for row in lock.rows)
+        fetched = self.fetch(reads)
         self._opening = opening = queued.only()
         self.now = self.database.clock.instant(opening.now, max(opening.last, not_before))
+        self.cache_fetched(fetched)
         if opening.generation != self._generation:
             self._generation = opening.generation
             self.cache.clear()
@@ -256,7 +236,7 @@ class Writer(Batching):
         if self.wrote and not self.seen:  # an earlier operation's writes have discarded what was prefetched
             calls = [args] if args is job.args else args[0]
             if reads := list(self.database.hints.reads_of(self, job.verb, calls)):
-                self.prefetch(reads)
+                self.cache_fetched(self.fetch(reads))
         backlog, job.backlog = job.backlog, None
         tx.passed_over = set() if backlog is None else backlog.passed_over
         for _ in range(OVERDUE_ROUNDS_MAX):
@@ -287,7 +267,7 @@ class Writer(Batching):
                 outcome = step()
                 if not missing:
                     return outcome
-            except psycopg.Error:
+            except (psycopg.Error, LockBusy):
                 raise
             except Exception:
                 # Unlocked rows may be inconsistent with each other, so an error based on them is discarded.
@@ -415,6 +395,8 @@ class Writer(Batching):
             pipeline.connection.close()
 
     def _clear(self) -> None:
-        for learned in (self.pending, self.locked, self.locks, self.seen, self.tasks):
+        for learned in (self.locks, self.seen, self.repeatable, self.tasks):
             learned.clear()
+        for unsent in (self.pending, self.wanted, self.held_back):
+            unsent.clear()
         self.invalidates_caches = self.wrote = False

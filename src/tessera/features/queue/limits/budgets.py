@@ -41,19 +41,18 @@ def of_task(tx: Transaction, task: TaskRow) -> BudgetRow | None:
     return None if task.budget is None else tx.one("budget_named", budget=task.budget)
 
 
-def may_cover(tx: Transaction, task: TaskRow) -> bool:
-    """Return False if no budget covers a task, so that `charge` can be skipped."""
-    queue = tasks.queue_of(tx, task)
-    return bool(task.budget or task.labels or queue.has_budgets or queue.name.endswith(".landing"))
-
-
 def charge(tx: Transaction, task: TaskRow, usd: float, tokens: int) -> None:
     """Add a cost to every budget that covers a task."""
     if usd or tokens:
-        cost = dict(usd=usd, tokens=tokens, serial=task.serial, time=rfc3339(tx.now))
+        cost = dict(usd=usd, tokens=tokens, serial=task.serial, task_id=task.task_id, time=rfc3339(tx.now))
         tx.save_any("charge_named_budgets", [SimpleNamespace(**cost)])
         for budget in _path(task):
             tx.save_any("charge_budget", [SimpleNamespace(budget=budget, **cost)])
+
+
+def need_review(tx: Transaction, task: TaskRow) -> bool:
+    """Return False if `Shortage` would find nothing spent and nothing to write. This takes one query."""
+    return bool((task.budget or task.labels) and tx.all("budgets_to_review", task_id=task.task_id))
 
 
 def needs_own(tx: Transaction, task: TaskRow, usd: float | None, tokens: int | None) -> bool:
@@ -101,12 +100,13 @@ class Shortage:
         self._obsolete: list[BudgetRow] = []  # they have a question, but are no longer spent
         owner, budget = task, next((each for each in _read(tx, task, "budget_named") if each.is_spent), None)
         if budget and needs_lock(budget):
-            owner = _owner(tx, task, budget)  # every operation locks tasks before their budget
+            owner = _owner(tx, task, budget)
             budget = tx.one("budget_to_change", budget=budget.budget)
         if with_labels and task.labels and not (budget and budget.is_spent) and not _is_cleanup(tx, task):
-            owner, budget = task, self._check_labels(tx, "label_budgets")
+            labels = LabelBudgets(tx, label_text.pairs(task.labels))
+            owner, budget = task, self._check_labels(labels)
             if (budget and needs_lock(budget)) or self._new or self._obsolete:
-                budget = self._check_labels(tx, "label_budgets_to_change")
+                budget = self._check_labels(LabelBudgets(tx, labels.budgeted(), "label_budgets_to_change"))
         self.is_spent, self._owner = budget is not None and budget.is_spent, owner
         self._unasked: BudgetRow | None = None
         if budget and self.is_spent and needs_lock(budget):
@@ -117,15 +117,20 @@ class Shortage:
             until_midnight = DAY_SECONDS - tx.now / SECOND_US % DAY_SECONDS  # when a period can end
             self.wait_seconds = min(seconds, until_midnight) if budget.period else seconds
 
-    def _check_labels(self, tx: Transaction, statement: str) -> BudgetRow | None:
+    def _check_labels(self, found: LabelBudgets) -> BudgetRow | None:
         """Return a spent budget of the task's labels, or None, and note the rows that must be written."""
-        labels = label_text.pairs(self._task.labels)
-        found = LabelBudgets(tx, labels, statement)
-        current = [found.current(label) for label in labels if found.rule(label)]
+        current = [found.current(label) for label in found.labels if found.rule(label)]
         spent = {each.budget: each for each in current if each.is_spent}
         self._new = [_stored(each) for each in current if each.budget not in found.stored]
         self._obsolete = [row for row in found.stored.values() if row.question_id and row.budget not in spent]
         return next(iter(spent.values()), None)
+
+    def leave_to(self, earlier: Shortage) -> None:
+        """Drop the writes that an earlier step in the same transaction makes too."""
+        self._new = [row for row in self._new if row not in earlier._new]
+        self._obsolete = [row for row in self._obsolete if row not in earlier._obsolete]
+        if self._unasked and earlier._unasked and self._unasked.budget == earlier._unasked.budget:
+            self._unasked = None
 
     def write(self, tx: Transaction, runtime: Runtime) -> None:
         """Store new budgets, withdraw obsolete questions, and ask for more unless that question is open."""

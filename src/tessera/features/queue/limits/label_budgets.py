@@ -45,7 +45,9 @@ def define_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: De
     """
     require_admin_of_all_queues(caller, "a label's budget")
     rule = rule_row(request)
-    tx.all("label_budgets_to_change", names="[]")  # no task starts to wait under the old rule
+    tx.all(
+        "label_budgets_to_change", names=json_text([rule.name])
+    )  # no task starts to wait under the old rule
     waiting = waiting_tasks(tx, rule.name)
     runtime.reach("define_budget.read")
 
@@ -84,15 +86,20 @@ class LabelBudgets:
     """The rules and the stored budgets of some labels, which are given as `KEY=VALUE`."""
 
     def __init__(self, tx: Transaction, labels: Sequence[str], statement: str = "label_budgets") -> None:
-        self._tx = tx
+        self._tx, self.labels = tx, labels
         rows: list[BudgetRow] = tx.all(statement, names=json_text(labels))
         self.stored = {row.budget: row.at(rfc3339(tx.now)) for row in rows}
-        names = json_text([*labels, *(label.partition("=")[0] for label in labels)])
+        names = rule_names(labels)
         self.rules: dict[str, BudgetRuleRow] = {row.name: row for row in tx.all("budget_rules", names=names)}
 
     def rule(self, label: str) -> BudgetRuleRow | None:
         """Return the rule that applies to a label, or None."""
         return self.rules.get(label) or self.rules.get(label.partition("=")[0])
+
+    def budgeted(self) -> list[str]:
+        """Return the labels that have a rule or an open question. Unrelated tenants may share the others."""
+        asked = {row.name for row in self.stored.values() if row.question_id}
+        return [label for label in self.labels if self.rule(label) or label in asked]
 
     def current(self, label: str) -> BudgetRow:
         """Return a label's budget with its rule's amounts. If it is not stored, add up the recorded costs."""
@@ -100,6 +107,11 @@ class LabelBudgets:
         new = named_budgets.empty(self._tx, "label", label, rule.per)
         budget = self.stored.get(new.budget) or named_budgets.with_recorded_costs(self._tx, new)
         return budget.resized(rule.usd, rule.tokens)
+
+
+def rule_names(labels: Sequence[str]) -> str:
+    """Return the names of the rules that could apply to `labels`, as a JSON array."""
+    return json_text([*labels, *(label.partition("=")[0] for label in labels)])
 
 
 def waiting_tasks(tx: Transaction, name: str) -> list[TaskRow]:

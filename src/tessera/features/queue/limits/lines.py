@@ -22,29 +22,30 @@ from tessera.features.queue.waits import suspensions, wakes
 from tessera.storage.port import Transaction
 
 CALL_SECONDS: Final = 5
+CALL_US: Final = CALL_SECONDS * SECOND_US
 FRONT_TASKS_MAX: Final = 50  # no request reads more of a line
 
 
 def _overdue_before(tx: Transaction) -> int:
     """Return the time before which a task must have been due to no longer hold up its line."""
-    return tx.now - CALL_SECONDS * SECOND_US
+    return tx.now - CALL_US
+
+
+def front_params(resource: str, now: int) -> dict[str, object]:
+    """Return the parameters of the query `line_front`."""
+    return dict(resource=resource, now=now, call_us=CALL_US, limit=FRONT_TASKS_MAX)
 
 
 def front(tx: Transaction, resource: str) -> list[Place]:
     """Return the first places of a resource's line, in order."""
-    return tx.all("line_front", resource=resource, overdue=_overdue_before(tx), limit=FRONT_TASKS_MAX)
-
-
-def new_place(tx: Transaction, task: TaskRow, resource: str, tenant: str, line: list[Place]) -> Place:
-    """Return a place one turn after the tenant's last task, or else one turn after the head of the line."""
-    last = tx.one("last_turn_of_tenant", resource=resource, tenant=tenant) if line else None
-    turn = max(line[0].turn if line else 0, last.value if last else 0) + 1
-    return Place(resource, task.serial, "", tenant, task.priority, turn, tx.now, tx.now, is_waiting=0)
+    return tx.all("line_front", **front_params(resource, tx.now))
 
 
 def next_due(tx: Transaction, task: TaskRow) -> tuple[str | None, float]:
     """Return the resource that a task must ask for next, and the seconds until then."""
-    place = tx.one("next_due_place", serial=task.serial, overdue=_overdue_before(tx))
+    places = tx.all("places_of_task", task_id=task.task_id)
+    waiting = (each for each in places if each.is_waiting and each.due_at > _overdue_before(tx))
+    place = min(waiting, key=lambda each: each.due_at, default=None)
     return (place.resource, max(0, place.due_at - tx.now) / SECOND_US) if place else (None, 0)
 
 

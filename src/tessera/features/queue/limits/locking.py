@@ -1,37 +1,108 @@
-"""Predict which transactions need the lock on shared limits, so that PostgreSQL takes it before any row.
+"""The locks that limits and budgets need on PostgreSQL.
 
-Its holder locks the tasks that it wakes. Asking for it while holding a task could therefore deadlock.
+A label's budget has two names. `rule LABEL` serializes questions, waits and grants, which do not hold up
+charges. Charges share `total LABEL`, which is exclusive while the recorded costs are added up.
+
+Why: docs/decisions/postgres.md#locks-belong-to-resources
 """
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Iterator
+from typing import Any, Final
 
-from tessera.storage.hints import Hints, Locks, Planner
+import msgspec
 
+from tessera.storage.hints import Hints, Planner
+from tessera.storage.lock_order import Kind, Lock, Locks
 
-def _needs_lock(planner: Planner, operation: str, request: Any) -> bool:
-    match operation:
-        case "start_step":
-            return bool(request.uses)
-        case "record_steps":
-            return any(step.permit for step in request.steps)
-        case "record_costs":
-            return any(cost.permit for cost in request.costs)
-        case "update_waits":  # or else a task could miss a call that comes while it is being suspended
-            return bool(request.await_limit)
-        case "submit_and_claim" if request.limit:
-            rules = planner.recall("shared_rules")
-            queues = (
-                planner.recall("queue_named", name=name) for name in (request.queue, *(request.queues or ()))
-            )
-            return bool(rules and rules.value != "[]" and any(queue and queue.limited for queue in queues))
-    return False
+SHARED_RULES: Final = Lock(Kind.SHARED_LIMITS, ("", False))  # no shared limit changes while this is held
 
 
-def _lock_parent(locks: Locks, operation: str, request: Any) -> None:
-    if operation == "update_waits" and request.await_budget:  # the parent gets a workflow's question
-        locks.ending.add(request.task_id)
+def charge_locks(charged: Any) -> Iterator[Lock]:
+    """Yield the locks for charging the task `charged.task_id`."""
+    yield Lock(Kind.BUDGET_NAMES, ("task", charged.task_id))
+    yield Lock(Kind.BUDGETS, ("task", charged.task_id))
 
 
-POSTGRES = Hints(locks=(_lock_parent,), first_locks={"lock_shared_limits": _needs_lock})
+def _add_locks(locks: Locks, planner: Planner, operation: str, request: Any) -> None:
+    if operation == "update_waits":
+        if request.await_budget:  # the parent gets a workflow's question
+            locks.ending.add(request.task_id)
+        if request.await_limit:  # or else a task could miss a call that comes while it is being suspended
+            locks.others |= {SHARED_RULES, Lock(Kind.PERMITS, ("task", request.task_id))}
+    elif operation in ("claim", "claim_batch", "submit_and_claim") and _may_share(planner, request):
+        locks.others.add(SHARED_RULES)
+
+
+def _may_share(planner: Planner, claim: Any) -> bool:
+    rules = planner.recall("shared_rules")
+    queues = (planner.recall("queue_named", name=name) for name in (claim.queue, *(claim.queues or ())))
+    return bool(rules and rules.value != "[]" and any(queue and queue.limited for queue in queues))
+
+
+def _shared_rules(params: Any) -> Iterator[Lock]:
+    yield Lock(Kind.SHARED_LIMITS, ("", params.exclusive))
+
+
+def _shared_resources(params: Any) -> Iterator[Lock]:
+    for name in msgspec.json.decode(params.resources):
+        yield Lock(Kind.SHARED_LIMITS, (name, True))
+
+
+def _budget_rules(params: Any) -> Iterator[Lock]:
+    """Lock the rule for `KEY` or `KEY=VALUE`. The latter also keeps the rule for its key unchanged."""
+    for name in msgspec.json.decode(params.names):
+        yield Lock(Kind.BUDGET_NAMES, ("shared", f"rule {name.partition('=')[0]}"))
+        yield Lock(Kind.BUDGET_NAMES, ("exclusive", f"rule {name}"))
+
+
+def _total(params: Any) -> Iterator[Lock]:
+    """Exclude the charges of a label, or those of a queue and its landing queue."""
+    name = params.name if params.scope == "label" else params.queue.replace(".landing", "")
+    yield Lock(Kind.BUDGET_NAMES, ("exclusive", f"total {name}"))
+
+
+def _budget(params: Any) -> Iterator[Lock]:
+    yield Lock(Kind.BUDGETS, ("budget", params.budget))
+
+
+def _group(row: Any) -> Iterator[Lock]:
+    yield Lock(Kind.GROUPS, (row.queue, row.kind, row.effect, row.priority, row.uses))
+
+
+def _usage(row: Any) -> Iterator[Lock]:
+    if resource := getattr(row, "resource", ""):
+        yield Lock(Kind.RESOURCE_USAGE, (row.queue, resource))
+    else:
+        yield Lock(Kind.QUEUE_USAGE, (row.queue,))
+
+
+def _usages(params: Any) -> Iterator[Lock]:
+    for name in msgspec.json.decode(params.resources):
+        yield Lock(Kind.RESOURCE_USAGE, (params.queue, name))
+
+
+POSTGRES = Hints(
+    locks=(_add_locks,),
+    operation_locks={
+        "lock_shared_rules": _shared_rules,
+        "label_budgets_to_change": _budget_rules,
+        "budget_to_change": _budget,
+        **dict.fromkeys(("spending_of_label", "spending_of_queue", "spending_of_family"), _total),
+    },
+    statement_locks={
+        "shared_states": _shared_resources,
+        "charge_named_budgets": charge_locks,
+        "save_budget": _budget,
+        "open_groups": _group,
+        **dict.fromkeys(("queue_states", "limit_state"), _usage),
+        **dict.fromkeys(("free_resource", "note_lane_claimed", "pause_starts"), _usage),
+        **dict.fromkeys(("resource_states", "flag_lines"), _usages),
+    },
+    takes_free_locks={
+        "next_groups": Kind.GROUPS,
+        **dict.fromkeys(("next_grouped", "limits_due", "resource_states_unless_locked"), Kind.RESOURCE_USAGE),
+    },
+)
+D1 = Hints(may_change=frozenset({"budgets_to_review"}))

@@ -16,14 +16,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.limits import SECOND_US
-from tessera.features.queue.limits import lines, resources, shared_usage, turns
-from tessera.features.queue.limits.rows import PermitUsage, Place
-from tessera.features.queue.limits.rules import MINUTE_US
-from tessera.features.queue.limits.shared_usage import SharedResources, SharedUsage
+from tessera.features.queue.limits import lines, resources, turns
+from tessera.features.queue.limits.rows import Place
+from tessera.features.queue.limits.step_limits import StepLimit, StepLimits
 from tessera.features.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 
-ASSUMED_TOKENS: Final = 10_000  # of a step, until one has ended
 LINGER_SECONDS: Final = 1.0  # a shorter wait is not worth a suspension
 LINGERING_TASKS_MAX: Final = 16
 # Nothing calls a task when a worker dies or the tasks before it are cancelled, so it also polls.
@@ -43,18 +41,25 @@ class Permits:
     suspend_after_seconds: float | None = None
 
     def __init__(
-        self, tx: Transaction, task: TaskRow, permit: str, uses: Sequence[str], *, in_line: bool
+        self,
+        tx: Transaction,
+        limits: StepLimits,
+        task: TaskRow,
+        permit: str,
+        uses: Sequence[str],
+        *,
+        in_line: bool,
     ) -> None:
-        shared, self._task, self._permit = SharedResources(tx), task, permit
-        shared_usage.lock(tx)
-        shared.read(uses)
-        tenant = turns.tenant_of(task, uses)
-        names = dict.fromkeys(uses) if in_line else shared.usages
-        self._gates = [_Gate(tx, name, shared.usages.get(name), permit) for name in names]
-        if any(gate.is_held for gate in self._gates):  # the request is a repeat
-            self._gates = [gate for gate in self._gates if gate.is_limited and not gate.is_held]
-        for gate in self._gates if in_line else ():
-            gate.line_up(tx, task, tenant)
+        self._task, self._permit = task, permit
+        used = [limits[name] for name in dict.fromkeys(uses)]
+        held = {row.value for row in tx.all("resources_of_permit", permit=permit)}
+        if repeated := [each for each in used if each.rule and (each.name in held or permit in each.granted)]:
+            used = [each for each in used if each.rule and each not in repeated]
+        self._gates = [_Gate(limit) for limit in used]
+        if in_line:
+            places = tx.all("places_of_task", task_id=task.task_id)
+            for gate in self._gates:
+                gate.line_up(task, turns.tenant_of(task, uses), places)
         closed = max(
             (each for each in self._gates if each.ahead >= each.free),
             key=lambda each: each.opens_at,
@@ -67,33 +72,38 @@ class Permits:
             self.wait_seconds = (closed.opens_at - tx.now) / SECOND_US
             if in_line:
                 self._wait(tx, closed, self.wait_seconds)
-        # A task that leaves a line calls one more task than can start, which then watches the limit.
-        counts = ((gate, gate.free - (closed is None) + (gate in self._left)) for gate in self._gates)
-        self._calls = lines.Calls(tx, (place for gate, count in counts for place in gate.others[:count]))
+        for gate in self._gates:
+            self._apply(gate)
 
-    def write(self, tx: Transaction, held_until: int | None) -> None:
-        """Take the permits if the step may start, or else save the task's place in line."""
+    def _apply(self, gate: _Gate) -> None:
+        """Let the later steps of this transaction see the decision, and note whose turn has come."""
+        limit, starts, leaves = gate.limit, self.wait_seconds is None, gate in self._left
+        for place in self._saved:
+            if place.resource == limit.name:
+                limit.move(self._task, place)
+        if starts and leaves:
+            limit.move(self._task, None)
+        if starts and limit.rule:
+            limit.grant(self._permit)
+        # A task that leaves a line calls one more task than can start, which then watches the limit.
+        limit.called |= {place.serial: place for place in gate.others[: gate.free - starts + leaves]}
+
+    def write(self, tx: Transaction, hold_us: int | None) -> None:
+        """Take the permits if the step may start, or else save the task's place in line.
+
+        For `hold_us`, the permits count as running even if the lease ends.
+        """
         task = self._task
         if self.wait_seconds is None:
-            shared = dict(
-                permit=self._permit,
-                serial=task.serial,
-                attempt=task.attempts,
-                now=tx.now,
-                held_until=held_until,
-            )
-            limited = (gate.name for gate in self._gates if gate.is_limited)
-            if rows := [
-                SimpleNamespace(resource=name, since=tx.now - MINUTE_US, **shared) for name in limited
-            ]:
-                tx.save_any("forget_permits", rows)
+            shared = dict(permit=self._permit, serial=task.serial, attempt=task.attempts, hold_us=hold_us)
+            limited = (gate.limit.name for gate in self._gates if gate.limit.rule)
+            if rows := [SimpleNamespace(resource=name, now=tx.now, **shared) for name in limited]:
                 tx.save_all("insert_permit", rows)
             if self._left:
                 stale = tx.now - RECHECK_SECONDS_MAX * SECOND_US
                 tx.save_any("leave_line", [replace(gate.place, due_at=stale) for gate in self._left])
         elif self._saved:
             tx.save_all("save_place", self._saved)
-        self._calls.write(tx, task.key_id)
 
     def _wait(self, tx: Transaction, gate: _Gate, known_seconds: float) -> None:
         old = gate.place
@@ -127,36 +137,14 @@ class _Gate:
     place: Place
     stored: Place | None = None
 
-    def __init__(self, tx: Transaction, name: str, shared: SharedUsage | None, permit: str) -> None:
-        self.name, self.is_limited, self.is_held = name, shared is not None, False
-        self.free, self.opens_at, self.ahead = lines.FRONT_TASKS_MAX, tx.now, 0
+    def __init__(self, limit: StepLimit) -> None:
+        self.limit, self.ahead = limit, 0
+        self.free, self.opens_at = limit.room()
         self.others: list[Place] = []
-        if shared is not None:
-            usage = tx.one("permit_usage", resource=name, permit=permit, now=tx.now, since=tx.now - MINUTE_US)
-            rooms = _rooms(shared, usage, tx.now)
-            self.free = max(0, min(self.free, *(room for room, _ in rooms)))
-            self.opens_at = max([tx.now, *(opens_at for room, opens_at in rooms if room <= 0)])
-            self.is_held = bool(usage.is_held)
 
-    def line_up(self, tx: Transaction, task: TaskRow, tenant: str) -> None:
-        """Find the task's place in the resource's line."""
-        self.others = [each for each in lines.front(tx, self.name) if each.serial != task.serial]
-        self.stored = tx.one("place_of_task", resource=self.name, serial=task.serial)
-        self.place = self.stored or lines.new_place(tx, task, self.name, tenant, self.others)
-        self.ahead = sum(each.order < self.place.order for each in self.others) if self.is_limited else 0
-
-
-def _rooms(shared: SharedUsage, usage: PermitUsage, now: int) -> list[tuple[int, int]]:
-    """Return how many steps each part of a limit lets start, and when it opens again (0 if unknown)."""
-    limit = shared.limit
-    rooms = [(0 if shared.paused_until > now else lines.FRONT_TASKS_MAX, shared.paused_until)]
-    if limit.per_minute is not None:
-        rooms.append((limit.per_minute - usage.started, usage.first_started_at + MINUTE_US))
-    if limit.at_once is not None:
-        rooms.append((limit.at_once - usage.running, 0))
-    if limit.tokens_per_minute is not None:
-        # A step's tokens are known only when it ends, so running steps count as average ones.
-        average = ASSUMED_TOKENS if usage.average_tokens is None else max(usage.average_tokens, 1)
-        fitting = max((limit.tokens_per_minute - usage.tokens) // average, not usage.tokens)
-        rooms.append((fitting - usage.running, 0 if usage.running else usage.first_ended_at + MINUTE_US))
-    return rooms
+    def line_up(self, task: TaskRow, tenant: str, places: list[Place]) -> None:
+        """Find the task's place in the resource's line. `places` has its stored places in all lines."""
+        self.others = self.limit.others(task)
+        self.stored = self.limit.place_of(task, places)
+        self.place = self.stored or self.limit.new_place(task, tenant, self.others)
+        self.ahead = sum(each.order < self.place.order for each in self.others) if self.limit.rule else 0

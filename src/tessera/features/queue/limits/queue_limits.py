@@ -163,19 +163,6 @@ def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
     return [("", name) for name in shared] or [(task.kind, "")]
 
 
-def lock_for_release(tx: Transaction, task: TaskRow, targets: list[tuple[str, str]]) -> None:
-    """Lock the database rows needed to return `task` to its queue and pause resources.
-
-    `targets` lists what to pause, as (task kind, resource) pairs. Call this before reading the resources'
-    usage. Rows are locked in the same order as during a claim, which avoids a deadlock on PostgreSQL.
-    """
-    paused = {resource for _, resource in targets if resource}
-    if paused and task.uses is not None:
-        tx.one("lock_task_group", lane=task.lane, priority=task.priority, uses=task.uses)
-        for part in reservations.in_parts(sorted(paused | {name for _, name in resources.marked(task.uses)})):
-            tx.all("resource_states", queue=task.queue, resources=part)
-
-
 def planned(
     tx: Transaction,
     queue: QueueRow,

@@ -205,13 +205,13 @@ class RecordedSpending(Row, frozen=True):
 class PermitUsage(Row, frozen=True):
     """The steps that use a resource: those that run, and those that started or ended in the last minute."""
 
-    is_held: int
     running: int
     started: int
     first_started_at: int
     first_ended_at: int
-    average_tokens: int | None
+    average_tokens: int
     tokens: int
+    paused_until: int
 
 
 class Place(Row, frozen=True):

@@ -101,5 +101,10 @@ class SharedRules:
 
     def of(self, resource: str) -> Rule | None:
         """Return the limit that applies to `resource` across all queues, or None if there is none."""
-        rule = _rule(self._text, "", resource)
-        return None if rule is UNLIMITED else rule
+        return shared_rule(self._text, resource)
+
+
+def shared_rule(rules: str, resource: str) -> Rule | None:
+    """Return the limit for `resource`, or None, given the result of the query `shared_rules`."""
+    rule = _rule(rules, "", resource)
+    return None if rule is UNLIMITED else rule

@@ -126,7 +126,7 @@ def _affected_queues(tx: Transaction) -> list[int]:
     Taking the lock waits for running claims to finish. Queues that have never used limits or resources are
     left out.
     """
-    shared_usage.lock(tx)
+    shared_usage.lock(tx, exclusive=True)
     return [queue.queue for queue in tx.all("all_queues") if queue.limited]
 
 

@@ -1,7 +1,7 @@
 """Enforce the resource limits that apply across all queues.
 
-Each queue counts its own use of a resource, and this module adds up the counts. Claims run one at a time
-under a database lock, so that together they cannot exceed a limit.
+Each queue counts its own use of a resource, and this module adds up the counts. A claim locks each resource
+that it reads, so that concurrent claims cannot exceed a limit.
 
 When a resource is at its limit, the queues that need it take turns, longest wait first.
 
@@ -225,12 +225,9 @@ def apply_to(tx: Transaction, queues: Iterable[QueueRow | None]) -> bool:
     return any(queue is not None and queue.limited for queue in queues) and bool(SharedRules(tx))
 
 
-def lock(tx: Transaction) -> None:
-    """Take the database lock that makes claims on shared resources run one at a time.
-
-    Call this before locking any resource's row.
-    """
-    tx.one("lock_shared_limits")
+def lock(tx: Transaction, *, exclusive: bool = False) -> None:
+    """Keep the shared limits unchanged until the commit or, if `exclusive`, wait for all that use them."""
+    tx.one("lock_shared_rules", exclusive=exclusive)
 
 
 def wake_waiting_queues(tx: Transaction, names: Sequence[str]) -> None:

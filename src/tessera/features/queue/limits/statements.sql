@@ -42,11 +42,6 @@ on conflict (queue, resource, kind) do nothing;
 -- Get the usage rows of a queue and its kinds. They exist for those that were ever limited.
 select * from limit_states where queue = :queue and resource = '' order by kind;
 
--- name: lock_task_group
--- row: Scalar
--- Get the number of a task's group. Has no other effect without row locks.
-select task_group as value from task_groups where lane = :lane and priority = :priority and uses = :uses;
-
 -- name: resource_states
 -- row: LimitStateRow
 -- Get the usage rows of `resources` (a JSON array of names).
@@ -467,9 +462,9 @@ set at_once = excluded.at_once, per_minute = excluded.per_minute, tokens_per_min
 -- Delete a shared limit.
 delete from shared_limits where resource = :resource;
 
--- name: lock_shared_limits
+-- name: lock_shared_rules
 -- row: Scalar
--- Wait for other claims that may use shared resources. Has no effect without row locks.
+-- Take the lock on the definitions of shared limits (see `locking.py`). Has no effect without row locks.
 select 0 as value;
 
 -- name: shared_states
@@ -579,7 +574,7 @@ values (:budget, 0, 0, :allowed_usd, :allowed_tokens, :spent_usd, :spent_tokens,
 on conflict do nothing;
 
 -- name: flag_budgets
--- Record that a queue, or one of its tasks, has a named budget.
+-- Record that a queue, or one of its tasks, has a named budget. Without this flag, version 0.5 does not charge it.
 update queues set has_budgets = 1 where queue = :queue and has_budgets = 0;
 
 -- name: spending_of_queue
@@ -647,24 +642,38 @@ where t.budget >= :budget and t.budget < :budget || '0' and t.state = 0 and t.du
   and w.awaited = :awaited
 order by t.serial;
 
--- name: permit_usage
+-- name: contended_usage
 -- row: PermitUsage
--- Count the permits of a resource. A permit is running until it is returned, or neither held nor under a live lease.
-select count(case when p.permit = :permit then 1 end) as is_held,
-  count(case when p.ended_at is null and (p.held_until > :now or exists (
-    select 1 from tasks t cross join leases h on h.serial = t.serial
-    where t.serial = p.serial and t.attempts = p.attempt and h.expires_at > :now)) then 1 end) as running,
-  count(case when p.started_at > :since then 1 end) as started,
-  coalesce(min(case when p.started_at > :since then p.started_at end), 0) as first_started_at,
-  coalesce(min(case when p.ended_at > :since then p.ended_at end), 0) as first_ended_at,
-  cast(round(avg(p.tokens)) as bigint) as average_tokens,
-  cast(coalesce(sum(case when p.ended_at > :since then p.tokens end), 0) as bigint) as tokens
-from permits p where p.resource = :resource;
+-- Count the permits of a resource, unless it has no pause, no line, and room for `wanted` more steps. A permit is running
+-- until it is returned, or neither held nor under a live lease. Returned permits are read only for a rate limit.
+with clock as (select coalesce(server_now, :now) as now),
+usage as materialized (
+  select (select count(*) from permits p where p.resource = :resource and p.ended_at is null
+      and (p.held_until > (select now from clock) or (
+        select h.expires_at from tasks t cross join leases h on h.serial = t.serial
+        where t.serial = p.serial and t.attempts = p.attempt) > (select now from clock))) as running,
+    count(case when r.started_at > c.since then 1 end) as started,
+    coalesce(min(case when r.started_at > c.since then r.started_at end), 0) as first_started_at,
+    coalesce(min(case when r.ended_at > c.since then r.ended_at end), 0) as first_ended_at,
+    coalesce(cast(round(avg(r.tokens)) as bigint), :assumed_tokens) as average_tokens,
+    cast(coalesce(sum(case when r.ended_at > c.since then r.tokens end), 0) as bigint) as tokens,
+    (select coalesce(max(s.paused_until), 0) from limit_states s where s.resource = :resource and s.resource > '') as paused_until
+  from (select now - 60000000 as since from clock) c cross join permits r on r.resource = :resource
+  where coalesce(cast(:per_minute as bigint), cast(:tokens_per_minute as bigint)) is not null)
+select running, started, first_started_at, first_ended_at, average_tokens, tokens, paused_until from usage
+where running + :wanted > :at_once or started + :wanted > :per_minute
+  or tokens + (running + :wanted) * (average_tokens + 1) > :tokens_per_minute or paused_until > (select now from clock)
+  or (select 1 from places w where w.resource = :resource and w.is_waiting = 1 and w.due_at + :call_us > (select now from clock) limit 1) = 1;
+
+-- name: resources_of_permit
+-- row: Text
+-- List the resources for which a permit was already given.
+select resource as value from permits where permit = :permit order by 1;
 
 -- name: insert_permit
 -- Give a step a permit for a resource.
 insert into permits (resource, permit, serial, attempt, started_at, held_until)
-values (:resource, :permit, :serial, :attempt, :now, :held_until);
+values (:resource, :permit, :serial, :attempt, coalesce(server_now, :now), coalesce(server_now, :now) + :hold_us);
 
 -- name: hold_permit
 -- Keep a step's permits running, whether or not its lease has ended.
@@ -677,29 +686,26 @@ where permit = :permit and serial = :serial;
 
 -- name: forget_permits
 -- Delete the permits of a resource that have not been running for a minute. The last to end stays, as an estimate of tokens.
-delete from permits where resource = :resource and coalesce(ended_at, held_until, started_at) <= :since
-  and (ended_at < (select max(p.ended_at) from permits p where p.resource = :resource) or ended_at is null and not exists (
-    select 1 from tasks t where t.serial = permits.serial and t.attempts = permits.attempt and t.state = 1));
+delete from permits where resource = :resource and permit in (
+  select p.permit from permits p where p.resource = :resource and p.ended_at <= :since
+    and p.ended_at < (select max(l.ended_at) from permits l where l.resource = :resource)
+  union all
+  select p.permit from permits p where p.resource = :resource and p.ended_at is null and coalesce(p.held_until, p.started_at) <= :since
+    and not exists (select 1 from tasks t where t.serial = p.serial and t.attempts = p.attempt and t.state = 1));
 
 -- name: line_front
 -- row: Place
 -- List the first unfinished tasks that wait for a resource, except those that have missed their call.
 select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting
 from places w cross join tasks t on t.serial = w.serial
-where w.resource = :resource and w.is_waiting = 1 and w.due_at > :overdue and t.state < 3
+where w.resource = :resource and w.is_waiting = 1 and w.due_at + :call_us > coalesce(server_now, :now) and t.state < 3
 order by w.priority desc, w.turn, w.joined_at, w.serial limit :limit;
 
--- name: place_of_task
+-- name: places_of_task
 -- row: Place
--- Get a task's place in the line for a resource.
+-- List a task's places in lines.
 select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting
-from places w where w.serial = :serial and w.resource = :resource;
-
--- name: next_due_place
--- row: Place
--- Get the place for which a task must ask again first.
-select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting
-from places w where w.serial = :serial and w.is_waiting = 1 and w.due_at > :overdue order by w.due_at, w.resource limit 1;
+from places w where w.serial = (select serial from tasks where task_id = :task_id) order by w.resource;
 
 -- name: last_turn_of_tenant
 -- row: Scalar
@@ -736,6 +742,25 @@ from (
   select w.resource, t.queue, 1 from places w cross join tasks t on t.serial = w.serial
   where w.is_waiting = 1 and w.due_at > :overdue and t.state < 3) u
 where u.queue = :queue or :queue = 0 group by u.resource order by count(*) desc, u.resource limit :limit;
+
+-- name: budgets_to_review
+-- row: Text
+-- List the budgets of a task's workflows and labels that may be spent, and those of labels that have a question or no row yet.
+-- `rtrim` shortens a path by one id.
+with recursive paths (budget) as (
+  select budget from tasks where task_id = :task_id
+  union all select rtrim(rtrim(budget, replace(budget, '/', '')), '/') from paths where budget like '%/%')
+select p.budget as value from paths p
+where (select b.spent_usd >= b.allowed_usd * 0.999999 or b.spent_tokens >= b.allowed_tokens from budgets b where b.budget = p.budget)
+union all
+select x.label from task_labels x
+where x.serial = (select serial from tasks where task_id = :task_id) and (
+  (select count(b.question_id) > 0 from budgets b where b.name = x.label and b.scope = 'label') or (
+    select (
+      select (b.spent_usd >= (r.usd + b.allowed_usd) * 0.999999 or b.spent_tokens >= r.tokens + b.allowed_tokens
+        or b.spent_tokens = 9007199254740991) is true
+      from budgets b where b.budget = 'label:' || x.label || ':' || r.per) is not false
+    from budget_rules r where r.name in (x.label, substr(x.label, 1, instr(x.label, '=') - 1)) order by length(r.name) desc limit 1));
 
 -- name: label_budgets
 -- row: BudgetRow

@@ -7,11 +7,13 @@ from limits where queue = :queue;
 
 -- name: add_limit_state
 -- rows: as arrays
--- Create the usage row of a queue, kind or resource, unless it exists.
+-- Create the usage row of a queue, kind or resource, unless it exists. `on conflict` alone would wait for its writers.
 with added as (
   insert into limit_states (queue, resource, kind)
   select distinct queue, resource, kind
-  from unnest(:queue::bigint[], :resource::text[], :kind::text[]) v (queue, resource, kind) order by 1, 2, 3
+  from unnest(:queue::bigint[], :resource::text[], :kind::text[]) v (queue, resource, kind)
+  where (select 1 from limit_states s where s.queue = v.queue and s.resource = v.resource and s.kind = v.kind) is null
+  order by 1, 2, 3
   on conflict (queue, resource, kind) do nothing)
 select 1 as all_of_them;
 
@@ -26,12 +28,6 @@ select * from limit_states where queue = :queue and resource = '' order by kind 
 -- Lock and list a queue's usage rows that are due. Skips locked rows, because they are not read in key order.
 select * from limit_states where queue = :queue and due is not null and due <= :now order by due limit :limit
 for no key update skip locked;
-
--- name: lock_task_group
--- row: Scalar
--- Lock a task's group, and get its number.
-select task_group as value from task_groups
-where lane = :lane and priority = :priority and md5(uses) = md5(:uses) for no key update;
 
 -- name: resource_states
 -- row: LimitStateRow
@@ -318,7 +314,7 @@ select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent, g.tas
      s.paused_until, s.reason, s.due, s.more))::text
    from (select distinct substr(u, 2) collate "C" as name from json_array_elements_text(g.uses::json) u order by 1) n
      join lateral (
-       select * from limit_states where queue = g.queue and resource = n.name and kind = '' for no key update) s on true
+       select * from limit_states where queue = g.queue and resource = n.name and kind = '' for no key update skip locked) s on true
   ) as states
 from (
   select n.* from json_array_elements_text(cast(:lanes as json)) j (value)
@@ -442,12 +438,13 @@ select (
 
 -- name: charge_named_budgets
 -- Charge the budgets of a task, its families, its labels and its queue. One whose period has ended at `time` starts again.
-update budgets set period = greatest(period, substr(:time, 1, length(period))),
-  allowed_usd = case when period < substr(:time, 1, length(period)) then usd else allowed_usd end,
-  allowed_tokens = case when period < substr(:time, 1, length(period)) then tokens else allowed_tokens end,
-  spent_usd = :usd + case when period < substr(:time, 1, length(period)) then 0 else spent_usd end,
+update budgets set period = greatest(period, substr(clock.time, 1, length(period))),
+  allowed_usd = case when period < substr(clock.time, 1, length(period)) then usd else allowed_usd end,
+  allowed_tokens = case when period < substr(clock.time, 1, length(period)) then tokens else allowed_tokens end,
+  spent_usd = :usd + case when period < substr(clock.time, 1, length(period)) then 0 else spent_usd end,
   spent_tokens = greatest(0, least(9007199254740991,
-    :tokens + case when period < substr(:time, 1, length(period)) then 0 else spent_tokens end))
+    :tokens + case when period < substr(clock.time, 1, length(period)) then 0 else spent_tokens end))
+from (select coalesce(to_char(to_timestamp(server_now / 1000000) at time zone 'UTC', 'YYYY-MM-DD'), :time) as time) clock
 where budget = any (array(
   with recursive line (task_id, parent, queue) as (
     select task_id, parent, queue from tasks where serial = :serial
@@ -481,3 +478,17 @@ select * from budgets where name = any (array(select json_array_elements_text(ca
 -- row: BudgetRuleRow
 -- Get the rules in the JSON array `names`.
 select *, cast(usd as text) as usd_text from budget_rules where name = any (array(select json_array_elements_text(cast(:names as json))));
+
+-- name: forget_permits
+-- Delete the permits of a resource that have not been running for a minute. The last to end stays, as an estimate of tokens.
+delete from permits where ctid = any (array(
+  select p.ctid from permits p where p.resource = :resource and p.ended_at <= :since
+    and p.ended_at < (select max(l.ended_at) from permits l where l.resource = :resource)
+  union all
+  select p.ctid from permits p where p.resource = :resource and p.ended_at is null and coalesce(p.held_until, p.started_at) <= :since
+    and (select t.attempts = p.attempt and t.state = 1 from tasks t where t.serial = p.serial) is not true));
+
+-- name: leave_line
+-- Delete a task's place in a line, and the places that were due before `due_at`, unless they are locked.
+delete from places where ctid = any (array(select ctid from places where serial = :serial and resource = :resource)
+  || array(select ctid from places where due_at < :due_at for update skip locked));

@@ -1,0 +1,1 @@
+"""Takes the locks of a transaction in an order that rules out deadlocks."""

@@ -1,0 +1,113 @@
+"""The locks that one transaction holds, and how it gets more.
+
+A transaction waits for a lock only if it is later in the order than all that the transaction holds, so waits
+cannot form a cycle. It takes any other lock only if that is free. Otherwise it rolls back, and starts again
+by waiting for all its locks in order.
+
+Why: docs/decisions/postgres.md#locks-have-one-order
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, Final
+
+from tessera.core.canonical_json import json_text
+from tessera.storage.lock_order import Kind, Lock, Locks
+from tessera.storage.postgres.array_parameters import arrays_of
+from tessera.storage.postgres.connection import Prepared
+from tessera.storage.postgres.statements import PendingResult, Pipeline
+
+Bound = tuple[Prepared, tuple[object, ...]]
+Keys = list[tuple[Any, ...]]
+# The statements of these kinds must count all of a transaction's names, to stay within the lock table.
+_COUNTED: Final = (Kind.SHARED_LIMITS, Kind.BUDGET_NAMES, Kind.PERMITS)
+_NO_TASKS: Final = Locks()
+
+
+class LockBusy(Exception):
+    """Another transaction holds a lock that this one may not wait for, so this one must start again."""
+
+
+class HeldLocks:
+    """The locks of a transaction.
+
+    Attributes:
+        requested: The locks that it has asked for by key.
+        tasks: The serials of all tasks that it has locked.
+        attempts: The unconfirmed statements that take locks out of order.
+    """
+
+    def __init__(self, prepared: Mapping[str, Prepared]) -> None:
+        self._prepared = prepared
+        self.clear()
+
+    def clear(self) -> None:
+        """Forget the locks of a transaction that has ended."""
+        self.requested: set[Lock] = set()
+        self.tasks: set[int] = set()
+        self.attempts: list[PendingResult] = []
+        self._last = 0  # the last kind that is held
+        self._found_tasks: list[PendingResult] = []
+
+    def note(self, kind: Kind) -> None:
+        """Record that the transaction holds a lock of this kind."""
+        self._last = max(self._last, kind)
+
+    def take(self, pipeline: Pipeline, wanted: Collection[Lock], named: Locks = _NO_TASKS) -> None:
+        """Queue the statements that take locks. Call `confirm` after their round trip.
+
+        At the start of a transaction, `named` adds the tasks that are known only by their ids.
+        """
+        by_kind: dict[Kind, Keys] = defaultdict(list)
+        if named.tasks:
+            by_kind[Kind.TASKS] = []
+        for lock in wanted:
+            by_kind[lock.kind].append(lock.key)
+        self.requested.update(wanted)
+        for kind in sorted(by_kind):
+            for statement, values in self._statements(kind, by_kind[kind], named):
+                if kind <= self._last:
+                    self.attempts.append(pipeline.enqueue(statement.attempt, values))
+                elif kind is Kind.TASKS:
+                    self._found_tasks.append(pipeline.enqueue(statement, values))
+                else:
+                    pipeline.enqueue(statement, values)
+            self.note(kind)
+        self.tasks.update(serial for (serial,) in by_kind[Kind.TASKS])
+
+    def confirm(self) -> None:
+        """Read the results of the locking statements. Raises `LockBusy` if an attempt has failed."""
+        while self._found_tasks:
+            self.tasks.update(row.value for row in self._found_tasks.pop().rows)
+        while self.attempts:
+            if not self.attempts.pop().only().value:
+                raise LockBusy
+
+    def _statements(self, kind: Kind, keys: Keys, named: Locks) -> Iterator[Bound]:
+        if kind is Kind.TASKS:
+            yield self._task_statement(keys, named)
+        elif kind is Kind.ROWS:
+            for key in sorted(keys, key=str):
+                statement = self._prepared[key[0]].lock
+                assert statement is not None
+                yield statement, key[1:]
+        else:
+            if kind in _COUNTED:
+                keys = [lock.key for lock in self.requested if lock.kind is kind]
+            yield self._bound(f"lock_{kind.name.lower()}", keys=json_text(keys))
+
+    def _task_statement(self, keys: Keys, named: Locks) -> Bound:
+        rows = [(task_id, task_id in named.ending) for task_id in named.tasks]
+        task_ids, ending = arrays_of(rows or [(None, None)])
+        params = dict(task_ids=task_ids, ending=ending, serials=json_text([serial for (serial,) in keys]))
+        if not (named.families or named.ancestors):
+            return self._bound("lock_tasks", **params)
+        families = json_text([*named.families])
+        with_ancestors = json_text([*named.tasks] if named.ancestors else [])
+        return self._bound("lock_relatives", families=families, with_ancestors=with_ancestors, **params)
+
+    def _bound(self, name: str, **params: object) -> Bound:
+        statement = self._prepared[name]
+        return statement, statement.bind(params)
