@@ -17,6 +17,9 @@ class Keeper(Protocol):
     def verify(self, on_progress: ProgressCallback, roots: Sequence[str] = ()) -> models.Verified:
         """Check the store's integrity by recomputing its receipts, hashes and counts."""
 
+    def repair_budgets(self) -> list[str]:
+        """Correct the budgets whose totals differ from their recorded costs, and return their ids."""
+
     def backup(
         self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback
     ) -> models.BackedUp:
@@ -44,8 +47,8 @@ class MaintenanceMethods:
     ) -> models.Verified:
         """Check the store's integrity.
 
-        The check recomputes receipts, hashes and counts. It also examines version histories, leases and the
-        event log. The check reads one consistent snapshot, and other processes can keep working.
+        The check recomputes receipts, hashes, counts and budgets. It also examines version histories, leases
+        and the event log. The check reads one consistent snapshot, and other processes can keep working.
 
         Args:
             tell: A progress callback, called as `tell(step, done, total)`.
@@ -60,6 +63,20 @@ class MaintenanceMethods:
             ScopeDenied: The store was opened with an API key.
         """
         return self._keeper().verify(tell, list(roots))
+
+    def repair_budgets(self) -> list[str]:
+        """Correct the budgets whose totals `verify` reports as different from their recorded costs.
+
+        Other processes can keep working. What people have granted is unchanged.
+
+        Returns:
+            The ids of the corrected budgets, such as `label:tenant=acme:month`.
+
+        Raises:
+            InvalidRequest: The store is a remote service. This operation needs direct access.
+            ScopeDenied: The store was opened with an API key.
+        """
+        return self._keeper().repair_budgets()
 
     def backup(
         self,

@@ -12,6 +12,7 @@ import click
 
 import tessera
 from tessera.cli.common import new_stores, options
+from tessera.core.safe_text import visible
 from tessera.core.store_paths import is_file
 
 if TYPE_CHECKING:
@@ -66,17 +67,24 @@ def _existing(url: str) -> Iterator[Tessera]:
     metavar="FILE",
     help="Also check the receipts of removed tasks against this saved signed root. May be repeated.",
 )
+@click.option("--repair-budgets", is_flag=True, help="First correct budgets that differ from their costs.")
 @options.prints
 @options.takes_url
 def verify(
-    url: str, emit: Any, commit: str | None, keys: tuple[str, ...], receipts: bool, roots: tuple[TextIO, ...]
+    url: str,
+    emit: Any,
+    commit: str | None,
+    keys: tuple[str, ...],
+    receipts: bool,
+    roots: tuple[TextIO, ...],
+    repair_budgets: bool,
 ) -> None:
     """Check the store's integrity, or the signed origin of a commit.
 
     Without COMMIT, the command checks the store: receipts (hashes of submitted results), other hashes, record
-    versions, counts, leases, dependencies, the event log and the database file. All checks use one snapshot,
-    so workers can keep running. Nothing is repaired. Exits 1 if there are problems, and lists the first few
-    from each check.
+    versions, counts, budgets, leases, dependencies, the event log and the database file. All checks use one
+    snapshot, so workers can keep running. By default, nothing is repaired. Exits 1 if there are problems, and
+    lists the first few from each check.
 
     With COMMIT, or a range of commits, the command checks git history. When Tessera merges an agent's branch,
     it signs a statement that names the task, the agent and the resulting commit. Each commit and its files
@@ -91,9 +99,10 @@ def verify(
     if commit is not None:
         from tessera.cli.maintenance import provenance
 
-        if roots:
+        if roots or repair_budgets:
+            flag = "--root" if roots else "--repair-budgets"
             raise click.UsageError(
-                "--root cannot be combined with COMMIT: --root checks the store, and COMMIT checks git "
+                f"{flag} cannot be combined with COMMIT: {flag} checks the store, and COMMIT checks git "
                 "history. Run the two checks separately"
             )
         source = click.get_current_context().get_parameter_source("url")
@@ -103,6 +112,8 @@ def verify(
     if keys or receipts:
         raise click.UsageError("--trust and --receipts need a COMMIT argument, as in: tessera verify HEAD")
     with _existing(url) as store, progress() as on_progress:
+        for budget in store.repair_budgets() if repair_budgets else ():
+            click.echo(visible(f"Corrected the budget {budget}."), err=True)
         verified = store.verify(tell=on_progress, roots=[file.read() for file in roots])
     emit(verified)
     if not verified.ok:

@@ -22,6 +22,7 @@ from tessera.features.lite.local_log import LOCAL
 from tessera.features.lite.models import MadeTopic, TopicsVerified
 from tessera.features.lite.ordered_log import OrderedLog
 from tessera.features.lite.verify_topics import verify_topics
+from tessera.features.upkeep import budget_audit
 from tessera.features.upkeep.models import BackedUp, Epoch, Restored, Verified
 from tessera.features.upkeep.new_epoch import store_restored
 from tessera.features.upkeep.verify import require_sound, verify
@@ -43,6 +44,10 @@ class BaseKeeper:
     def verify(self, on_progress: ProgressCallback, roots: Sequence[str] = ()) -> Verified:
         """Check the store's integrity."""
         return self._engine.read(verify, on_progress, roots)
+
+    def repair_budgets(self) -> list[str]:
+        """Correct the budgets whose totals differ from their recorded costs, and return their ids."""
+        return budget_audit.repair(self._engine)
 
     def new_epoch(self) -> Epoch:
         """Invalidate all leases and fencing tokens issued so far, as is needed after a restore."""

@@ -76,6 +76,7 @@ class Sizes(Row, frozen=True):
     events: int
     events_removed: int  # by retention
     removed: int  # leaves of the signed tree
+    budgets: int
 
 
 class RestoredAt(Row, frozen=True):
@@ -429,3 +430,32 @@ class ExportedStepInput(Row, frozen=True):
     number: int
     key: str
     input: str
+
+
+class CostHistory(Row, frozen=True):
+    """Whether a store has lost track of which budgets some costs were charged to."""
+
+    has_removals: int
+    has_moves: int
+
+
+class RemovedSpending(Row, frozen=True):
+    """The dollars that removed tasks with the same labels spent on one day."""
+
+    labels: str
+    day: int
+    usd: float
+
+
+class BudgetCharges(Row, frozen=True):
+    """Similar model jobs under one budget. Each has used the tokens in `usage`, which `tokens` leaves out."""
+
+    budget: str
+    first_day: int  # when they were created
+    last_day: int  # when they were last updated
+    commit_day: int  # by when that update had committed
+    is_doubtful: int  # 1 if the budget may rightly lack them
+    usage: str
+    jobs: int
+    usd: float
+    tokens: float

@@ -282,7 +282,7 @@ select (select count(*) from tasks) as tasks, (select count(*) from results) as 
   (select count(*) from queues) as queues,
   (select count(*) from events) as events,
   coalesce((select sum(removed) from retention_progress where what = 'events'), 0) as events_removed,
-  (select count(*) from removed_tasks) as removed;
+  (select count(*) from removed_tasks) as removed, (select count(*) from budgets) as budgets;
 
 -- name: moved_tasks
 -- row: Scalar
@@ -968,3 +968,62 @@ on conflict do nothing;
 -- name: import_step_input
 -- Give a step its input.
 update steps set input = :input where serial = (select serial from tasks where task_id = :task_id) and key = :key;
+
+-- name: budgets_to_check
+-- row: BudgetRow
+-- List the budgets of all scopes.
+select * from budgets where budget > :after order by budget limit :limit;
+
+-- name: last_possible_import
+-- row: Scalar
+-- Get the time after which no task was imported, or -1. Any of the removed events may have recorded an import.
+select coalesce((select max(at) from events where type = :imported),
+  case when exists (select 1 from retention_progress where what = 'events' and removed > 0)
+  then coalesce((select at from events order by seq limit 1), :now) end, -1) as value;
+
+-- name: cost_history
+-- row: CostHistory
+-- Check whether retention has removed any costs, and whether any task has changed its queue.
+select case when exists (select 1 from removed_costs) or exists (select 1 from removed_label_costs) then 1 else 0 end as has_removals,
+  case when exists (select 1 from task_edits e join tasks t on t.serial = e.serial where e.queue <> t.queue) then 1 else 0 end as has_moves;
+
+-- name: removed_label_spending
+-- row: RemovedSpending
+-- Add up the costs of removed tasks whose labels contain the text `label`.
+select labels, day, sum(cost_usd) as usd from removed_label_costs where instr(labels, :label) > 0 group by labels, day;
+
+-- name: charges_of_budgets
+-- row: BudgetCharges
+-- Add up the model jobs of the tasks that the budgets from `first` to `last` cover. A job may not have been charged if it was
+-- imported, if its task has changed its queue, or if its task may have got a workflow's budget only afterwards.
+with recursive page as (select budget, scope, name from budgets where budget >= :first and budget <= :last),
+family (budget, scope, serial, queue, is_doubtful) as (
+  select b.budget, b.scope, t.serial, t.queue,
+    b.scope = 'family' and exists (select 1 from task_edits e where e.serial = t.serial and e.queue <> t.queue)
+  from page b cross join tasks t on t.task_id = b.name where b.scope in ('task', 'family')
+  union all
+  select f.budget, f.scope, t.serial, t.queue,
+    f.is_doubtful or exists (select 1 from task_edits e where e.serial = t.serial and e.queue <> t.queue)
+  from family f cross join tasks t on t.parent = f.serial and t.queue + 0 = f.queue where f.scope = 'family'),
+covered as (
+  select budget, serial, is_doubtful from family
+  union all
+  select b.budget, x.serial, false from page b cross join task_labels x on x.label = b.name where b.scope = 'label'
+  union all
+  select b.budget, t.serial, exists (select 1 from task_edits e where e.serial = t.serial and e.queue <> t.queue)
+  from page b cross join queues q on q.name in (b.name, b.name || '.landing') cross join lanes l on l.queue = q.queue
+    cross join tasks t on t.lane = l.lane
+  where b.scope = 'queue'
+  union all
+  select b.budget, t.serial, t.budget = b.budget and coalesce((select p.budget from tasks p where p.serial = t.parent), '') <> b.budget
+  from page b cross join tasks t on t.budget >= b.budget and t.budget < b.budget || '0' where b.scope = 'workflow')
+select c.budget, j.created_at / 86400000000 as first_day, j.updated_at / 86400000000 as last_day,
+  (j.updated_at + :commit_us) / 86400000000 as commit_day,
+  case when c.is_doubtful or j.created_at <= :imported_until then 1 else 0 end as is_doubtful,
+  case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) as jobs, coalesce(sum(j.cost_usd), 0) as usd,
+  coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens
+from covered c cross join jobs j on j.serial = c.serial group by 1, 2, 3, 4, 5, 6;
+
+-- name: correct_budget
+-- Replace what a budget has spent.
+update budgets set spent_usd = :spent_usd, spent_tokens = :spent_tokens where budget = :budget;

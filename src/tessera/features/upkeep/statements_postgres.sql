@@ -238,7 +238,7 @@ select (select count(*) from tasks) as tasks, (select count(*) from results) as 
   (select count(*) from queues) as queues,
   (select count(*) from events) as events,
   coalesce((select sum(removed) from retention_progress where what = 'events'), 0)::bigint as events_removed,
-  (select count(*) from removed_tasks) as removed;
+  (select count(*) from removed_tasks) as removed, (select count(*) from budgets) as budgets;
 
 -- name: restores
 -- row: RestoredAt

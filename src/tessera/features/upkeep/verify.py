@@ -25,6 +25,7 @@ from tessera.features.queue.leases import result_id
 from tessera.features.queue.rows import RemovedTask
 from tessera.features.retention import receipt_check
 from tessera.features.steps import blobs, stored_steps
+from tessera.features.upkeep import budget_audit
 from tessera.features.upkeep.event_audit import Audit
 from tessera.features.upkeep.models import Check, Finding, Verified
 from tessera.features.upkeep.rows import BlobSizes, BriefToCheck, ProblemRow, RestoredAt, ResultToCheck, Sizes
@@ -63,10 +64,11 @@ def verify(
 def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
     """Raise `Unavailable` if verification failed, unless the user overrode that with `--unsound`.
 
-    The error starts with `summary` and describes the first problem found.
+    The error starts with `summary` and describes the first problem found. A budget's wrong total is not
+    damage: version 0.5 could miss a charge, and a copy can be repaired just like the original.
     """
-    if not (verified.ok or unsound):
-        first = verified.findings[0]
+    first = next((each for each in verified.findings if each.check != budget_audit.CHECK), None)
+    if first and not unsound:
         detail = f"{summary}: {first.thing} {first.says} (use --unsound to override)"
         raise Unavailable(detail, definite=True)
 
@@ -109,6 +111,7 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
     report.query("removed", sizes.removed, "removed_keys_wrong")
     report.check("steps", files.steps, chain(_check_steps(tx, report), _check_step_blobs(tx)))
     report.query("steps", files.steps, "steps_wrong")
+    report.check(budget_audit.CHECK, sizes.budgets, budget_audit.problems(tx))
 
 
 def _check_database(tx: Transaction) -> Iterator[Problem]:

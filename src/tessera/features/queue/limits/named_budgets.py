@@ -74,15 +74,19 @@ def empty(tx: Transaction, scope: str, name: str, per: str, queue: int | None = 
     return BudgetRow(f"{scope}:{name}:{per}", 0, 0, 0, 0, 0, 0, None, scope, name, queue, period)
 
 
+def first_day(budget: BudgetRow) -> int:
+    """Return the day on which a budget's period began, in days since the Unix epoch."""
+    return instant_us(budget.period + rfc3339(0)[len(budget.period) :]) // (DAY_SECONDS * SECOND_US)
+
+
 def with_recorded_costs(tx: Transaction, budget: BudgetRow) -> BudgetRow:
     """Return a new budget with what its tasks have already spent in its period.
 
     A transaction that can write locks out their charges, which would miss the row that it is about to store.
     """
-    day = instant_us(budget.period + rfc3339(0)[len(budget.period) :]) // (DAY_SECONDS * SECOND_US)
     statement = _SPENDING.get(budget.scope, "spending_of_family")
     queue = None if budget.queue is None else tx.one("queue_numbered", queue=budget.queue).name
-    rows = tx.all(statement, name=budget.name, scope=budget.scope, day=day, queue=queue)
+    rows = tx.all(statement, name=budget.name, scope=budget.scope, day=first_day(budget), queue=queue)
     tokens = sum(int(row.tokens) + row.jobs * tokens_in(row.usage) for row in rows)
     return replace(
         budget, spent_usd=sum(row.usd for row in rows), spent_tokens=min(max(tokens, 0), INTEGER_MAX)

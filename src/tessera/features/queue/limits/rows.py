@@ -200,6 +200,7 @@ class RecordedSpending(Row, frozen=True):
     jobs: int
     usd: float
     tokens: float
+    revision: int  # lets D1, which compares no floats, detect a concurrent update
 
 
 class PermitUsage(Row, frozen=True):

@@ -581,12 +581,13 @@ update queues set has_budgets = 1 where queue = :queue and has_budgets = 0;
 -- row: RecordedSpending
 -- Add up the costs of a queue and its landing queue from the day number `day` on, including those of removed tasks.
 select case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) as jobs, coalesce(sum(j.cost_usd), 0) as usd,
-  coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens
+  coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens,
+  cast(max(j.updated_at) + sum(j.uncounted) as bigint) as revision
 from queues q cross join lanes l on l.queue = q.queue cross join tasks t on t.lane = l.lane cross join jobs j on j.serial = t.serial
 where q.name in (:name, :name || '.landing') and j.created_at >= :day * 86400000000
 group by 1
 union all
-select '{}', 0, coalesce(sum(cost_usd), 0), 0
+select '{}', 0, coalesce(sum(cost_usd), 0), 0, 0
 from (select day, queue, worker, model, jobs, unpriced, cost_usd, '' as labels from removed_costs
   union all select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_label_costs) c
 where day >= :day and queue in (select queue from queues where name in (:name, :name || '.landing'));
@@ -600,7 +601,8 @@ with recursive family (serial, queue) as (
   select t.serial, t.queue from family f cross join tasks t on t.parent = f.serial and t.queue + 0 = f.queue
   where :scope = 'family')
 select case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) as jobs, coalesce(sum(j.cost_usd), 0) as usd,
-  coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens
+  coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens,
+  cast(max(j.updated_at) + sum(j.uncounted) as bigint) as revision
 from family f cross join jobs j on j.serial = f.serial group by 1;
 
 -- name: questions_of_family
@@ -804,11 +806,12 @@ delete from budget_rules where name = :name;
 -- Add up the costs of the label `name` from the day number `day` on, including those of removed tasks. `replace` is the
 -- search for a substring that all engines have.
 select case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) as jobs, coalesce(sum(j.cost_usd), 0) as usd,
-  coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens
+  coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens,
+  cast(max(j.updated_at) + sum(j.uncounted) as bigint) as revision
 from task_labels x cross join jobs j on j.serial = x.serial where x.label = :name and j.created_at >= :day * 86400000000
 group by 1
 union all
-select '{}', 0, coalesce(sum(cost_usd), 0), 0 from removed_label_costs
+select '{}', 0, coalesce(sum(cost_usd), 0), 0, 0 from removed_label_costs
 where day >= :day and replace(',' || labels || ',', ',' || :name || ',', '') <> ',' || labels || ',';
 
 -- name: queues_of_label
