@@ -20,7 +20,7 @@ from tests.support.raw_sql import open_sqlite
 
 CHECKS = ["pages", "references", "briefs", "receipts", "leases", "waits", "counts", "events", "tasks"]
 CHECKS += ["records", "tombstones", "documents", "blobs", "objects", "buckets", "nouns", "feeds", "topics"]
-CHECKS += ["steps"]
+CHECKS += ["steps", "budgets"]
 
 
 def test_the_sample_store_verifies(sample: SampleStore) -> None:
