@@ -129,7 +129,7 @@ def test_lease_holders_do_not_wait_for_claims(dsn: str, store: tessera.Tessera) 
     lease = store.claim("q", "w", idempotency_key="first")
     with psycopg.connect(dsn) as other:
         lock = ENGINE["lock_claim_keys"]
-        other.execute(lock.text.replace("$1", "%s").encode(), ('["held"]',))
+        other.execute(lock.text.replace("$1", "%s").encode(), ('[["held"]]',))
         claims: list[object] = []
         stuck = threading.Thread(target=lambda: claims.append(store.claim("q", "w", idempotency_key="held")))
         stuck.start()
