@@ -338,7 +338,7 @@ order by r.priority desc, r.created_at, r.task_id;
 -- row: ReadyRow
 -- Get the next ready tasks that use no resources, by merging the first tasks of each lane in `lanes`. Considers 100
 -- extra tasks per lane in case other claims have locked the first, and locks tasks one by one until there are enough.
--- A single lane needs no merge. The session allows only nested loops, which keep the order. With `lane =` instead of
+-- A single lane needs no merge. Lateral joins keep the order, whatever the statistics say. With `lane =` instead of
 -- `between`, statistics from an empty queue would make the planner sort the whole backlog from `tasks_in_lane`.
 select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
 from (
@@ -360,7 +360,7 @@ from (
   ) c join lateral (
     select * from tasks where serial = c.serial offset 0 for no key update skip locked
   ) t on t.state = 0 and t.due is null
-    join lanes l on l.lane = t.lane
+    join lateral (select kind, effect from lanes where lane = t.lane offset 0) l on true
   limit :limit
 ) r left join briefs b on b.serial = r.serial
 order by r.priority desc, r.created_at, r.task_id;
