@@ -50,5 +50,6 @@ bench-streams: .venv/dev postgres  ## measure the delay of 100 streams from a wo
 bench-postgres: .venv/dev postgres  ## compare Tessera with bare SQL on PostgreSQL
 	$(BIN)/python -m benchmarks.postgres
 	$(BIN)/python -m benchmarks.floor_postgres
+	$(BIN)/python -m benchmarks.young_store
 
 .PHONY: bench bench-service bench-data bench-swarm bench-peers bench-pages bench-durable bench-limits bench-streams bench-postgres

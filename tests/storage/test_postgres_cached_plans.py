@@ -1,18 +1,36 @@
-"""Plans that PostgreSQL cached for a tiny store do not make large operations quadratic."""
+"""Plans that PostgreSQL cached for a tiny store do not outlast its growth."""
+
+from contextlib import closing
 
 import psycopg
 import pytest
 
 import tessera
-from tessera.storage import catalogue
-from tessera.storage.postgres.connection import Prepared, connect
+from benchmarks import young_store
+from tessera.storage.postgres.connection import ENGINE, Prepared, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.statements import Pipeline
+from tessera.testing_postgres import Server, database
+from tests.storage.query_plans import GROWING, SEARCHES, STATEMENTS, UPKEEP, walked
 from tests.support.waiting import until
 
 CHILDREN = 2_500
 OTHERS = "select from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()"
 ROWS_READ = "select sum(idx_scan + idx_tup_read) from pg_stat_user_indexes"
+COLUMNS = "select column_name, data_type from information_schema.columns where table_name = $1"
+VALUES = {
+    "text": "md5(n::text)",
+    "bytea": "n::text::bytea",
+    "tsvector": "n::text::tsvector",
+    "ARRAY": "array[n::text]",
+}
+# Partial indexes that were empty when the store was analyzed. Only new statistics can show otherwise.
+BELIEVED_EMPTY = {
+    "tasks by tasks_requeued_from",
+    "tasks by tasks_of_parent",
+    "tasks by tasks_due",
+    "questions by questions_open",
+}
 
 
 @pytest.mark.parametrize("analyzed_tasks", [1, 3])
@@ -32,12 +50,115 @@ def test_a_large_family_follows_a_small_one(store_dsn, analyzed_tasks):
         assert CHILDREN < server.execute(ROWS_READ).fetchone()[0] < 200 * CHILDREN
 
 
-@pytest.mark.parametrize(("tasks", "cached_plans"), [(500, 1), (501, 0)])
-def test_a_long_list_gets_no_cached_plan(store_dsn, tasks, cached_plans):
-    """The server's statistics miss the scans of rows that a join holds in memory."""
-    statement = Prepared(catalogue.load(dialect=catalogue.POSTGRES)["each_task_numbered"])
-    with connect(Dsn(store_dsn))[0] as connection:
-        assert Pipeline(connection).run(statement, (str(list(range(tasks))),)).rows == []
-        connection.pgconn.exit_pipeline_mode()
+def test_a_young_store_reads_about_as_much_as_an_analyzed_one(world):
+    buffers = {}
+    with Server(settings=young_store.SETTINGS) as server:
+        for is_analyzed in (False, True):
+            with (
+                database(server.dsn) as dsn,
+                young_store.grown_store(
+                    dsn, 4_000, is_analyzed=is_analyzed, runtime=world.runtime()
+                ) as store,
+            ):
+                world.pass_seconds(1)
+                for name, workload in young_store.WORKLOADS.items():
+                    _, buffers[name, is_analyzed] = young_store.cost_per_task(dsn, store, workload)
 
-        assert connection.execute("select from pg_prepared_statements").rowcount == cached_plans
+    for name in young_store.WORKLOADS:
+        assert buffers[name, False] < 1.5 * buffers[name, True], buffers
+
+
+@pytest.fixture
+def session(store_dsn):
+    """A connection of the engine, to a store that was analyzed after its first three tasks."""
+    with tessera.open(store_dsn) as store:
+        store.define_queue("q")
+        young_store.run_tasks(1, None, store, 3)
+    with closing(connect(Dsn(store_dsn))[0]) as connection:
+        for (table,) in connection.execute("select tablename from pg_tables where schemaname = 'public'"):
+            connection.execute(f"alter table {table} set (autovacuum_enabled = false)")
+        connection.execute("set idle_in_transaction_session_timeout = 0")
+        connection.execute("vacuum analyze")
+        yield connection
+
+
+def grow(session, table):
+    """Add synthetic rows to a table. Until it is analyzed, the planner sees only their size."""
+    columns = dict(session.execute(COLUMNS, [table]).fetchall())
+    values = ", ".join(VALUES.get(kind, "n") for kind in columns.values())
+    session.execute(
+        f"insert into {table} ({', '.join(columns)}) overriding system value "
+        f"select {values} from generate_series(1000, 6000) n"
+    )
+
+
+def scans(session, statement):
+    """Return the growing tables that a prepared statement's cached plan scans."""
+    nulls = f"({', '.join(['null'] * len(statement.params))})" if statement.params else ""
+    [(plans,)] = session.execute(f'explain (format json) execute "{statement.name}" {nulls}')
+    return set(walked(plans[0]["Plan"]))
+
+
+def test_no_statement_keeps_scanning_a_table_that_has_grown(session):
+    statements = [STATEMENTS[name] for name in STATEMENTS.keys() - UPKEEP - SEARCHES - {"recount"}]
+    statements += [each.locks for each in statements if each.locks]
+    statements += [each for each in ENGINE.values() if each.text.startswith(("select", "with"))]
+    session.execute(ENGINE["expire_plans"].text)
+    for each in statements:
+        session.pgconn.prepare(each.name.encode(), each.text.encode())
+        scans(session, each)
+    for table in GROWING:
+        grow(session, table)
+    assert sum(bool(scans(session, each)) for each in statements) > 50
+
+    session.execute(ENGINE["expire_plans"].text)
+
+    assert {each.name: found for each in statements if (found := scans(session, each) - BELIEVED_EMPTY)} == {}
+
+
+def run_in_pipeline(pipeline, statement, *params):
+    pipeline.connection.pgconn.enter_pipeline_mode()
+    pipeline.run(Prepared(statement), params)
+    pipeline.connection.pgconn.exit_pipeline_mode()
+
+
+@pytest.mark.parametrize(("seconds", "items", "expires"), [(0, 10, False), (1, 10, True), (0, 2_500, True)])
+def test_growth_is_noticed_within_a_transaction(session, world, seconds, items, expires):
+    pipeline, statement = Pipeline(session, world.runtime()), STATEMENTS["each_task_numbered"]
+    run_in_pipeline(pipeline, ENGINE["begin"])
+    run_in_pipeline(pipeline, statement, "[1]")
+    grow(session, "tasks")
+    world.pass_seconds(seconds)
+    run_in_pipeline(pipeline, statement, str(list(range(items))))
+
+    assert any(scan.startswith("tasks") for scan in scans(session, statement)) != expires
+
+
+def test_plans_are_kept_while_no_table_doubles(session):
+    """A plan that survives keeps the settings under which it was made."""
+    statement = STATEMENTS["each_task_numbered"]
+    session.execute(ENGINE["expire_plans"].text)
+    session.pgconn.prepare(statement.name.encode(), statement.text.encode())
+    before = scans(session, statement)
+    session.execute("set enable_seqscan = on")
+    with session.transaction():
+        session.execute(ENGINE["expire_plans"].text)
+        assert session.execute("show lock_timeout").fetchone() == ("8s",)
+
+    assert scans(session, statement) == before
+
+
+def test_a_locked_table_delays_no_other_work(store_dsn, world):
+    with tessera.open(store_dsn, runtime=world.runtime()) as store, psycopg.connect(store_dsn) as maintenance:
+        store.define_queue("q")
+        maintenance.execute("lock table chunks")
+        world.pass_seconds(1)
+        young_store.run_tasks(1, None, store, 1)
+
+
+def test_priorities_hold_across_kinds_that_the_statistics_do_not_know(session, store_dsn):
+    with tessera.open(store_dsn) as store:
+        young_store.enqueue(store, 1_000)
+        urgent = store.enqueue(queue="q", kind="new", brief={}, priority=9)
+
+        assert store.claim("q", "w", kinds=["k", "new"]).task_id == urgent

@@ -12,26 +12,13 @@ import msgspec
 import psycopg
 import pytest
 
-from tessera.storage import catalogue
-from tessera.storage.catalogue import POSTGRES, Statement
+from tessera.storage.catalogue import Statement
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.migrate import PLANS, migrate
 from tessera.testing import World
 from tessera.testing_postgres import database
+from tests.storage.query_plans import SEARCHES, STATEMENTS, UPKEEP, walked
 
-STATEMENTS = catalogue.load(dialect=POSTGRES)
-GROWING = ("tasks", "leases", "results", "jobs", "task_deps", "events", "briefs", "records", "record_heads",
-           "feed_items", "objects", "object_heads", "blobs", "chunks", "topic_messages", "nouns", "reflexes",
-           "nouns_words", "reflexes_words", "reflexes_parts", "claims", "claim_requests",
-           "usage_events", "notes", "questions", "removed_tasks", "removed_keys")  # fmt: skip
-# Partial indexes of in-progress rows. They stay small, so scanning them is fine.
-OPEN = ("claims_reserved", "claims_pending", "jobs_uncounted")
-# Maintenance statements scan whole tables by design.
-UPKEEP = set(
-    re.findall(r"-- name: (\w+)", (catalogue.PACKAGE / "features/upkeep/statements.sql").read_text())
-)
-# Full-text queries need a bitmap scan.
-SEARCHES = {name for name in STATEMENTS if name.startswith("find_")} | {"reflex_words_known"}
 OF_TYPE = {
     int: {"int2", "int4", "int8"},
     str: {"text"},
@@ -110,10 +97,10 @@ def test_every_lock_is_prepared(session: psycopg.Connection[Any], name: str) -> 
 def test_only_the_recount_scans_a_growing_table(session: psycopg.Connection[Any]) -> None:
     """Only the recount scans a growing table, even without statistics. Lock statements are checked too."""
     walkers = {
-        name: walked
+        name: tables
         for name in sorted(STATEMENTS.keys() - UPKEEP)
         for item in (STATEMENTS[name], STATEMENTS[name].locks)
-        if item and (walked := sorted(_walked(_plan(session, item))))
+        if item and (tables := sorted(walked(_plan(session, item))))
     }
 
     assert walkers == {"recount": ["tasks by no index"]}
@@ -176,13 +163,3 @@ def _plan(session: psycopg.Connection[Any], statement: Statement) -> dict[str, A
         session.execute(b"deallocate planned")
     assert row is not None
     return row[0][0]["Plan"]
-
-
-def _walked(plan: dict[str, Any], stops: bool = False) -> Iterator[str]:
-    """Yield the growing tables that a plan scans in full, except directly under a limit."""
-    reads = plan.get("Relation Name") in GROWING and plan["Node Type"].endswith("Scan")
-    walks = reads and not {"Index Cond", "Recheck Cond"} & plan.keys() and not stops
-    if walks and plan.get("Index Name") not in OPEN:
-        yield f"{plan['Relation Name']} by {plan.get('Index Name', 'no index')}"
-    for below in plan.get("Plans", ()):
-        yield from _walked(below, plan["Node Type"] == "Limit")

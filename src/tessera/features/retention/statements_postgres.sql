@@ -52,9 +52,9 @@ from (
   union all
   select d.dependency, d.dependent from json_array_elements_text(cast(:serials as json)) j (value)
     join task_deps d on d.dependency = j.value::bigint
-) w join tasks t on t.serial = w.waiter
+) w join lateral (select * from tasks where serial = w.waiter offset 0) t on true
 where t.state <> 3
-  and not exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null and r.state <> 5)
+  and not exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null and r.state <> 5 offset 0)
 group by 1, 2, 3, 4;
 
 -- name: results_to_remove

@@ -24,14 +24,14 @@ from psycopg.pq.abc import PGresult
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import CONNECT_SECONDS_MAX
+from tessera.core.runtime import Runtime
 from tessera.storage.postgres.connection import ENGINE, POLL_SECONDS, Connection, Prepared
+from tessera.storage.postgres.plan_expiry import PlanExpiry
 from tessera.storage.sqlite.migrate import UPGRADED
 
 _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
 _CONFIGURE = Prepared(ENGINE["configure"])
-# A plan that was cached while a table was tiny may scan that table once for each row of its input.
-# A statement with a longer list is therefore planned again, for the tables' current sizes.
-_CACHED_PLAN_ITEMS_MAX = 500
+_EXPIRE_PLANS = ENGINE["expire_plans"]
 
 
 class PendingResult:
@@ -53,8 +53,9 @@ class PendingResult:
 class Pipeline:
     """A connection in pipeline mode. Not thread-safe."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, runtime: Runtime) -> None:
         self.connection = connection
+        self._plan_expiry = PlanExpiry(runtime)
         self._pg = connection.pgconn
         self._pg.enter_pipeline_mode()
         self._transformer = Transformer.from_context(connection)
@@ -62,7 +63,7 @@ class Pipeline:
         self._incoming.register(self._pg.socket, select.POLLIN)
         self._prepared: set[str] = set()
         self._commands: deque[Callable[[], None]] = deque()
-        # Pending results, the names of statements that are being prepared, and None for each sync point.
+        # Pending results, the names of preparations and plan checks, and None for each sync point.
         self._expected: list[PendingResult | str | None] = []
         self._sent = 0  # how many of these have been sent
         self._is_configured = False  # the next statement's transaction has its local settings
@@ -77,9 +78,10 @@ class Pipeline:
         values, formats = _encoded(params)
         if configuration := self.connection.local_configuration:
             self._configure(statement, configuration)
-        if self.connection.is_pooled or _has_long_list(params):
+        if self.connection.is_pooled:
             sql = self.connection.scoped(statement.text)
             return self._expect(statement, partial(self._pg.send_query_params, sql, values, None, formats))
+        self._expire_plans_before(statement, params)
         key = self.connection.plan_prefix + statement.name
         name = key.encode()
         if key not in self._prepared:
@@ -100,6 +102,12 @@ class Pipeline:
         elif not self._is_configured:
             self._is_configured = True
             self.enqueue(_CONFIGURE, _CONFIGURE.bind(configuration))
+
+    def _expire_plans_before(self, statement: Prepared, params: tuple[object, ...]) -> None:
+        """Queue a check of the cached plans if one is due. It takes no additional round trip."""
+        if self._plan_expiry.is_due_before(statement, params):
+            self._commands.append(partial(self._pg.send_query_params, _EXPIRE_PLANS.text.encode(), None))
+            self._expected.append(_EXPIRE_PLANS.name)
 
     def _expect(self, statement: Prepared, command: Callable[[], None]) -> PendingResult:
         self._commands.append(command)
@@ -213,11 +221,6 @@ class Pipeline:
                 self._transformer.set_pgresult(result)
                 entry.rows = self._transformer.load_rows(0, result.ntuples, entry.statement.make)
         return error
-
-
-def _has_long_list(params: tuple[object, ...]) -> bool:
-    """Return True if an array literal or JSON array may be long. Other commas only cost planning time."""
-    return any(each.count(",") >= _CACHED_PLAN_ITEMS_MAX for each in params if isinstance(each, str))
 
 
 def _encoded(params: tuple[object, ...]) -> tuple[list[bytes | None], list[int] | None]:

@@ -180,6 +180,12 @@ where a.datname = current_database() and a.pid <> pg_backend_pid() and a.applica
     where l.pid = a.pid and l.locktype = 'advisory' and l.objid = 5 and l.granted), a.application_name like 'tessera%'
     or (a.query like '/* tessera 1413829459 */%' and a.state_change > clock_timestamp() - interval '1 second'));
 
+-- name: other_sessions
+-- row: Scalar
+-- Count the database's other client sessions. Any of them may be a pooler's, with idle nodes behind it.
+select count(*) as value from pg_stat_activity
+where datname = current_database() and pid <> pg_backend_pid() and usesysid is not null;
+
 -- name: end_silent
 -- row: Scalar
 -- Terminate the transactions of nodes that stalled or were cut off. Before PostgreSQL 17, no server timeout
@@ -202,6 +208,23 @@ select concat(
   then concat(pg_advisory_xact_lock_shared(1413829459, 5), pg_advisory_xact_lock_shared(hashtextextended(:session::text, 0)))
   else concat(pg_advisory_lock_shared(1413829459, 5), pg_advisory_lock_shared(hashtextextended(:session::text, 0))) end
 ) as value;
+
+-- name: expire_plans
+-- Discard this session's cached plans if the size of a table has passed a power of two since the last check. A table
+-- that is locked exclusively cannot be measured, and must not delay the statements that do not use it.
+do $$ declare sizes text; timeout text := current_setting('lock_timeout'); begin
+  set local lock_timeout = 1;
+  select string_agg(floor(ln(pg_relation_size(objid) + 1) / ln(2))::text, ' ') into sizes from pg_depend
+  where refclassid = 'pg_namespace'::regclass and refobjid = quote_ident(current_schema())::regnamespace
+    and classid = 'pg_class'::regclass;
+  if sizes is distinct from current_setting('tessera.sizes', true) then
+    discard plans;
+    sizes := set_config('tessera.sizes', sizes, false);
+  end if;
+  timeout := set_config('lock_timeout', timeout, true);
+exception when lock_not_available then
+  discard plans;
+end $$;
 
 -- name: begin
 -- Begin a write transaction, in which each statement sees the latest committed data.

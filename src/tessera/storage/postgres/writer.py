@@ -104,7 +104,7 @@ class Writer(Batching):
         """Connect if necessary. Raises `Unavailable` on failure."""
         if self.pipeline is None:
             connection, session = self.database.connect()
-            self.pipeline = Pipeline(connection)
+            self.pipeline = Pipeline(connection, self.database.runtime)
             self._name, self._number, self._marked, self._generation = session.name, 0, 0, -1
             self.cache.clear()
 
