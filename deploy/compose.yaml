@@ -23,7 +23,7 @@ x-node: &node
       condition: service_healthy
   restart: unless-stopped
   healthcheck:
-    test: [CMD, python, -c, "import urllib.request as r; r.urlopen('http://127.0.0.1:8787/healthz', timeout=2)"]
+    test: [CMD, python, -c, "import urllib.request as r; r.urlopen('http://127.0.0.1:8787/readyz', timeout=2)"]
     interval: 5s
     timeout: 5s
     start_period: 30s

@@ -21,12 +21,13 @@ from tessera.core.errors import (
 from tessera.core.guide import MEDIA_TYPE
 
 HEALTHZ: Final = "/healthz"
+READYZ: Final = "/readyz"
 OPENAPI: Final = "/openapi.json"
 GUIDE: Final = "/guide"
 METRICS: Final = "/metrics"
 MCP: Final = "/mcp"
 MCP_SHORT: Final = "/mcp/short"
-OPEN_PATHS: Final = frozenset({HEALTHZ, "/v1/health"})  # served without the edge secret
+OPEN_PATHS: Final = frozenset({HEALTHZ, READYZ, "/v1/health"})  # served without the edge secret
 
 
 class BuiltinBody(Struct, frozen=True):
@@ -53,6 +54,7 @@ class BuiltinRoute(Struct, frozen=True):
     body: BuiltinBody | None = None
 
 
+_OK: Final = {"type": "object", "properties": {"ok": {"const": True}}, "required": ["ok"]}
 _ID: Final = {"type": ["string", "integer", "null"]}
 _RPC: Final = {
     "type": "object",
@@ -93,13 +95,16 @@ BUILTIN_ROUTES: Final = (
         "Check that the process is running",
         "A liveness probe that does not query the store. For store health, use `/v1/health`.",
         "service",
-        {
-            200: BuiltinBody(
-                "The process is running.",
-                {"type": "object", "properties": {"ok": {"const": True}}, "required": ["ok"]},
-                {"ok": True},
-            )
-        },
+        {200: BuiltinBody("The process is running.", _OK, {"ok": True})},
+    ),
+    BuiltinRoute(
+        READYZ,
+        "readyz",
+        "Check that this node can serve requests",
+        "A readiness probe for load balancers. It fails if the node cannot reach or read its store.",
+        "service",
+        {200: BuiltinBody("The node is ready.", _OK, {"ok": True})},
+        (Unavailable,),
     ),
     BuiltinRoute(
         OPENAPI,

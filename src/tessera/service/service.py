@@ -30,7 +30,7 @@ from tessera.service import responses, tracing
 from tessera.service.application import Application, FastHandler
 from tessera.service.blob_routes import BlobRoutes
 from tessera.service.body_limits import check_container_count
-from tessera.service.builtin_routes import METRICS, OPEN_PATHS
+from tessera.service.builtin_routes import METRICS, OPEN_PATHS, READYZ
 from tessera.service.cors import Cors
 from tessera.service.edge_secret import Edge
 from tessera.service.event_followers import EventStreams
@@ -46,6 +46,7 @@ from tessera.service.pages.routes import Pages
 from tessera.service.preferences import as_preferred
 from tessera.service.prometheus import GaugeSource, PrometheusExporter
 from tessera.service.public_documents import DOCUMENT_PATHS, check_read_method, serve_document
+from tessera.service.readiness import Readiness
 from tessera.service.request import Request
 from tessera.service.request_bodies import BodyReader
 from tessera.service.request_log import RequestLog
@@ -89,6 +90,7 @@ class Service(Application):
         self._edge = Edge(settings.edge_secret)
         self._routes = Routes(SURFACE.values())
         self._keys = KeyCache(engine, runtime)
+        self._readiness = Readiness(engine)
         self._cors = Cors(settings.cors_origins)
 
         self._bodies = BodyReader()
@@ -165,6 +167,9 @@ class Service(Application):
         if path in DOCUMENT_PATHS:
             request.route = path
             return await serve_document(request, self._engine, self._cors)
+        if path == READYZ:
+            request.route = READYZ
+            return check_read_method(request, self._cors) or await self._readiness.respond()
         if path == METRICS:
             request.route = METRICS
             return await self._serve_metrics(request)

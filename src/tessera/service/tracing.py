@@ -12,12 +12,12 @@ from tessera.core.models import Model
 from tessera.core.settings import Settings
 from tessera.core.trace_context import well_formed
 from tessera.features.queue import briefs
-from tessera.service.builtin_routes import GUIDE, HEALTHZ, METRICS, OPENAPI
+from tessera.service.builtin_routes import GUIDE, HEALTHZ, METRICS, OPENAPI, READYZ
 from tessera.service.request_parsing import Headers
 from tessera.service.routes import RoutedOperation
 from tessera.storage.port import AsyncEngine
 
-UNTRACED: Final = (HEALTHZ, METRICS, OPENAPI, GUIDE, "/docs", "/pages/")
+UNTRACED: Final = (HEALTHZ, READYZ, METRICS, OPENAPI, GUIDE, "/docs", "/pages/")
 
 
 def create_spans(settings: Settings) -> Any:
