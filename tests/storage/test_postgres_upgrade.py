@@ -166,6 +166,16 @@ def test_a_build_ignores_the_databases_timeouts(upgrade, url, server):
     assert_sessions_are_clean(url)
 
 
+def test_a_new_table_gets_the_owner_and_privileges_of_the_store(upgrade, server):
+    server.execute("alter table tasks owner to pg_database_owner")
+    server.execute("grant select on tasks to public")
+    server.execute("grant insert, delete on tasks to pg_monitor")
+    upgrade(INDEXED)
+
+    access = "select relowner, relacl from pg_class where oid = %s::regclass"
+    assert server.execute(access, ["hues"]).fetchone() == server.execute(access, ["tasks"]).fetchone()
+
+
 def assert_sessions_are_clean(url):
     """The pooler's next clients inherit no setting and no lock."""
     left = (

@@ -69,6 +69,7 @@ BANNED = {
         "writer.py",
         "wake/store.py",
         "migrate.py",
+        "postgres/upgrade.py",
         "transfer.py",
         "transfer_tables.py",
         "d1/copying.py",

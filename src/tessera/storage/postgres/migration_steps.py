@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 _TOKEN: Final = re.compile(r"""--[^\n]*|'[^']*'|"[^"]*"|(\$\w*\$).*?\1|\w+|.""", re.DOTALL)
-_NEW_TABLE: Final = re.compile(r"create table (\w+)")
+_NEW_TABLE: Final = re.compile(r"create (?:table|view) (\w+)")
 _NEW_INDEX: Final = re.compile(r"create (?:unique )?index (?P<index>\w+)\s+on (?P<table>\w+)")
 
 
@@ -15,7 +15,7 @@ class Step(NamedTuple):
     """Statements that commit together, or one statement that builds an index."""
 
     statements: list[str]
-    index: str | None  # the name of the index to build
+    index_name: str | None  # set if the step builds an index
     is_last: bool  # this step completes its migration
 
 
@@ -33,7 +33,7 @@ def next_step(script: str, applied: int) -> Step:
 
 
 def new_tables(script: str) -> set[str]:
-    """Return the names of the tables that a migration creates."""
+    """Return the names of the tables and views that a migration creates."""
     return set(_NEW_TABLE.findall(script))
 
 

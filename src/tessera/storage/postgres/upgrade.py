@@ -3,7 +3,7 @@
 A statement that waits for a table's lock makes all later users of that table wait too. Each step of a
 migration therefore waits only briefly, and is retried. It records its progress, so any process can resume.
 
-A step is sent in one message, on a connection of its own. No table is then locked across a round trip, and a
+A step is sent in one message, on a separate connection. No table is then locked across a round trip, and a
 pooler cannot change sessions in the middle. Meanwhile, the caller's connection watches for blockers.
 
 Why: docs/decisions/backup-and-moving.md#upgrades-yield-to-running-work
@@ -52,6 +52,16 @@ from pg_locks l, unnest(pg_blocking_pids(l.pid)) b (pid), pg_stat_activity a
 where l.locktype = 'advisory' and l.classid = %s and l.objid = %s and l.granted
   and a.pid = b.pid and a.datid = l.database and a.datname = current_database()
 order by a.xact_start nulls first limit 1"""
+# Give a new table the owner and the privileges of `tasks`, so that every role that used the store still can.
+_SHARE: Final = """
+do $$ declare given record; begin
+  execute format('alter table {table} owner to %s',
+    (select relowner::regrole from pg_class where oid = 'tasks'::regclass));
+  for given in select a.* from pg_class c, aclexplode(c.relacl) a where c.oid = 'tasks'::regclass loop
+    execute format('grant %s on {table} to %s', given.privilege_type,
+      coalesce(nullif(given.grantee, 0)::regrole::text, 'public'));
+  end loop;
+end $$"""
 
 
 class Blocked(Unavailable):
@@ -94,7 +104,7 @@ class Upgrade:
         version, _, script = migration
         step = next_step(script, applied)
         record = self._record(migration, step, applied)
-        batches = self._index_build(step, record) if step.index else self._transaction(step, record)
+        batches = self._index_build(step, record) if step.index_name else self._transaction(step, record)
         self._runtime.reach("migrate.written")
         until_us = self._runtime.elapsed_us() + BLOCKED_SECONDS_MAX * SECOND_US
         while self._begin(sender, (version - 1, applied)):
@@ -135,7 +145,9 @@ class Upgrade:
             # This mode makes autovacuum yield, and does not hold up reads or writes.
             statements.append(f"lock table {table} in share update exclusive mode")
         statements.append(f"set local lock_timeout = {LOCK_WAIT_MS}")
-        return [[*statements, *step.statements, *record], ["commit"]]  # after an error, this rolls back
+        statements += step.statements
+        statements += [_SHARE.format(table=table) for table in sorted(new_tables(script))]
+        return [statements + record, ["commit"]]  # after an error, this rolls back
 
     def _index_build(self, step: Step, record: list[str]) -> list[list[str]]:
         """Return the batches that build an index without blocking writers, however long that takes.
@@ -147,7 +159,7 @@ class Upgrade:
             *(f"set {name} = {value}" for name, value in self._settings.items()),
             f"select pg_advisory_lock{self._lock}",
             "commit",
-            f"drop index concurrently if exists {step.index}",  # an interrupted build leaves an invalid index
+            f"drop index concurrently if exists {step.index_name}",  # a crash leaves an invalid index
             "begin",  # the drop can leave an implicit transaction open
             "commit",
             step.statements[0].replace(" index ", " index concurrently ", 1),
