@@ -97,6 +97,18 @@ def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime |
     return store if key is None else store.as_key(key)
 
 
+def open_for_command(url: Where, *, key: str | None = None, runtime: Runtime | None = None) -> Tessera:
+    """Open a store for a command that may only read.
+
+    Unlike `open`, this leaves the upgrade of a PostgreSQL store that others are using to the first write.
+    """
+    url = resolve_store_url(url)
+    if not is_database(url):
+        return open(url, key=key, runtime=runtime)
+    store = Tessera(_transport(url, runtime or real_runtime(), defers_upgrade=True))
+    return store if key is None else store.as_key(key)
+
+
 def serve(
     *,
     started: Callable[[str], None],
@@ -480,10 +492,11 @@ def _guarded(operation: str) -> Verb:
     return SURFACE[operation].run()
 
 
-def _transport(url: str, runtime: Runtime) -> LocalTransport:
-    connect = _postgres_transport if is_database(url) else _d1_transport if is_d1(url) else _sqlite_transport
+def _transport(url: str, runtime: Runtime, *, defers_upgrade: bool = False) -> LocalTransport:
     try:
-        return connect(url, runtime)
+        if is_database(url):
+            return _postgres_transport(url, runtime, defers_upgrade)
+        return _d1_transport(url, runtime) if is_d1(url) else _sqlite_transport(url, runtime)
     except Unavailable as error:  # engines have subclasses for a store that is unreachable or busy
         error.permanent |= error.definite and type(error) is Unavailable
         raise
@@ -504,12 +517,14 @@ def _sqlite_transport(url: str, runtime: Runtime) -> LocalTransport:
     return LocalTransport(engine, runtime, keeper, log=log)
 
 
-def _postgres_transport(url: str, runtime: Runtime) -> LocalTransport:
+def _postgres_transport(url: str, runtime: Runtime, defers_upgrade: bool) -> LocalTransport:
     _require_psycopg()
     from tessera.features.upkeep.backup import DatabaseKeeper
+    from tessera.storage.postgres.deferred_upgrade import DeferredUpgradeEngine
     from tessera.storage.postgres.engine import PostgresEngine
 
-    engine, log = PostgresEngine(url, runtime), lazy_log(runtime)
+    engine_class = DeferredUpgradeEngine if defers_upgrade else PostgresEngine
+    engine, log = engine_class(url, runtime), lazy_log(runtime)
     return LocalTransport(engine, runtime, lambda: DatabaseKeeper(engine, log), log=log)
 
 

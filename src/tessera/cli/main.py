@@ -124,6 +124,7 @@ COMMANDS: Final[Headings] = {
             "maintenance.migrate_store",
             "Move a store between SQLite, PostgreSQL and Cloudflare D1.",
         ),
+        "upgrade-store": ("maintenance.commands", "Upgrade the store's tables to this version."),
         "retention": ("maintenance.retention", "Set how long data is kept, and delete old data."),
         "reap": ("monitoring.commands", "Recover tasks whose leases expired, and apply timeouts."),
         "new-epoch": ("maintenance.commands", "Invalidate all leases. Run this after pg_restore or similar."),

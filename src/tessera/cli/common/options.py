@@ -91,13 +91,15 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
         url: str,
         *args: Any,
         key_file: str | None,
-        retrying: Callable[[Callable[[], Tessera]], Tessera] = lambda connect: connect(),
+        retrying: Callable[[Callable[[], Tessera]], Tessera] | None = None,
         **options: Any,
     ) -> None:
         from tessera.cli.common.queue_names import suggesting_queues
 
         key = key_file and read_key(key_file)
-        store = retrying(lambda: opened(url, key, makes=makes, retries=retries, of_agents=of_agents))
+        connect = functools.partial(opened, url, key, makes=makes, retries=retries, of_agents=of_agents)
+        # A worker waits for its store, and so also for an upgrade that is blocked.
+        store = retrying(lambda: connect(upgrades=True)) if retrying else connect()
         with store, suggesting_queues(store):
             try:
                 body(store, *args, **options)
@@ -116,7 +118,13 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
 
 
 def opened(
-    url: str, key: str | None, *, makes: bool, retries: int | None = None, of_agents: bool = False
+    url: str,
+    key: str | None,
+    *,
+    makes: bool,
+    retries: int | None = None,
+    of_agents: bool = False,
+    upgrades: bool = False,
 ) -> Tessera:
     """Open the store at `url`, which is a file, a database or a service.
 
@@ -127,6 +135,7 @@ def opened(
         retries: How many times to retry a failed request to a service.
         of_agents: Whether the command manages coding agents. If so, the error for a missing store
             suggests `tessera up`.
+        upgrades: Whether to upgrade a shared store immediately, instead of at the first write.
     """
     from tessera.core.store_urls import is_service
 
@@ -134,11 +143,12 @@ def opened(
         from tessera.client import Client
 
         return Client(url, key, **given(retries=retries))
-    from tessera.app import LocalTransport, open
+    from tessera.app import LocalTransport, open, open_for_command
 
     if not makes:
         _require_store(url, of_agents=of_agents)
-    store, ctx = open(url, key=key), click.get_current_context(silent=True)
+    store = open(url, key=key) if makes or upgrades else open_for_command(url, key=key)
+    ctx = click.get_current_context(silent=True)
     if isinstance(store.door, LocalTransport) and ctx is not None:
         store.door.name_owner("tessera" + ctx.command_path.removeprefix(ctx.find_root().command_path))
     return store

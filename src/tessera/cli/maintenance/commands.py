@@ -42,10 +42,10 @@ def progress() -> Iterator[ProgressCallback]:
 @contextmanager
 def _existing(url: str) -> Iterator[Tessera]:
     """Open an existing store. Never create one."""
-    from tessera.app import existing
+    from tessera.app import existing, open_for_command
 
     existing(url)
-    with tessera.open(url) as store:
+    with open_for_command(url) as store:
         yield store
 
 
@@ -189,6 +189,25 @@ def new_epoch(url: str, emit: Any, yes: bool) -> None:
     if not yes and sys.stdin.isatty():
         click.confirm("Release all leases and invalidate all fencing tokens?", abort=True, err=True)
     emit(tessera.new_epoch(url))
+
+
+@click.command("upgrade-store")
+@options.takes_url
+def upgrade_store(url: str) -> None:
+    """Upgrade the store's tables to this version of Tessera.
+
+    Services, workers and commands that write do this automatically. Run it to choose the moment, or to use a
+    database role that owns the tables. Back up first, because older versions cannot open an upgraded store.
+
+    \b
+    Example:
+      tessera upgrade-store
+    """
+    from tessera.app import existing
+
+    existing(url)
+    tessera.open(url).close()
+    click.echo("The store is up to date.")
 
 
 @click.command()

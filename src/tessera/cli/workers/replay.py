@@ -85,7 +85,7 @@ def replay(
 
 @contextmanager
 def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tessera]:
-    from tessera.app import existing, open
+    from tessera.app import existing, open_for_command
     from tessera.core.store_urls import is_d1, is_service, resolve_store_url
     from tessera.durable.deploying.dry_run import ReadOnlyTransport
     from tessera.library import Tessera
@@ -103,7 +103,7 @@ def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tesser
         return
     if not is_service(url := resolve_store_url(where)):
         existing(url)
-    with open(url, key=key, runtime=replace(runtime, reach=refuse_upgrade)) as store:
+    with open_for_command(url, key=key, runtime=replace(runtime, reach=refuse_upgrade)) as store:
         yield Tessera(ReadOnlyTransport(store.door))
 
 

@@ -75,7 +75,7 @@ def schema_advice(version: int | None, current: int, subject: str = "store") -> 
         fix = "upgrade Tessera on this machine, or restore a backup from the earlier version"
         return Advice(subject, "act", f"the store was written by a newer Tessera {versions}", fix)
     if version < current:
-        fix = "back it up first: it is upgraded automatically the next time it is opened"
+        fix = "back it up first: it is upgraded automatically when this version uses it"
         return Advice(subject, "note", f"the store was written by an older version {versions}", fix)
     return Advice(subject, "fine", "the store's schema is up to date")
 

@@ -13,7 +13,7 @@ from tessera.core.limits import LARGE_BATCH_MIN, POOL_CONNECTIONS, SERVICE_POOL_
 from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job, answer, name_of
 from tessera.storage.port import CommitSummary, StoreStarting, Verb
-from tessera.storage.postgres.connection import Unreachable, may_be_starting, translate_error
+from tessera.storage.postgres.connection import Connection, Unreachable, may_be_starting, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
@@ -27,11 +27,17 @@ from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngin
 _QUEUES = {"heartbeats": Use.HEARTBEAT, "holding": Use.RESULT, "claiming": Use.WRITE, "other": Use.WRITE}
 
 
-def _opened(url: str, runtime: Runtime) -> Database:
+def _set_up(database: Database, connection: Connection) -> None:
+    set_up(connection, database.dsn, database.runtime)
+
+
+def _opened(
+    url: str, runtime: Runtime, prepare: Callable[[Database, Connection], None] = _set_up
+) -> Database:
     database = Database(Dsn(url), runtime)
     try:
         with database.plain() as connection:
-            set_up(connection, database.dsn, runtime)
+            prepare(database, connection)
         database.read_clock()
     except BaseException as error:
         database.close()
@@ -83,10 +89,15 @@ class PostgresEngine(RemoteEngine):
     _backend: _Backend
 
     def __init__(self, url: str, runtime: Runtime) -> None:
-        super().__init__(partial(self._open, url, runtime), notifies=True)
+        self._url, self._runtime = url, runtime
+        super().__init__(self._open, notifies=True)
 
-    def _open(self, url: str, runtime: Runtime) -> _Backend:
-        self._database = _opened(url, runtime)
+    def _set_up(self, database: Database, connection: Connection) -> None:
+        """Create or upgrade the store."""
+        _set_up(database, connection)
+
+    def _open(self) -> _Backend:
+        self._database = _opened(self._url, self._runtime, self._set_up)
         return _Backend(self._database, POOL_CONNECTIONS, answer)
 
     def _start(self, job: Job) -> None:
