@@ -72,9 +72,12 @@ site: .venv/docs .venv/mermaid/$(MERMAID_VERSION)  ## build the documentation si
 pictures: browser  ## retake the web UI screenshots for the guide
 	$(BIN)/python -m tests.service.browser.pictures
 
-release: .venv/dev pgbouncer  ## build HEAD into dist/ and test it as installed; URL=https://… is the repository's web address
+test-upgrade: .venv/dev postgres  ## upgrade a fleet of version 0.5 under load
+	$(BIN)/python -m pytest tests/system/released/rolling -m 'not slow'
+
+release: .venv/dev pgbouncer test-upgrade  ## build HEAD into dist/ and test it as installed; URL=https://… is the repository's web address
 	$(BIN)/python -m release.build --url '$(URL)'
 	$(BIN)/python -m pytest release -p no:schemathesis --numprocesses $(PROCESSES) --exitfirst
 	rm -rf dist && mv build/release dist && ls dist/*
 
-.PHONY: help demo quick test test-slow check wheels lint format clean docs site pictures release
+.PHONY: help demo quick test test-slow test-upgrade check wheels lint format clean docs site pictures release

@@ -1,0 +1,164 @@
+"""A fleet of version 0.5 is upgraded under load, as docs/guides/upgrading.md describes."""
+
+import json
+import re
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import psycopg
+import pytest
+
+import tessera
+from tessera.storage.postgres.migrate import migrations, version_of
+from tests.support.waiting import until
+from tests.system.cloudflare.databases import SECRET, Databases
+
+TENANTS = ("acme", "globex")
+STEPS = 3
+BACKLOG = 24
+OTHERS = "from pg_stat_activity where datname = current_database() and application_name = 'tessera'"
+
+
+class Fleet:
+    """Nodes and workers on one store. A node keeps its port, so its clients retry while it is replaced."""
+
+    def __init__(self, installations, store):
+        self.installations, self.store = installations, store
+        self.running, self.ports, self.enqueued = {}, {}, 0
+        installations.run("old", store, "queues", "define", "research")
+        issued = installations.run("old", store, "keys", "issue", "--scope", "admin", "--json")
+        self.key = json.loads(issued.splitlines()[0])["key"]
+        (installations.directory / "calls").touch()
+
+    def url(self, node):
+        return f"http://127.0.0.1:{self.ports[node]}"
+
+    def start_node(self, name, version):
+        self.stop(name)
+        node = self.installations.start(version, self.store, "serve", "--port", self.ports.get(name, "0"))
+        self.running[name] = node
+        self.until(lambda: "http://127.0.0.1:" in node.log.read_text())
+        self.ports[name] = re.search(r"http://127.0.0.1:(\d+)", node.log.read_text())[1]
+
+    def start_worker(self, name, version, node=None):
+        self.stop(name)
+        store, key = (self.url(node), {"TESSERA_KEY": self.key}) if node else (self.store, {})
+        command = ("work", "tasks:app", "--parallel", "4")
+        self.running[name] = self.installations.start(version, store, *command, WORKER=name, **key)
+
+    def stop(self, name):
+        if process := self.running.pop(name, None):
+            process.terminate()
+            assert process.wait() == 0
+
+    def until(self, condition):
+        until(lambda: condition() or self.exited())
+        assert self.exited() == []
+
+    def exited(self):
+        return [name for name, process in self.running.items() if process.poll() is not None]
+
+    def calls(self):
+        """Return each paid call, with the name of the worker that made it."""
+        return re.findall(r"(\S+) (\S+)\n", (self.installations.directory / "calls").read_text())
+
+    def await_calls_by(self, *workers):
+        before = len(self.calls())
+        self.until(lambda: set(workers) <= {worker for _, worker in self.calls()[before:]})
+
+    def enqueue_for_each_tenant(self, client):
+        for tenant in TENANTS:
+            brief = {"number": self.enqueued, "steps": STEPS}
+            client.enqueue(queue="research", kind="research", brief=brief, labels={"tenant": tenant})
+            self.enqueued += 1
+
+    def await_results(self, client):
+        self.until(lambda: (counts := client.counts().queues["research"]).done + counts.dead == self.enqueued)
+
+    @contextmanager
+    def under_load(self, client):
+        is_over = threading.Event()
+
+        def keep_backlog():
+            while not is_over.wait(0.05):
+                if self.enqueued - len(self.calls()) // STEPS < BACKLOG:
+                    self.enqueue_for_each_tenant(client)
+
+        with ThreadPoolExecutor() as threads:
+            load = threads.submit(keep_backlog)
+            try:
+                yield
+            finally:
+                is_over.set()
+                load.result()
+        self.await_results(client)
+
+    def assert_nothing_was_lost_or_repeated(self):
+        expected = [f"{number}/{step}" for number in range(self.enqueued) for step in range(STEPS)]
+        assert sorted(call for call, _ in self.calls()) == sorted(expected)
+        with tessera.open(self.store) as store:
+            types, after = set(), 0
+            while events := store.events(after=after):
+                types |= {event.type for event in events}
+                after = events[-1].seq
+            assert not types & {"lease_lapsed", "retry_scheduled", "dead_lettered"}
+            for tenant in TENANTS:
+                assert store.budget("tenant", tenant).spent_usd == len(expected) / len(TENANTS)
+            assert store.verify().ok
+
+
+def test_a_rolling_upgrade_loses_no_lease_and_repeats_no_step(dsn, installations):
+    fleet = Fleet(installations, dsn)
+    workers = {"direct-1": None, "direct-2": None, "remote": "node-2"}
+    for node in ("node-1", "node-2"):
+        fleet.start_node(node, "old")
+    for worker, node in workers.items():
+        fleet.start_worker(worker, "old", node)
+    client = tessera.Client(fleet.url("node-2"), fleet.key, retries=100)
+    with client, psycopg.connect(dsn, autocommit=True) as server:
+        fleet.enqueue_for_each_tenant(client)  # 0.5 can miss a cost while it creates a tenant's budget
+        fleet.await_results(client)
+        with fleet.under_load(client):
+            fleet.await_calls_by(*workers)
+            assert "research" in installations.run("new", dsn, "counts")
+            assert version_of(server) == 36
+
+            fleet.start_node("node-1", "new")
+            assert version_of(server) == migrations()[-1][0]
+            fleet.await_calls_by(*workers)
+
+            # Old processes can reconnect, but cannot start.
+            assert server.execute(f"select pg_terminate_backend(pid) {OTHERS}").rowcount
+            assert "newer Tessera" in installations.run("old", dsn, "work", "tasks:app", fails=True)
+            fleet.await_calls_by(*workers)
+
+            fleet.start_node("node-2", "new")
+            for worker, node in workers.items():
+                fleet.start_worker(worker, "new", node)
+                fleet.await_calls_by(*workers)
+    fleet.assert_nothing_was_lost_or_repeated()
+
+
+@pytest.mark.slow
+def test_old_processes_outlive_the_upgrade_of_a_file(installations, tmp_path):
+    outlive_an_upgrade(installations, str(tmp_path / "store.db"))
+
+
+@pytest.mark.slow
+def test_old_processes_outlive_an_upgrade_on_d1(installations, monkeypatch):
+    monkeypatch.setenv("TESSERA_D1_SECRET", SECRET)
+    with Databases(1) as databases:
+        outlive_an_upgrade(installations, databases.urls[0])
+
+
+def outlive_an_upgrade(installations, store):
+    fleet = Fleet(installations, store)
+    fleet.start_node("node", "old")
+    fleet.start_worker("direct", "old")
+    with tessera.Client(fleet.url("node"), fleet.key) as client, fleet.under_load(client):
+        fleet.await_calls_by("direct")
+        installations.run("new", store, "upgrade-store")
+        assert "newer Tessera" in installations.run("old", store, "counts", fails=True)
+        fleet.await_calls_by("direct")
+    fleet.assert_nothing_was_lost_or_repeated()
