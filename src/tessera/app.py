@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import cache
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -40,7 +40,7 @@ from tessera.features.access.keys import caller_for
 from tessera.features.lite.configured_log import lazy_log, open_local_log, open_log
 from tessera.features.queue import task_traces, waitable
 from tessera.library import Tessera
-from tessera.storage.port import LoopCapable
+from tessera.storage.port import HasInbox, LoopCapable
 from tessera.surface import SURFACE
 
 if TYPE_CHECKING:
@@ -54,11 +54,15 @@ if TYPE_CHECKING:
     from tessera.service.asgi import AsgiApp
     from tessera.service.prometheus import GaugeSource
     from tessera.service.running import ServiceParts
-    from tessera.storage.port import AsyncEngine, Engine, LoopWrites, Verb
+    from tessera.storage.port import AsyncEngine, Engine, Insertion, LoopWrites, Verb
     from tessera.storage.transfer_tables import Source, Target
 
 POLL_SECONDS = 0.1  # polling interval of an operation that waits
 D1_POLL_SECONDS = 1  # longer on D1, where every poll is a billed request
+NO_INBOX = (
+    "connection: this option needs a store that is opened with a postgresql:// URL. With any other store, "
+    "use an outbox table, as docs/guides/transactions.md shows"
+)
 
 
 def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime | None = None) -> Tessera:
@@ -399,6 +403,17 @@ class LocalTransport:
             self._runtime.sleep(min(left, self._poll_seconds))
             caller = self.caller()
 
+    def prepare_insertion(self, batch: bytes) -> tuple[list[str], Insertion]:
+        """Validate a request for `enqueue_batch`. Return its ids, and a statement for the caller to run."""
+        from tessera.features.inbox.entries import entries
+
+        if not isinstance(self._engine, HasInbox):
+            raise InvalidRequest(NO_INBOX)
+        caller = self.caller()
+        _, request = decode_operation("enqueue_batch", batch)
+        checked = self._engine.read(entries, caller, request)
+        return checked.task_ids, self._engine.insertion(checked.rows, checked.queues)
+
     def as_key(self, secret: str) -> LocalTransport:
         """Return a transport to the same store that authenticates with the given API key."""
         other = LocalTransport(
@@ -575,10 +590,7 @@ def _loop_engine_factory(
 
 def _source(url: str, runtime: Runtime) -> Source:
     if is_database(url):
-        _require_psycopg()
-        from tessera.storage.postgres.transfer import PostgresSource
-
-        return PostgresSource(url, runtime)
+        return _postgres_source(url, runtime)
     if is_d1(url):
         from tessera.storage.d1.transfer import D1Source
 
@@ -587,6 +599,22 @@ def _source(url: str, runtime: Runtime) -> Source:
 
     existing(url)
     return SqliteSource(file_of(url), runtime)
+
+
+def _postgres_source(url: str, runtime: Runtime) -> Source:
+    """Open a store for a move. Its inbox is delivered first, because other engines do not watch one."""
+    _require_psycopg()
+    from tessera.features.inbox.delivery import deliver
+    from tessera.storage.postgres.engine import PostgresEngine
+    from tessera.storage.postgres.transfer import PostgresSource
+
+    source = PostgresSource(url, runtime)
+    if (last := source.inbox_end) is None:
+        return source
+    source.close()
+    with closing(PostgresEngine(url, runtime)) as engine:
+        engine.submit(deliver, last).result()
+    return PostgresSource(url, runtime)
 
 
 def _target(url: str, runtime: Runtime) -> Target:

@@ -55,8 +55,8 @@ def follow_up(app):
 def test_enqueue_happens_once_even_if_the_response_is_lost(app, store, follow_up, monkeypatch):
     send, lost = Task._send, [ConnectionError(), ConnectionError()]
 
-    def unreliable(task, specs):
-        handles = send(task, specs)
+    def unreliable(task, *given):
+        handles = send(task, *given)
         if task.name == "follow_up" and lost:
             raise lost.pop()
         return handles

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -27,7 +26,6 @@ from tessera.testing_postgres import Server
 from tests.storage.verified_store import LOCK_LOG, verified_store, wait_for_lock_waiter
 from tests.support.waiting import until
 
-GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "postgres.md"
 SESSION_STATE = """select pg_backend_pid()::text
   union all select name || '=' || setting from pg_settings where source <> 'default'
   union all select statement from pg_prepared_statements
@@ -196,21 +194,3 @@ def test_an_older_store_keeps_the_locks_that_older_nodes_take(dsn: str) -> None:
 def test_invalid_parameters_are_rejected(parameter: str) -> None:
     with pytest.raises(InvalidRequest, match=f"{parameter.partition('=')[0]} must be"):
         Dsn(f"postgresql:///db?{parameter}")
-
-
-def test_the_guides_outbox_enqueues_committed_rows_once(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A rolled back order is never enqueued, and a relay that fails before its commit causes no duplicate."""
-    blocks = dict(re.findall(r"```(sql|python)\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL))
-    sql(url, f"create table orders (id bigint); {blocks['sql']}")
-    monkeypatch.setenv("TESSERA_STORE", f"{url}&schema=tessera")
-    guide: dict[str, Any] = {"__name__": __name__}
-    exec(blocks["python"], guide)
-    with psycopg.connect(url, autocommit=True, prepare_threshold=None) as db, closing(guide["app"]) as app:
-        guide["place_order"](db, 1)
-        with db.transaction(force_rollback=True):
-            guide["place_order"](db, 2)
-        with db.transaction(force_rollback=True):
-            assert guide["relay"](db) == 1
-        assert app.worker().run_once().output == "receipt for order 1"
-        assert [guide["relay"](db), guide["relay"](db)] == [1, 0]
-        assert app.worker().run_once() is None

@@ -22,6 +22,7 @@ from tessera.durable.costs.usage import idempotency_key
 from tessera.durable.declaring import options
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.declaring.options import CallOptions
+from tessera.durable.deploying.app_transaction import AppTransaction
 from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.stored import results
 from tessera.durable.validation import values
@@ -42,8 +43,10 @@ _NOT_FOR_CHILDREN: Final = (
     "unique_key",
     "unique_for",
     "depends_on",
+    "connection",
     *options.BUDGET_NAMES,
 )
+_KEYWORD_OPTIONS: Final = CallOptions.__optional_keys__ - {"connection"}
 _CHILD_FIELDS: Final[tuple[str, ...]] = (
     "queue",
     "kind",
@@ -119,6 +122,8 @@ class BaseTask(Generic[P, R]):
                 unique_for: How long to keep skipping duplicates after the task has succeeded.
                 budget_usd: The dollars that the task and its children may spend before a person is asked.
                 budget_tokens: The same limit in tokens. Either option replaces the whole declared budget.
+                connection: Your connection to the store's PostgreSQL database, from psycopg, SQLAlchemy or
+                    Django. The task is enqueued only if its transaction commits.
 
         Returns:
             A task to enqueue, or to pass to `context.call` or `context.map`.
@@ -162,7 +167,7 @@ class BaseTask(Generic[P, R]):
             IdempotencyConflict: The `task_id` is taken by a task with a different function or arguments.
             TesseraError: The store rejected the task, for example because the arguments exceed 1 MiB.
         """
-        return self._send_one(self._spec_of_call(args, kwargs))
+        return self._sending(partial(self._send_one, self._spec_of_call(args, kwargs)))
 
     async def enqueue_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
         """Validate the arguments and add the task to its queue, without blocking the event loop.
@@ -179,7 +184,7 @@ class BaseTask(Generic[P, R]):
                 JSON.
             IdempotencyConflict: The `task_id` is taken by a task with a different function or arguments.
         """
-        return await asyncio.to_thread(self._send_one, self._spec_of_call(args, kwargs))
+        return await self._sending_async(partial(self._send_one, self._spec_of_call(args, kwargs)))
 
     def enqueue_many(self: OneArgumentTask[Item, Result], items: Iterable[Item]) -> list[Handle[Result]]:
         """Add one task for each item. All items are validated first.
@@ -196,7 +201,8 @@ class BaseTask(Generic[P, R]):
             InvalidValue: An item does not match the annotation. No task is added.
             ValueError: `.options()` set a `task_id` or `unique_key`, which several tasks cannot share.
         """
-        return cast("BaseTask[..., Result]", self)._send_many(items)
+        task = cast("BaseTask[..., Result]", self)
+        return task._sending(partial(task._send_many, items))
 
     async def enqueue_many_async(
         self: OneArgumentTask[Item, Result], items: Iterable[Item]
@@ -212,7 +218,8 @@ class BaseTask(Generic[P, R]):
         Raises:
             InvalidValue: An item does not match the annotation. No task is added.
         """
-        return await asyncio.to_thread(cast("BaseTask[..., Result]", self)._send_many, items)
+        task = cast("BaseTask[..., Result]", self)
+        return await task._sending_async(partial(task._send_many, items))
 
     def handle(self, task_id: str) -> Handle[R]:
         """Return a handle for a task that was enqueued earlier, for example by another process.
@@ -269,7 +276,7 @@ class BaseTask(Generic[P, R]):
 
         Raises:
             InvalidValue: The arguments are not valid, or `Task.options` set `delay`, `cancel_after`,
-                `unique_key`, `unique_for`, `depends_on` or a budget.
+                `unique_key`, `unique_for`, `depends_on`, `connection` or a budget.
         """
         if unsupported := [name for name in _NOT_FOR_CHILDREN if name in self._options]:
             raise InvalidValue("a child task cannot have this option").inside(unsupported[0])
@@ -321,6 +328,8 @@ class BaseTask(Generic[P, R]):
         Running the returned function again creates no duplicate: unless a `task_id` was given, the id comes
         from the running step's idempotency key. `inherited` has the caller's labels.
         """
+        if self._options.get("connection") is not None:
+            raise InvalidValue("open the transaction in a step, and call enqueue there").inside("connection")
         spec = self._spec_of_call(args, kwargs, inherited)
 
         def enqueue(*identity: object) -> str:
@@ -333,16 +342,31 @@ class BaseTask(Generic[P, R]):
     def _spec_of_call(
         self, args: tuple[Any, ...], kwargs: Mapping[str, Any], inherited: Mapping[str, str] | None = None
     ) -> dict[str, Any]:
-        names = (
-            kwargs.keys() & CallOptions.__optional_keys__
-        ) - self._declaration.parameters.signature.parameters.keys()
+        names = (kwargs.keys() & _KEYWORD_OPTIONS) - self._declaration.parameters.signature.parameters.keys()
         task = self.options(**{name: kwargs[name] for name in names}) if names else self
         if inherited:
             task = task.options(labels=label_text.extended(inherited, task._fields.get("labels", {})))
         return task._spec(args, {name: value for name, value in kwargs.items() if name not in names})
 
-    def _send_one(self, spec: dict[str, Any]) -> Handle[R]:
-        (handle,) = self._send([spec])
+    def _sending(self, send: Callable[[AppTransaction | None], Result]) -> Result:
+        """Call `send`, in the application's transaction if there is a `connection`."""
+        if (connection := self._options.get("connection")) is None:
+            return send(None)
+        transaction = AppTransaction(connection)
+        handles = send(transaction)
+        transaction.insert()
+        return handles
+
+    async def _sending_async(self, send: Callable[[AppTransaction | None], Result]) -> Result:
+        if (connection := self._options.get("connection")) is None:
+            return await asyncio.to_thread(send, None)
+        transaction = AppTransaction(connection)
+        handles = await asyncio.to_thread(send, transaction)
+        await transaction.insert_async()
+        return handles
+
+    def _send_one(self, spec: dict[str, Any], transaction: AppTransaction | None = None) -> Handle[R]:
+        (handle,) = self._send([spec], transaction)
         is_own_id = handle.task_id == spec.get("task_id")
         if is_own_id and (difference := self._difference(handle.task_id, spec["brief"], spec.get("labels"))):
             raise IdempotencyConflict(
@@ -373,7 +397,7 @@ class BaseTask(Generic[P, R]):
                 return "with other arguments"
         return None
 
-    def _send_many(self, items: Iterable[Any]) -> list[Handle[R]]:
+    def _send_many(self, items: Iterable[Any], transaction: AppTransaction | None) -> list[Handle[R]]:
         if shared := self._options.keys() & {"task_id", "unique_key"}:
             raise ValueError(
                 f"task {self.name}: enqueue_many cannot give every task the same `{min(shared)}`; call "
@@ -385,7 +409,7 @@ class BaseTask(Generic[P, R]):
                 specs.append(self._spec((item,), {}))
             except InvalidValue as error:
                 raise error.inside(len(specs)).inside("items") from None
-        return self._send(specs)
+        return self._send(specs, transaction)
 
     def _spec(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         brief = self._declaration.parameters.brief(args, kwargs)
@@ -411,7 +435,9 @@ class BaseTask(Generic[P, R]):
             raise InvalidValue(f"{kind} cannot be part of a unique key").inside("unique")
         return f"{self.name}#{digest}"
 
-    def _send(self, specs: list[dict[str, Any]]) -> list[Handle[R]]:
+    def _send(
+        self, specs: list[dict[str, Any]], transaction: AppTransaction | None = None
+    ) -> list[Handle[R]]:
         refuse_in_task(
             f"use context.enqueue({self.name}, ...), or context.call to wait for the result: "
             f"{self.name}.enqueue() in a task would add the task again on every replay"
@@ -420,15 +446,17 @@ class BaseTask(Generic[P, R]):
         task_ids: list[str] = []
         for batch in options.batches(specs):
             try:
-                task_ids += self._enqueue(batch)
+                task_ids += self._enqueue(batch, transaction)
             except NotFound:
                 self._create_queue(self._app.store)
-                task_ids += self._enqueue(batch)
+                task_ids += self._enqueue(batch, transaction)
         return [self.handle(task_id) for task_id in task_ids]
 
     def _create_queue(self, store: Tessera) -> None:
         self._app._store_setup(store).create_queue(self._fields["queue"])
 
-    def _enqueue(self, batch: list[dict[str, Any]]) -> list[str]:
+    def _enqueue(self, batch: list[dict[str, Any]], transaction: AppTransaction | None) -> list[str]:
         store = self._app.store
+        if transaction is not None:
+            return transaction.add(store, batch)
         return [store.enqueue(batch[0])] if len(batch) == 1 else store.enqueue_batch(batch)

@@ -46,6 +46,7 @@ FEATURES = (
     "features/queue/limits",
     "features/lineage",
     "features/queue/waits",
+    "features/inbox",
     "features/schedules",
     "features/handover",
     "features/transcripts",

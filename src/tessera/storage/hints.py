@@ -104,6 +104,8 @@ class Hints(Struct, frozen=True):
     # PostgreSQL: by operation name, a function that splits such a request, passes each part to its first
     # argument and joins the results. Only the first part's leases and API key are checked on the server.
     in_parts: Mapping[str, Callable[[Callable[[Any], Any], Any], Any]] = {}
+    # PostgreSQL: by name, the operations that the engine itself starts.
+    engine_operations: Mapping[str, Verb] = {}
 
     # D1: by row type, the columns that suffice to detect a change. Default: all integer and text columns.
     version_columns: Mapping[type[Row], tuple[str, ...]] = {}

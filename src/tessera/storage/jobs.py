@@ -38,6 +38,7 @@ class Job:
     __slots__ = (
         "answer",
         "args",
+        "awaits_inbox",
         "backlog",
         "is_large",
         "low_priority",
@@ -62,6 +63,9 @@ class Job:
         self.low_priority = getattr(verb, "low_priority", False)
         self.urgent = getattr(verb, "urgent", False)
         self.is_large = False  # on PostgreSQL, the job runs beside others instead of in their transaction
+        self.awaits_inbox = (
+            False  # on PostgreSQL, the job must see the tasks that applications have committed
+        )
         self.number = 0  # the commit that must be on disk before the outcome is delivered
         self.overdue_processed = 0
         self.backlog: Backlog | None = None  # set between the operation's transactions

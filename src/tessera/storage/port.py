@@ -207,6 +207,24 @@ class LoopCapable(Protocol):
         """
 
 
+class Insertion(Protocol):
+    """A statement that enqueues tasks in the transaction of an application's own connection."""
+
+    def run(self, connection: Any) -> None:
+        """Run it on a synchronous connection."""
+
+    async def run_async(self, connection: Any) -> None:
+        """Run it on an asynchronous connection."""
+
+
+@runtime_checkable
+class HasInbox(Protocol):
+    """A storage engine that takes tasks from applications' transactions."""
+
+    def insertion(self, rows: Sequence[dict[str, Any]], queues: frozenset[str]) -> Insertion:
+        """Return the statement that adds `rows` to the inbox and wakes the workers of `queues`."""
+
+
 class CommitSummary(Struct, frozen=True):
     """A summary of what a commit changed, used to wake waiting requests."""
 

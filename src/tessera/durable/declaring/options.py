@@ -73,6 +73,7 @@ class CallOptions(CommonOptions, total=False):
     unique_key: str
     depends_on: Sequence[str]
     labels: Mapping[str, str]
+    connection: Any
 
 
 class TaskOptions(CommonOptions, total=False):

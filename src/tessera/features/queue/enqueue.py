@@ -129,11 +129,18 @@ class _BatchState:
 
 
 def plan(
-    tx: Transaction, runtime: Runtime, caller: Caller, specs: Sequence[TaskSpec], *, is_batch: bool = False
+    tx: Transaction,
+    runtime: Runtime,
+    caller: Caller,
+    specs: Sequence[TaskSpec],
+    *,
+    is_batch: bool = False,
+    errors: dict[int, str] | None = None,
 ) -> NewTasks:
     """Validate task specs and build the new tasks, without saving them.
 
     Pass the result to `add` to save them. In a batch, each error message starts with the spec's index.
+    If `errors` is given, invalid specs are skipped, and their messages are added to it by index.
     """
     known = _BatchState(tx, specs)
     new: list[NewTask] = []
@@ -158,6 +165,10 @@ def plan(
                 if not isinstance(task, NewTask) and task.serial:
                     existing.setdefault(task.serial, (index, sha256))
         except TesseraError as error:
+            if errors is not None:
+                errors[index] = error.detail
+                task_ids.append("")
+                continue
             prefix = f"tasks[{index}]: " if is_batch else ""
             raise type(error)(f"{prefix}{error.detail}"[:DETAIL_CHARS_MAX]) from error
         if isinstance(task, NewTask):

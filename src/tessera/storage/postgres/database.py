@@ -18,6 +18,7 @@ from tessera.storage.postgres import leased_tasks
 from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.durability import Disk
+from tessera.storage.postgres.inbox import Inbox
 from tessera.storage.postgres.rows import Session
 from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.remote_clock import Clock
@@ -58,6 +59,7 @@ class Database:
         self.runtime = runtime
         self.clock = Clock(runtime)
         self.hints = hints.load("POSTGRES")
+        self.inbox = Inbox(self.hints.engine_operations["deliver"])
         statements = _statements()
         self.prepared = {name: Prepared(parsed) for name, parsed in {**statements, **ENGINE}.items()}
         self.leased = leased_tasks.LeasedTasks(self.prepared[leased_tasks.QUERY])

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from functools import partial
+from collections.abc import Callable, Sequence
+from functools import cached_property, partial
 from typing import Any
 
 import psycopg
@@ -16,9 +16,12 @@ from tessera.storage.port import CommitSummary, StoreStarting, Verb
 from tessera.storage.postgres.connection import Connection, Unreachable, may_be_starting, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
+from tessera.storage.postgres.inbox import Undelivered
+from tessera.storage.postgres.inbox_insertion import InboxInsertion
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.pool import Pool, Use
-from tessera.storage.postgres.readers import Readers
+from tessera.storage.postgres.readers import PostgresSnapshot, Readers
+from tessera.storage.postgres.rows import InboxAddress
 from tessera.storage.postgres.schemas import set_up
 from tessera.storage.postgres.workers import WriteQueue
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
@@ -54,11 +57,15 @@ class _Backend:
         self._database = database
         self._pool = Pool(database, default_size)
         self._queues = {name: WriteQueue(self._pool, use, deliver) for name, use in _QUEUES.items()}
+        self._deliveries = WriteQueue(self._pool, Use.WRITE, answer)
+        database.inbox.add_job = self._deliveries.add
         self._readers = Readers(self._pool)
         self._listener: Listener | None = None
 
     def add(self, job: Job) -> None:
-        self.queue_of(job).add(job)
+        queue = self.queue_of(job)
+        job.awaits_inbox = queue in (self._queues["claiming"], self._queues["other"])  # never a lease holder
+        queue.add(job)
 
     def queue_of(self, job: Job) -> WriteQueue:
         if job.urgent:
@@ -66,7 +73,21 @@ class _Backend:
         return self._queues[self._database.hints.pools.get(name_of(job.verb), "other")]
 
     def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
-        return partial(self._readers.read_until, self._readers.until(), query, *args)
+        return partial(self._read, self._readers.until(), query, *args)
+
+    def _read(self, until: int, query: Verb, *args: Any) -> Any:
+        """Run a query, after the delivery of any tasks that applications have committed."""
+
+        def if_delivered(tx: PostgresSnapshot, runtime: Runtime) -> Any:
+            self._database.inbox.deliver(tx.inbox, must_wait=True)
+            return query(tx, runtime, *args)
+
+        if not getattr(query, "provisional", False):
+            try:
+                return self._readers.read_until(until, if_delivered)
+            except Undelivered as undelivered:
+                undelivered.wait()
+        return self._readers.read_until(until, query, *args)
 
     def listen(self, callback: Callable[[CommitSummary], None]) -> None:
         self._database.watch = callback
@@ -74,7 +95,7 @@ class _Backend:
 
     def drain(self) -> None:
         self._database.closing.set()  # stop retrying if the database is unreachable
-        for queue in self._queues.values():
+        for queue in (*self._queues.values(), self._deliveries):
             queue.close()
         if self._listener is not None:
             self._listener.close()
@@ -117,6 +138,14 @@ class PostgresEngine(RemoteEngine):
         if (size := self._database.hints.sizes.get(name_of(job.verb))) is not None:
             job.is_large = size(job.args[-1]) >= LARGE_BATCH_MIN
         super().add(job)
+
+    def insertion(self, rows: Sequence[dict[str, Any]], queues: frozenset[str]) -> InboxInsertion:
+        """Return the statement with which an application adds `rows` to the inbox."""
+        return InboxInsertion(self._inbox_address, self._database.channel, rows, queues)
+
+    @cached_property
+    def _inbox_address(self) -> InboxAddress:
+        return self.read(lambda tx, _: tx.one("inbox_address"))
 
 
 class PostgresLoopEngine(RemoteLoopEngine):

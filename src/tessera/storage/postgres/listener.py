@@ -103,9 +103,11 @@ class Listener:
         return Prepared(replace(statement, text=statement.text.replace("tessera", self._database.channel)))
 
     def _poll(self, pipeline: Pipeline) -> None:
-        """Report if there are new events."""
+        """Report if there are new events, and deliver the tasks that applications have committed."""
         self._maintain(pipeline)
+        inbox_end = pipeline.enqueue(self._database.prepared["inbox_end"])
         log_end = pipeline.run(self._database.prepared["log_end"]).only().value
+        self._database.inbox.deliver(inbox_end.only().value, must_wait=False)
         if log_end != self._log_end:
             self._log_end = log_end
             self._report(EVERYTHING)

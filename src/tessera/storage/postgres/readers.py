@@ -38,7 +38,7 @@ _INTERRUPTED = (
 class PostgresSnapshot(ReadOnly):
     """A read-only view of the store: one snapshot and one timestamp."""
 
-    __slots__ = ("_before_statement", "_pipeline", "_prepared", "now", "version", "writable")
+    __slots__ = ("_before_statement", "_pipeline", "_prepared", "inbox", "now", "version", "writable")
 
     def __init__(
         self, database: Database, pipeline: Pipeline, before_statement: Callable[[], None] | None
@@ -52,6 +52,7 @@ class PostgresSnapshot(ReadOnly):
         pipeline.flush()
         opening = queued.only()
         self.writable = not (database.disk.is_waiting or opening.unseen)
+        self.inbox = opening.inbox if self.writable else None
         self.now = database.clock.instant(opening.now, opening.last)
 
     def one(self, name: str, /, **params: object) -> Any:

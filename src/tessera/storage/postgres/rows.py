@@ -50,3 +50,12 @@ class Opening(Row, frozen=True):
     last: int
     generation: int
     unseen: int  # 1 if a synchronous standby is configured but none is connected
+    inbox: int | None = None  # the number of the last row that awaits delivery
+
+
+class InboxAddress(Row, frozen=True):
+    """Where a store is, for an application's connection. `schema` is quoted for SQL."""
+
+    database: str
+    schema: str
+    store_id: str

@@ -44,13 +44,22 @@ unlisten tessera;
 -- name: opening
 -- row: Opening
 -- Read at the start of a transaction: the database's clock (or a scripted one), the latest stored timestamp,
--- the cache generation, and whether a synchronous standby is configured but not connected.
+-- the cache generation, whether a synchronous standby is configured but not connected, and the end of the inbox
+-- unless this role can only read.
 select coalesce(:scripted::bigint, (extract(epoch from clock_timestamp()) * 1000000)::bigint) as now,
   greatest((select at from events order by seq desc limit 1),
            (select value from meta where name = 'last_instant'), 0) as last,
   (select generation from generation) as generation,
   case when current_setting('synchronous_standby_names') = '' then 0::bigint
-  else (not exists (select from pg_stat_get_wal_senders()))::int::bigint end as unseen;
+  else (not exists (select from pg_stat_get_wal_senders()))::int::bigint end as unseen,
+  (select number from inbox where action is not null and has_table_privilege('tasks'::regclass, 'insert')
+   order by number desc limit 1) as inbox;
+
+-- name: inbox_address
+-- row: InboxAddress
+-- Identify the store for an application's connection.
+select current_database()::text as database, quote_ident(current_schema()) as schema, words as store_id
+from meta where name = 'store_id';
 
 -- name: check_opening
 -- row: Scalar

@@ -147,6 +147,7 @@ class PostgresSource(_Endpoint):
                     name = _storage_table(table)
                     self.connection.execute(f"lock table {name} in share mode".encode())
                 self.identity = self._identity()
+                [(self.inbox_end,)] = self.connection.execute("select max(number) from inbox")
         except BaseException:
             self.close()
             raise

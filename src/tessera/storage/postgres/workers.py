@@ -26,6 +26,7 @@ from tessera.core.limits import (
 from tessera.storage.jobs import Job
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.connection import Lost, UnknownOutcome
+from tessera.storage.postgres.inbox import Undelivered
 from tessera.storage.postgres.pool import Loan, Pool, Use
 from tessera.storage.postgres.retries import Write
 from tessera.storage.remote_engine import Deliver
@@ -110,7 +111,12 @@ class WriteQueue:
                         self._fail_overdue(error)
                         continue
                     batch = self._take_batch()  # last, because it grows during the wait for a connection
-                again = self._run(loan, batch)
+                try:
+                    again = self._run(loan, batch)
+                except Undelivered as undelivered:
+                    borrowed.close()
+                    self._retry_after_delivery(undelivered, batch)
+                    continue
                 skipped_tasks = loan.writer.passed_over
             # Results are delivered last, so that a caller's next operation needs no second connection.
             self._end_transaction(again)
@@ -154,6 +160,8 @@ class WriteQueue:
         loan.writer.passed_over = False
         try:
             loan.writer.run([write.job for write in batch])
+        except Undelivered:
+            raise
         except Exception as error:
             log.debug("a transaction failed", exc_info=True)
             again = [
@@ -165,6 +173,12 @@ class WriteQueue:
                 self._database.closing.wait(_PAUSE_SECONDS)
             return again
         return [write for write in batch if write.retries_after_commit()]
+
+    def _retry_after_delivery(self, undelivered: Undelivered, batch: list[Write]) -> None:
+        undelivered.wait()
+        for write in batch:
+            write.job.awaits_inbox = False
+        self._end_transaction(batch)
 
     def _end_transaction(self, again: list[Write]) -> None:
         with self._changed:

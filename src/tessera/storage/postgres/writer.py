@@ -165,6 +165,8 @@ class Writer(Batching):
         for _ in range(RELOCKS_MAX):
             try:
                 self._begin(jobs, locks)
+                must_wait = any(job.awaits_inbox for job in jobs)
+                self.database.inbox.deliver(self._opening.inbox, must_wait=must_wait)
                 run_grouped(jobs, self._run_operation)
                 self.take_wanted_locks()
                 return

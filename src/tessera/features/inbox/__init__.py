@@ -1,0 +1,1 @@
+"""Tasks that an application enqueues in its own PostgreSQL transaction."""

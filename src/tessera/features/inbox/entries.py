@@ -1,0 +1,44 @@
+"""Validate tasks, and build the inbox rows that an application inserts in its own transaction."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera.core.runtime import Runtime
+from tessera.features.access.grants import Caller
+from tessera.features.queue import enqueue, tasks
+from tessera.features.queue.models import TaskBatch
+from tessera.storage.port import Transaction
+
+
+class Entries(Struct, frozen=True):
+    """The id of every task in a batch, and the columns of a row for each one that is not a duplicate."""
+
+    task_ids: list[str]
+    rows: list[dict[str, Any]]
+    queues: frozenset[str]
+
+
+def entries(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskBatch) -> Entries:
+    """Check a batch as `enqueue_batch` does, without writing.
+
+    Unknown dependencies are checked after the commit, because the application's transaction may hold them.
+    """
+    known = tasks.named(tx, (task_id for spec in request.tasks for task_id in spec.depends_on))
+    checked = [
+        replace(spec, depends_on=[task_id for task_id in spec.depends_on if task_id in known])
+        for spec in request.tasks
+    ]
+    planned = enqueue.plan(tx, runtime, caller, checked, is_batch=len(checked) > 1)
+    new = {task.task_id for task in planned.tasks}
+    rows = []
+    for task_id, spec in zip(planned.task_ids, request.tasks, strict=True):
+        if task_id in new:
+            new.remove(task_id)
+            payload = msgspec.json.encode(spec).decode()
+            rows.append(dict(task_id=task_id, payload=payload, key_id=caller.key_id, created_at=tx.now))
+    return Entries(planned.task_ids, rows, frozenset(spec.queue for spec in request.tasks))

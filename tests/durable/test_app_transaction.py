@@ -1,0 +1,367 @@
+"""A task that is enqueued on the application's connection exists exactly if its transaction commits."""
+
+import asyncio
+import re
+import sqlite3
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import psycopg
+import pytest
+import sqlalchemy
+from psycopg.conninfo import conninfo_to_dict
+from psycopg.rows import dict_row
+from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+
+import tessera
+from conformance.backends.pgbouncer import pgbouncer
+from tessera.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, TaskFailed
+from tessera.testing_postgres import database
+from tests.support.waiting import until
+
+GUIDES = Path(__file__).parents[2] / "docs" / "guides"
+AWKWARD = "100% :name 'é' \\ \0 \U0001f600"
+
+
+def declared(store):
+    @tessera.App(store).task
+    def echo(text: str) -> str:
+        return text
+
+    return echo
+
+
+def outputs(task):
+    """Run every task that is ready, and return the results."""
+    return [report.output for report in iter(task.app.worker().run_once, None)]
+
+
+@pytest.fixture
+def store(store_dsn, world):
+    with tessera.open(store_dsn, runtime=world.runtime()) as store:
+        yield store
+        assert store.verify().findings == []
+
+
+@pytest.fixture
+def echo(store):
+    return declared(store)
+
+
+@pytest.fixture
+def db(store_dsn):
+    with psycopg.connect(store_dsn) as connection:
+        yield connection
+
+
+def engine_of(dsn):
+    return sqlalchemy.create_engine(
+        dsn.replace("postgresql:", "postgresql+psycopg:"), poolclass=sqlalchemy.NullPool
+    )
+
+
+def async_engine_of(dsn, driver):
+    parts = conninfo_to_dict(dsn)
+    arguments = {name: parts[name] for name in ("host", "port", "user") if name in parts}
+    url = f"postgresql+{driver}:///{parts['dbname']}"
+    return create_async_engine(url, connect_args=arguments, poolclass=sqlalchemy.NullPool)
+
+
+SYNCHRONOUS = {
+    "psycopg": psycopg.connect,
+    "custom psycopg": lambda dsn: psycopg.connect(
+        dsn, row_factory=dict_row, cursor_factory=psycopg.RawCursor
+    ),
+    "connection": lambda dsn: engine_of(dsn).connect(),
+    "session": lambda dsn: Session(engine_of(dsn)),
+    "scoped session": lambda dsn: scoped_session(sessionmaker(engine_of(dsn))),
+}
+ASYNCHRONOUS = {
+    "psycopg": psycopg.AsyncConnection.connect,
+    "connection": lambda dsn: async_engine_of(dsn, "psycopg").connect(),
+    "session": lambda dsn: AsyncSession(async_engine_of(dsn, "asyncpg")),
+    "scoped session": lambda dsn: async_scoped_session(
+        async_sessionmaker(async_engine_of(dsn, "psycopg")), asyncio.current_task
+    ),
+}
+
+
+@pytest.mark.parametrize("kind", SYNCHRONOUS)
+def test_commit_and_rollback(echo, store_dsn, kind):
+    with closing(SYNCHRONOUS[kind](store_dsn)) as connection:
+        task = echo.options(connection=connection)
+        task.enqueue("rolled back")
+        connection.rollback()
+        handle = task.enqueue(AWKWARD)
+        task.enqueue_many("ab")
+        with pytest.raises(NotFound):
+            handle.state()
+        with pytest.raises(TypeError, match="synchronous, so call enqueue"):
+            asyncio.run(task.enqueue_async("x"))
+        connection.commit()
+    assert handle.state() == "ready"
+    assert outputs(echo) == [AWKWARD, "a", "b"]
+
+
+@pytest.mark.parametrize("kind", ASYNCHRONOUS)
+def test_async_commit_and_rollback(echo, store_dsn, kind):
+    async def enqueue():
+        opened = ASYNCHRONOUS[kind](store_dsn)
+        connection = opened if "session" in kind else await opened
+        task = echo.options(connection=connection)
+        await task.enqueue_async("rolled back")
+        await connection.rollback()
+        await task.enqueue_async(AWKWARD)
+        await task.enqueue_many_async("ab")
+        with pytest.raises(TypeError, match="use enqueue_async"):
+            task.enqueue("x")
+        await connection.commit()
+        await connection.close()
+
+    asyncio.run(enqueue())
+    assert outputs(echo) == [AWKWARD, "a", "b"]
+
+
+DJANGO = """
+import os, sys, tessera
+from django.conf import settings
+from django.db import connection, transaction
+from psycopg.conninfo import conninfo_to_dict
+
+options = conninfo_to_dict(sys.argv[1])
+default = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "OPTIONS": options}
+settings.configure(DATABASES={"default": default}, DEBUG=True)
+
+@tessera.App(sys.argv[1]).task
+def echo(text: str) -> str: ...
+
+with transaction.atomic():
+    echo.options(connection=connection).enqueue("100%")
+    with transaction.atomic():
+        echo.options(connection=connection).enqueue("savepoint")
+        transaction.set_rollback(True)
+with transaction.atomic():
+    echo.options(connection=connection).enqueue("crash")
+    os._exit(0)
+"""
+
+
+def test_django_with_a_savepoint_and_a_crash(echo, store_dsn):
+    subprocess.run([sys.executable, "-c", DJANGO, store_dsn], check=True)
+    assert outputs(echo) == ["100%"]
+
+
+def test_any_operation_sees_a_committed_task(echo, store, db, store_dsn):
+    def committed():
+        handle = echo.options(connection=db).enqueue("x")
+        db.commit()
+        return handle.task_id
+
+    store.cancel(committed(), "changed my mind")
+    task_id = committed()
+    assert store.claim("default", "w").task_id == task_id
+    assert echo.options(depends_on=[committed()]).enqueue("y").state() == "waiting"
+    committed()
+    assert store.backlog("default").ready == 2
+    assert committed() in {line.get("task_id") for line in store.export()}
+
+
+def test_a_worker_that_only_submits_delivers_too(echo, store, db):
+    echo.enqueue("running")
+    lease = store.claim("default", "w")
+    echo.options(connection=db).enqueue("x")
+    db.commit()
+    store.submit(lease.task_id, lease.fencing_token, "running", "key")
+    until(lambda: db.execute("select count(*) from tasks").fetchone() == (2,))
+
+
+def test_an_open_transaction_blocks_nothing_and_is_not_skipped(echo, store, db, store_dsn):
+    echo.options(connection=db, task_id="same").enqueue("same")
+    echo.options(connection=db).enqueue("slow")
+    with psycopg.connect(store_dsn) as other:
+        echo.options(connection=other, task_id="same").enqueue("same")
+    store.define_queue("default", weight=2)
+    assert outputs(echo) == ["same"]
+    db.commit()
+    assert outputs(echo) == ["slow"]
+    assert not store.find_tasks(state="dead").tasks
+
+
+def test_options_apply_from_the_time_of_the_call(echo, db, world):
+    task = echo.options(connection=db)
+    first = task.options(delay=60, labels={"tenant": "acme"}).enqueue("first")
+    task.options(depends_on=[first.task_id], priority=5).enqueue("second")
+    expired = task.options(cancel_after=30).enqueue("expired")
+    world.pass_seconds(59)
+    db.commit()
+    assert outputs(echo) == []
+    world.pass_seconds(2)
+    assert outputs(echo) == ["first", "second"]
+    assert (first.labels(), expired.state()) == ({"tenant": "acme"}, "cancelled")
+
+
+def test_known_problems_raise_and_leave_the_transaction_usable(echo, db):
+    task = echo.options(connection=db)
+    first = echo.options(task_id="taken", unique_key="k").enqueue("first")
+    with pytest.raises(IdempotencyConflict):
+        task.options(task_id="taken").enqueue("other")
+    with pytest.raises(InvalidRequest):
+        task.enqueue_many(["small", "x" * 3_000_000])
+    assert task.options(unique_key="k").enqueue("duplicate").task_id == first.task_id
+    task.enqueue("last")
+    db.commit()
+    assert sorted(outputs(echo)) == ["first", "last"]
+
+
+def test_rejected_tasks_are_visible_and_block_no_other(echo, store, db, caplog):
+    task = echo.options(connection=db)
+    orphan = task.options(depends_on=["missing"]).enqueue("orphan")
+    task.options(task_id="raced").enqueue("loser")
+    echo.options(task_id="raced").enqueue("winner")
+    task.options(task_id="twice").enqueue("once")
+    task.options(task_id="twice", labels={"tenant": "other"}).enqueue("once")
+    holder, duplicate = (task.options(unique_key="k").enqueue("unique") for _ in range(2))
+    newer = task.options(task_id="newer").enqueue("newer")
+    db.execute("""update inbox set payload = '{"novelty":1,' || substr(payload, 2) where task_id = 'newer'""")
+    db.execute("insert into inbox (task_id, payload, created_at) values ('garbage', '{', 0)")
+    task.enqueue("last")
+    db.commit()
+
+    assert sorted(outputs(echo)) == ["last", "once", "unique", "winner"]
+    for handle, reason in ((orphan, "does not exist"), (duplicate, holder.task_id), (newer, "novelty")):
+        with pytest.raises(TaskFailed, match=reason):
+            handle.result(timeout=0)
+    assert db.execute("select task_id from inbox").fetchall() == [("garbage",)]
+    assert "task garbage stays in the table" in caplog.text
+    store.requeue_tasks([each.task_id for each in store.find_tasks(state="dead").tasks])
+    assert sorted(outputs(echo)) == ["loser", "newer", "once", "orphan"]
+
+
+def test_several_processes_deliver_10_000_tasks_once(echo, store, db, store_dsn):
+    echo.options(connection=db).enqueue_many(map(str, range(10_000)))
+    db.commit()
+
+    def watch(_):
+        with tessera.open(store_dsn) as other:
+            until(lambda: other.backlog("default").ready == 10_000)
+
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(watch, range(3)))
+    assert db.execute("select (select count(*) from inbox), count(*) from tasks").fetchone() == (0, 10_000)
+
+
+def test_a_failed_delivery_loses_nothing_and_stops_no_other_work(echo, db):
+    echo.app.setup()
+    db.execute("alter table tasks add constraint broken check (priority = 0)")
+    db.commit()
+    echo.options(connection=db, priority=1).enqueue("late")
+    db.commit()
+    echo.enqueue("direct")
+    assert outputs(echo) == ["direct"]
+    db.execute("alter table tasks drop constraint broken")
+    db.commit()
+    assert outputs(echo) == ["late"]
+
+
+@pytest.mark.parametrize("route", ["direct", "pooled"])
+def test_a_commit_wakes_workers(dsn, monkeypatch, route):
+    monkeypatch.setattr("tessera.storage.postgres.listener.LISTEN_SECONDS", 3_600)
+    with pgbouncer(dsn) as pooled:
+        url = pooled if route == "pooled" else dsn
+        with tessera.open(f"{url}&schema=Tasks") as store, psycopg.connect(url) as db:
+            echo, news = declared(store), []
+            echo.options(connection=db).enqueue("x")
+            store.door._engine.watch(news.append)
+            until(lambda: news)
+            news.clear()
+            db.commit()
+            until(lambda: any(each.foreign or "default" in each.ready for each in news))
+            assert outputs(echo) == ["x"]
+
+
+def test_a_move_to_sqlite_takes_undelivered_tasks(store_dsn, tmp_path):
+    with tessera.open(store_dsn) as store, psycopg.connect(store_dsn) as db:
+        declared(store).options(connection=db).enqueue("x")
+    tessera.migrate_store(store_dsn, tmp_path / "moved.db")
+    with tessera.open(tmp_path / "moved.db") as moved:
+        assert outputs(declared(moved)) == ["x"]
+
+
+def test_the_wrong_connection_is_refused(echo, store_dsn, dsn, postgres, template_database):
+    with database(postgres, template=template_database) as copy, psycopg.connect(copy) as db:
+        with pytest.raises(InvalidRequest, match="does not see the app's store"):
+            echo.options(connection=db).enqueue("x")
+        assert db.execute("select count(*) from inbox").fetchone() == (0,)
+    with psycopg.connect(dsn) as db, pytest.raises(psycopg.Error, match="must be in the PostgreSQL database"):
+        echo.options(connection=db).enqueue("x")
+    with pytest.raises(TypeError, match="not Engine"):
+        echo.options(connection=engine_of(store_dsn)).enqueue("x")
+
+
+def test_other_engines_point_to_the_outbox(tmp_path):
+    with tessera.open(tmp_path / "store.db") as store, pytest.raises(InvalidRequest, match="outbox"):
+        declared(store).options(connection=object()).enqueue("x")
+
+
+def test_a_remote_store_points_to_the_outbox(cluster):
+    with pytest.raises(InvalidRequest, match="outbox"):
+        declared(cluster.store).options(connection=object()).enqueue("x")
+
+
+def test_a_key_limits_what_is_enqueued(echo, store, db):
+    echo.app.setup()
+    store.define_queue("other")
+    issued = store.issue_key(queues=["default"])
+    task = declared(store.as_key(issued.key)).options(connection=db)
+    with pytest.raises(Forbidden):
+        task.options(queue="other").enqueue("x")
+    task.enqueue("x")
+    db.commit()
+    assert [each.key_id for each in store.events() if each.type == "enqueued"] == [issued.key_id]
+
+
+@pytest.mark.parametrize("method", ["call", "enqueue"])
+def test_a_replayed_call_cannot_have_a_connection(pipeline, method):
+    child = pipeline.child(lambda: None, name="child").options(connection=object())
+    task = pipeline.start(lambda context: getattr(context, method)(child))
+    assert task.state == "dead"
+    assert "connection" in task.last_error
+
+
+def example(page, heading):
+    """Run the first Python block after a heading, and return its names."""
+    section = (GUIDES / page).read_text(encoding="utf-8").partition(heading)[2]
+    names = {"__name__": __name__}
+    exec(re.search(r"```python\n(.*?)```", section, re.DOTALL)[1], names)
+    return names
+
+
+def test_the_guides_transaction(dsn, monkeypatch):
+    monkeypatch.setenv("TESSERA_STORE", f"{dsn}&schema=tessera")
+    guide = example("transactions.md", "# Enqueue")
+    with psycopg.connect(dsn, autocommit=True) as db, closing(guide["app"]):
+        db.execute("create table orders (id bigint)")
+        guide["place_order"](db, 1)
+        assert outputs(guide["send_receipt"]) == ["receipt for order 1"]
+
+
+def test_the_guides_outbox_survives_a_crash_and_a_bad_row(tmp_path, monkeypatch):
+    monkeypatch.setenv("TESSERA_STORE", str(tmp_path / "store.db"))
+    guide = example("transactions.md", "## Use an outbox")
+    with closing(sqlite3.connect(":memory:")) as db, closing(guide["app"]):
+        db.execute("create table orders (id)")
+        db.execute(guide["OUTBOX"])
+        db.execute(
+            "insert into outbox values ('a', 'renamed', '{}', null), ('b', 'send_receipt', '{}', null)"
+        )
+        guide["place_order"](db, 1)
+        before = db.serialize()
+        guide["relay"](db)
+        db.deserialize(before)
+        guide["relay"](db)
+        assert outputs(guide["send_receipt"]) == ["receipt for order 1"]
+        assert db.execute("select count(*), count(error) from outbox").fetchone() == (2, 2)
