@@ -321,7 +321,7 @@ def test_a_key_limits_what_is_enqueued(echo, store, db):
         task.options(queue="other").enqueue("x")
     task.enqueue("x")
     db.commit()
-    assert [each.key_id for each in store.events() if each.type == "enqueued"] == [issued.key_id]
+    assert [each.key_id for each in store.events() if each.type == "enqueued"] == [issued.grant.key_id]
 
 
 @pytest.mark.parametrize("method", ["call", "enqueue"])
