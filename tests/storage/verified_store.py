@@ -39,7 +39,7 @@ def run_batch(dsn: str, jobs: list[Job]) -> list[list[Job]]:
         closing(Pool(Database(Dsn(dsn), real_runtime()))) as pool,
         closing(WriteQueue(pool, Use.WRITE, delivered.append)) as queue,
     ):
-        with queue._next_batch:
+        with queue._changed:
             for job in jobs:
                 queue.add(job)
         until(lambda: sum(map(len, delivered)) == len(jobs))

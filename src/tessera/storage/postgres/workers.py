@@ -45,8 +45,10 @@ class WriteQueue:
         self._use = use
         self._deliver = deliver
         self._queue: deque[Write] = deque()
-        self._changed = threading.Condition()
-        self._next_batch = threading.Lock()  # held by the one thread that watches the queue
+        lock = threading.RLock()
+        self._changed = threading.Condition(lock)  # wakes the leader
+        self._needs_leader = threading.Condition(lock)  # wakes the other threads
+        self._has_leader = False  # one thread at a time waits for the next batch and its connection
         self._claim_delay = threading.Lock()  # held by the one thread that waits to retry empty claims
         self._threads: list[threading.Thread] = []
         self._running = 0  # transactions
@@ -82,15 +84,20 @@ class WriteQueue:
         """Finish the queued jobs, then stop the threads."""
         with self._changed:
             self._is_closed = True
-            self._changed.notify()
+            self._wake()
         for thread in self._threads:
             thread.join()
 
     def _wake(self) -> None:
         """Make a thread look at any queued jobs, and start one if all are occupied."""
+        if self._is_closed:
+            self._needs_leader.notify_all()
         if not self._queue:
             return
-        self._changed.notify()
+        if self._has_leader:
+            self._changed.notify()
+            return
+        self._needs_leader.notify()
         occupied = self._running + self._claim_delay.locked()
         if len(self._threads) < min(occupied + 1, WRITE_THREADS_MAX) and not self._is_closed:
             thread = threading.Thread(
@@ -100,17 +107,14 @@ class WriteQueue:
             self._threads.append(thread)
 
     def _work(self) -> None:
-        while True:
+        while self._lead():
             with ExitStack() as borrowed:
-                with self._next_batch:
-                    if not self._wait_for_batch():
-                        return
-                    try:
-                        loan = borrowed.enter_context(self._pool.borrow(self._use))
-                    except TesseraError as error:
-                        self._fail_overdue(error)
-                        continue
-                    batch = self._take_batch()  # last, because it grows during the wait for a connection
+                try:
+                    loan = borrowed.enter_context(self._pool.borrow(self._use))
+                except TesseraError as error:
+                    self._fail_overdue(error)
+                    continue
+                batch = self._take_batch()  # only now, because it grows during the wait for a connection
                 try:
                     again = self._run(loan, batch)
                 except Undelivered as undelivered:
@@ -126,12 +130,13 @@ class WriteQueue:
             else:
                 self._finish(done)
 
-    def _wait_for_batch(self) -> bool:
-        """Wait until a transaction should begin. Return False once the queue is closed and empty."""
+    def _lead(self) -> bool:
+        """Become the leader, and wait until a transaction should begin. Return False once all is done."""
         with self._changed:
-            self._changed.wait_for(lambda: self._queue or self._is_closed)
+            self._needs_leader.wait_for(lambda: (self._queue or self._is_closed) and not self._has_leader)
             if not self._queue:
                 return False
+            self._has_leader = True
             if self._queue[0].job.is_large:  # a third claim would find its candidates locked
                 self._changed.wait_for(lambda: self._running < 2)
             else:
@@ -152,6 +157,7 @@ class WriteQueue:
                 (batch if fits else others).append(write)
             self._queue.extendleft(reversed(others))
             self._running += 1
+            self._has_leader = False
             self._wake()
             return batch
 
@@ -187,14 +193,16 @@ class WriteQueue:
             self._wake()
 
     def _fail_overdue(self, error: TesseraError) -> None:
-        """Fail the jobs that have waited long enough for an unreachable database, then pause."""
+        """Pause, then fail the jobs that have waited long enough for an unreachable database."""
+        self._database.closing.wait(_PAUSE_SECONDS)
         failed: list[Write] = []
         with self._changed:
             for _ in range(len(self._queue)):
                 write = self._queue.popleft()
                 (self._queue if write.retries_after(error) else failed).append(write)
+            self._has_leader = False
+            self._wake()
         self._finish(failed)
-        self._database.closing.wait(_PAUSE_SECONDS)
 
     def _retry_empty_claims(self, done: list[Write]) -> None:
         """Deliver a batch that skipped locked tasks, but queue its empty claims again after a delay."""
