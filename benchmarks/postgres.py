@@ -1,10 +1,10 @@
 """Compare durable claims and submits on PostgreSQL with a minimal baseline.
 
-    python -m benchmarks.postgres [ROUNDS] [pairs | claims | snapshot]
+    python -m benchmarks.postgres [ROUNDS] [pairs | claims]
 
 Measurements are interleaved on one server with fsync on, and ratios compare medians from the same run.
-`claims` measures only claim latency with 1,000 and 1,000,000 ready tasks. `snapshot` measures only claims
-during a long-running transaction. Set TESSERA_TEST_DSN to use an existing server.
+`claims` measures only claim latency with 1,000 and 1,000,000 ready tasks.
+Set TESSERA_TEST_DSN to use an existing server.
 """
 
 from __future__ import annotations
@@ -35,12 +35,9 @@ TASKS = 40_000
 BATCH = 100
 DEPTHS = (1_000, 1_000_000)
 CLAIMS = 150  # per depth and round
-SNAPSHOT_CLAIMS = 20_000
 ADD = """insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at)
   select 't' || lpad(i::text, 8, '0'), 1, 1 + i %% 3, 0, i %% 5, %(at)s + i, %(at)s
   from generate_series(1, %(tasks)s::int) i"""
-DEAD = """select relname, n_live_tup, n_dead_tup from pg_stat_user_tables
-  where n_dead_tup > 0 order by n_dead_tup desc limit 5"""
 
 
 def fill(dsn: str, tasks: int) -> None:
@@ -204,51 +201,6 @@ def timed(store: Tessera, number: int) -> list[float]:
     return times
 
 
-def snapshot(dsn: str) -> None:
-    """Compare the claim rate with and without another transaction holding an old snapshot."""
-    rates = []
-    for is_held in (False, True):
-        with database(dsn) as own_dsn:
-            fill(own_dsn, 2 * SNAPSHOT_CLAIMS)
-            with tessera.open(own_dsn) as store, psycopg.connect(own_dsn) as reader:
-                if is_held:
-                    reader.execute("set transaction isolation level repeatable read")
-                    reader.execute("select count(*) from tasks")
-                parts = [drained(store, SNAPSHOT_CLAIMS // 4) for _ in range(4)]
-                rates.append(SNAPSHOT_CLAIMS / sum(parts))
-                report(
-                    f"{SNAPSHOT_CLAIMS:,} claims, snapshot {'held' if is_held else 'not held'}: "
-                    f"{rates[-1]:,.0f} claims/s; seconds of each quarter "
-                    + ", ".join(f"{part:.1f}" for part in parts)
-                )
-                with psycopg.connect(own_dsn, autocommit=True) as connection:
-                    connection.execute("select pg_stat_force_next_flush()")
-                    for name, live, dead in connection.execute(DEAD).fetchall():
-                        report(f"    {name:14} {live:9,} rows, {dead:9,} dead")
-    report(f"slowdown with a held snapshot: {rates[0] / rates[1]:5.2f}   (at most 1.5)")
-
-
-def drained(store: Tessera, number: int) -> float:
-    """Return the seconds that 16 threads take to make `number` claims."""
-    left = iter(range(number))
-    lock = threading.Lock()
-
-    def work() -> None:
-        while True:
-            with lock:
-                if next(left, None) is None:
-                    return
-            assert store.claim("q", "w") is not None
-
-    start = time.perf_counter()
-    threads = [threading.Thread(target=work) for _ in range(16)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    return time.perf_counter() - start
-
-
 def report(line: str) -> None:
     """Print a line and flush it, because some scenarios take minutes."""
     sys.stdout.write(line + "\n")
@@ -260,7 +212,6 @@ def main(rounds: int, only: str | None) -> None:
     operations: dict[str, Callable[[str], Any]] = {
         "pairs": lambda dsn: side_by_side(dsn, rounds),
         "claims": lambda dsn: claims(dsn, rounds),
-        "snapshot": snapshot,
     }
     with server() as dsn:
         with psycopg.connect(dsn) as connection:
