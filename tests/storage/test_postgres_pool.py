@@ -137,7 +137,7 @@ def test_a_heartbeat_interrupts_a_long_read_on_the_only_connection(dsn, role, th
 
     role.allow(1)
     statements = []
-    with watching(role.url) as store:
+    with verified_store(role.url) as store:
         task_id = leased(store)
         with holding(dsn, "lock table records"):
             slow = threads.submit(store.verify)

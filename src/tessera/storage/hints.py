@@ -69,7 +69,7 @@ class Hints(Struct, frozen=True):
     prefetch: tuple[Callable[[Planner, str, Calls], Iterable[Read]], ...] = ()
     # By row type, a function that derives the results of other reads from such rows.
     implied_reads: Mapping[type[Row], Callable[[list[Any]], Iterable[tuple[Read, list[Any]]]]] = {}
-    # By operation name, the thread pool that runs it: "holding" or "claiming". Default: "other".
+    # By operation name, the write queue that runs it: "holding" or "claiming". Default: "other".
     pools: Mapping[str, str] = {}
 
     # PostgreSQL: functions that add the locks for an operation's name and request.

@@ -72,7 +72,9 @@ def _check_standbys(server: Server) -> Iterator[Advice]:
 def _check_connections(server: Server) -> Iterator[Advice]:
     message = f"{server.connections} of {server.connections_max} connections are in use"
     if server.connections > server.connections_max * 0.8:
-        yield Advice("connections", "act", message, "raise max_connections, or run fewer nodes")
+        yield Advice(
+            "connections", "act", message, "raise max_connections, lower pool_size, or run fewer nodes"
+        )
     else:
         yield Advice("connections", "fine", message)
     if server.oldest_seconds > OLD_TRANSACTION_SECONDS:

@@ -110,12 +110,13 @@ class Pool:
             self._release(loan)
 
     def wants_back(self, loan: Loan) -> bool:
-        """Return True if the listener or a read must give up the reserve."""
+        """Return True if the listener or a read must give up its connection."""
         with self._lock:
             if loan.use is Use.LISTEN:
                 return self._is_stalled and bool(self._waiting)
+            is_last = loan.is_reserve or (self._open == 1 and self._refusal is not None)
             urgent = (each for each in self._waiting if each.use in _HEAD_START)
-            return any(each.waited_seconds >= RESERVE_SECONDS_MAX for each in urgent)
+            return is_last and any(each.waited_seconds >= RESERVE_SECONDS_MAX for each in urgent)
 
     @property
     def outage(self) -> TesseraError | None:
@@ -180,7 +181,8 @@ class Pool:
             if loan not in self._loans:
                 return
             self._loans.remove(loan)
-            self._is_stalled &= loan.is_reserve and self._open > 0
+            if not loan.is_reserve:
+                self._is_stalled = False
             connection = loan.pipeline.connection
             if self._is_closed:
                 loan.writer.close()
@@ -211,8 +213,16 @@ class Pool:
         if self._should_grow():
             self._needed.notify()
             if self._thread is None:
-                self._thread = threading.Thread(target=self._maintain, name="tessera-pool", daemon=True)
-                self._thread.start()
+                self._start_thread()
+
+    def _start_thread(self) -> None:
+        thread = threading.Thread(target=self._maintain, name="tessera-pool", daemon=True)
+        try:
+            thread.start()
+            self._thread = thread
+        except RuntimeError as error:  # the interpreter is exiting, or has too many threads
+            if not self._open:
+                self._fail_waiting(Unavailable(f"cannot reconnect to the database: {error}", definite=True))
 
     def _may_take_reserve(self, use: Use) -> bool:
         if self._open == 1:

@@ -40,9 +40,7 @@ class PostgresSnapshot(ReadOnly):
 
     __slots__ = ("_before_statement", "_pipeline", "_prepared", "inbox", "now", "version", "writable")
 
-    def __init__(
-        self, database: Database, pipeline: Pipeline, before_statement: Callable[[], None] | None
-    ) -> None:
+    def __init__(self, database: Database, pipeline: Pipeline, before_statement: Callable[[], None]) -> None:
         self._before_statement = before_statement
         self._prepared = database.prepared
         self._pipeline = pipeline
@@ -60,8 +58,7 @@ class PostgresSnapshot(ReadOnly):
         return rows[0] if rows else None
 
     def all(self, name: str, /, **params: object) -> list[Any]:
-        if self._before_statement is not None:
-            self._before_statement()
+        self._before_statement()
         statement = self._prepared[name]
         return self._pipeline.run(statement, statement.bind(params)).rows
 
@@ -95,8 +92,7 @@ class Readers:
             loan = None
             try:
                 with self._pool.borrow(Use.READ, DATABASE_WAIT_SECONDS_MAX) as loan:
-                    run = self._run_on_reserve if loan.is_reserve else self._run_query
-                    return run(loan, query, args)
+                    return self._run_interruptibly(loan, query, args)
             except psycopg.Error as error:
                 lost = loan is not None and is_lost(loan.pipeline.connection, error)
                 losses += lost  # always retry the first loss, even after the deadline
@@ -109,7 +105,7 @@ class Readers:
                     log.warning("query failed: %s", rejection)
                     raise
 
-    def _run_on_reserve(self, loan: Loan, query: Verb, args: tuple[Any, ...]) -> Any:
+    def _run_interruptibly(self, loan: Loan, query: Verb, args: tuple[Any, ...]) -> Any:
         """Run a query, but raise `Unavailable` if a heartbeat or a result needs its connection."""
         connection = loan.pipeline.connection
         usual = connection.on_silence
@@ -137,7 +133,7 @@ class Readers:
         loan: Loan,
         query: Verb,
         args: tuple[Any, ...],
-        before_statement: Callable[[], None] | None = None,
+        before_statement: Callable[[], None],
     ) -> Any:
         """Run a query, and wait until the data that it saw is durable.
 
