@@ -21,6 +21,7 @@ from tessera.core.limits import (
     LATE_SECONDS,
     POSTGRES_BACKLOG_THRESHOLD,
     POSTGRES_BATCH_MAX,
+    SECOND_US,
     WRITE_THREADS_MAX,
 )
 from tessera.storage.jobs import Job
@@ -34,6 +35,10 @@ from tessera.storage.remote_engine import Deliver
 log = logging.getLogger("tessera.storage")
 
 _PAUSE_SECONDS = 0.1  # before an unavailable database is tried again
+# A slower transaction has probably queued for a lock. More connections would lengthen that queue, whereas
+# a larger batch takes the lock only once.
+_CONGESTED_SECONDS = 0.25
+_CONGESTED_WAIT_SECONDS_MAX = 4
 
 
 class WriteQueue:
@@ -52,6 +57,7 @@ class WriteQueue:
         self._claim_delay = threading.Lock()  # held by the one thread that waits to retry empty claims
         self._threads: list[threading.Thread] = []
         self._running = 0  # transactions
+        self._last_seconds = 0.0  # how long the latest one took
         self._is_closed = False
 
     def add(self, job: Job) -> None:
@@ -139,6 +145,9 @@ class WriteQueue:
             self._has_leader = True
             if self._queue[0].job.is_large:  # a third claim would find its candidates locked
                 self._changed.wait_for(lambda: self._running < 2)
+            elif self._last_seconds > _CONGESTED_SECONDS:
+                seconds = min(2 * self._last_seconds, _CONGESTED_WAIT_SECONDS_MAX)
+                self._changed.wait_for(lambda: not self._running, seconds)
             else:
                 self._changed.wait_for(
                     lambda: not self._running or len(self._queue) >= POSTGRES_BACKLOG_THRESHOLD, LATE_SECONDS
@@ -164,6 +173,8 @@ class WriteQueue:
     def _run(self, loan: Loan, batch: list[Write]) -> list[Write]:
         """Run one transaction, and return the writes that must run again."""
         loan.writer.passed_over = False
+        elapsed_us = self._database.runtime.elapsed_us
+        start = elapsed_us()
         try:
             loan.writer.run([write.job for write in batch])
         except Undelivered:
@@ -178,6 +189,7 @@ class WriteQueue:
             if again and isinstance(error, Lost | Unavailable):
                 self._database.closing.wait(_PAUSE_SECONDS)
             return again
+        self._last_seconds = (elapsed_us() - start) / SECOND_US
         return [write for write in batch if write.retries_after_commit()]
 
     def _retry_after_delivery(self, undelivered: Undelivered, batch: list[Write]) -> None:
