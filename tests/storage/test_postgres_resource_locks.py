@@ -181,6 +181,30 @@ def test_a_batch_decides_like_single_requests(dsn, store, tmp_path, seed):
         assert len(batched.questions().questions) == len(single.questions().questions) > 0
 
 
+def test_a_claim_of_many_tenants_children_takes_five_round_trips(store, trips):
+    store.define_queue("q", **QUEUE, turns_by="tenant")
+    store.define_shared_limit("x", at_once=5)
+    for parent in [leased(store, str(number)) for number in range(8)]:
+        store.split(parent.task_id, 1, [{"brief": {}}] * 2)
+    for _ in range(2):  # the first fills the caches
+        trips.clear()
+        assert len(store.claim_batch("q", "w", 8)) == 8
+    assert len(trips) == 5
+
+
+def test_a_task_that_is_being_suspended_does_not_miss_its_call(dsn, store):
+    store.define_shared_limit("x", at_once=1)
+    running, waiting = leased(store, "a"), leased(store, "b")
+    assert [start(store, each, each.task_id).may_start for each in (running, waiting)] == [True, False]
+    with (
+        ThreadPoolExecutor() as threads,
+        paused(dsn, job("update_waits", waiting, suspend=True, await_limit=True)),
+    ):
+        threads.submit(record, store, running, "done", permit=running.task_id)
+        wait_for_lock_waiter(dsn)
+    assert store.claim("q", "w").task_id == waiting.task_id
+
+
 def test_unrelated_limits_and_tenants_do_not_wait(dsn, store):
     store.define_budget("tenant", usd=1)
     first, second = leased(store, "a"), leased(store, "b")

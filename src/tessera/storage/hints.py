@@ -72,6 +72,8 @@ class Hints(Struct, frozen=True):
     # By operation name, the write queue that runs it: "holding" or "claiming". Default: "other".
     pools: Mapping[str, str] = {}
 
+    # PostgreSQL: by row type, the reads that such rows lead to. They are sent along with the next query.
+    next_reads: Mapping[type[Row], Callable[[list[Any]], Iterable[Read]]] = {}
     # PostgreSQL: functions that add the locks for an operation's name and request.
     locks: tuple[Callable[[Locks, Planner, str, Any], None], ...] = ()
     # PostgreSQL: by operation name, the locks that a request needs even if it runs on cached rows.

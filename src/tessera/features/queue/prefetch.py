@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
+from tessera.core.limits import PRIORITY_MAX
 from tessera.core.names import EFFECT_RANK
 from tessera.core.rows import Text
 from tessera.features.access import grants
@@ -69,7 +70,7 @@ def _postgres_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[
     if isinstance(request, Submit | SubmitBatch | SubmitAndClaim):
         yield from _submit_reads(planner, calls)
         if claims := _chained_claims(calls):
-            yield from _postgres_claim_reads(planner, claims)
+            yield from _postgres_claim_reads(planner, claims, after_submits=True)
     elif isinstance(request, HeartbeatBatch):
         yield _tasks_read([entry.task_id for entry in request.heartbeats])
     elif isinstance(request, Claim):
@@ -187,7 +188,7 @@ def _queue_names(request: Claim) -> list[str]:
     return [name for name in dict.fromkeys((request.queue, *(request.queues or ()))) if name is not None]
 
 
-def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
+def _postgres_claim_reads(planner: Planner, calls: Calls, *, after_submits: bool = False) -> Iterator[Read]:
     """Yield the queries to prefetch on PostgreSQL for the claim requests in `calls`.
 
     The prefetch covers one queue: the one in the first request. Nothing is yielded if that request names
@@ -195,7 +196,7 @@ def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
     """
     names = _queue_names(calls[0][1])
     queue: QueueRow | None = planner.recall("queue_named", name=names[0]) if len(names) == 1 else None
-    if queue is None:
+    if queue is None or (queue.limited and after_submits):  # then the submits are written first
         return
     numbers = json_text([queue.queue])
     for caller, request in calls:
@@ -205,15 +206,24 @@ def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
     if queue.paused or (claim_filter := _claim_filter(calls)) is None:
         return
     kinds, effects, limit = claim_filter
-    if kinds is None and effects is None and not queue.limited:
-        yield planner.read("next_ready", queue=queue.queue, limit=limit)
-    elif (lanes := planner.recall("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects)) is None:
+    lanes = planner.recall("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects)
+    if kinds is None and effects is None:
+        ungrouped = planner.read("next_ready", queue=queue.queue, limit=limit)
+    elif lanes is None:
         return
-    elif not queue.limited:
-        yield planner.read("next_ready_in_lanes", lanes=lanes.value, limit=limit)
+    else:
+        ungrouped = planner.read("next_ready_in_lanes", lanes=lanes.value, limit=limit)
+    if not queue.limited:
+        yield ungrouped
+    elif lanes is None:
+        return
     elif queue.limited == 1 and limit == 1 and planner.recall("shared_rules") == Text("[]"):
-        # With shared limits, a claim may lock rows only after `shared_usage.lock`.
         yield planner.read("next_grouped", queue=queue.queue, lanes=lanes.value)
+    else:
+        yield from (Read("lock_shared_rules", ()), Read("queue_states", (queue.queue,)), ungrouped)
+        yield planner.read("next_groups", lanes=lanes.value, skip=None, limit=limit)
+        for priority in (-PRIORITY_MAX - 1, 0):  # if the claim finds no task, or one of default priority
+            yield planner.read("resources_with_more", queue=queue.queue, above=priority)
 
 
 def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
@@ -269,6 +279,10 @@ def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:
             yield Read("brief_of", (brief.serial,)), [brief]
 
 
+def _parent_ids(rows: list[Any]) -> Iterator[Read]:
+    return (Read("id_of", (row.parent,)) for row in rows if row.parent)
+
+
 def _halved(claim: ClaimBatch) -> ClaimBatch | None:
     return replace(claim, limit=claim.limit // 2) if claim.limit > 1 else None
 
@@ -278,7 +292,11 @@ def _only_submits(request: SubmitAndClaim) -> SubmitAndClaim | None:
 
 
 _CHAINED: Final = (SubmitAndClaim, BehindWaitingClaims)
-POSTGRES = Hints(prefetch=(_postgres_reads,), implied_reads={ReadyRow: _briefs, GroupedRow: _briefs})
+POSTGRES = Hints(
+    prefetch=(_postgres_reads,),
+    implied_reads={ReadyRow: _briefs, GroupedRow: _briefs},
+    next_reads={ReadyRow: _parent_ids},
+)
 D1 = Hints(
     prefetch=(_d1_reads,),
     implied_reads={ReadyRow: _briefs},

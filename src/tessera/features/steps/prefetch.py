@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
-from tessera.features.queue.limits import label_budgets, lines, step_limits, turns
+from tessera.features.queue.limits import lines, step_limits, turns
+from tessera.features.queue.limits.prefetch import budget_reads
 from tessera.features.queue.limits.rules import shared_rule
 from tessera.features.queue.rows import TaskRow
 from tessera.features.steps.charges import costs_of, job_ids
@@ -25,10 +25,6 @@ def _reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
         yield from _limit_reads(planner, requests)
         for request in requests:
             yield from _start_reads(planner, request)
-    elif operation == "update_waits" and requests[0].await_limit:
-        yield planner.read("places_of_task", task_id=requests[0].task_id)
-        if task := planner.recall("task_named", task_id=requests[0].task_id):
-            yield planner.read("jobs_running", serials=json_text([task.serial]))
 
 
 def _record_reads(planner: Planner, requests: Sequence[RecordSteps | RecordCosts]) -> Iterator[Read]:
@@ -59,11 +55,7 @@ def _start_reads(planner: Planner, request: StartStep) -> Iterator[Read]:
         yield planner.read("places_of_task", task_id=request.task_id)
     if task is None:
         return
-    if task.budget:
-        yield planner.read("budget_named", budget=task.budget)
-    if labels := label_text.pairs(task.labels):
-        yield planner.read("label_budgets", names=json_text(labels))
-        yield planner.read("budget_rules", names=label_budgets.rule_names(labels))
+    yield from budget_reads(planner, task)
     for name in request.uses:
         yield planner.read("last_turn_of_tenant", resource=name, tenant=turns.tenant_of(task, request.uses))
 

@@ -43,6 +43,7 @@ class Batching:
         self.missing = MissingLocks(stop_early=True)  # for the current run
         self.seen: dict[Read, list[Any]] = {}  # reads since the last write
         self.repeatable: list[Read] = []  # the reads since the last write that a rerun can prefetch
+        self.likely: list[Read] = []  # to be sent along with the next query
         self.cache: dict[str, dict[tuple[object, ...], Any]] = {}
 
     def prepared(self, name: str) -> Prepared:
@@ -170,7 +171,8 @@ class Batching:
         rows = self.seen.get(key)
         if rows is None:
             queued = self._queue_read(key)
-            self.flush()
+            likely, self.likely = self.likely, []
+            self.cache_fetched(self.fetch([read for read in likely if read != key]))
             rows = queued.rows
             self.cache_read(key, rows)
         if statement.name in hints.skip_checks and rows[0].value > 0:
@@ -213,6 +215,8 @@ class Batching:
         self.seen[read] = rows
         if rows and (implied := self.database.hints.implied_reads.get(type(rows[0]))) is not None:
             self.seen.update(implied(rows))
+        if rows and (following := self.database.hints.next_reads.get(type(rows[0]))) is not None:
+            self.likely += following(rows)
 
     def _remembered(self, statement: Prepared, params: dict[str, object]) -> Any:
         rows = self.cache.setdefault(statement.name, {})
@@ -232,6 +236,7 @@ class Batching:
         self.wrote = True
         self.seen.clear()
         self.repeatable.clear()
+        self.likely.clear()
         for forgotten in self.database.forgets.get(name, ()):
             self.cache.pop(forgotten, None)
             self.invalidates_caches = True  # the commit invalidates other connections' caches too

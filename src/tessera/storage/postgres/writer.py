@@ -397,7 +397,7 @@ class Writer(Batching):
             pipeline.connection.close()
 
     def _clear(self) -> None:
-        for learned in (self.locks, self.seen, self.repeatable, self.tasks):
+        for learned in (self.locks, self.seen, self.repeatable, self.likely, self.tasks):
             learned.clear()
         for unsent in (self.pending, self.wanted, self.held_back):
             unsent.clear()

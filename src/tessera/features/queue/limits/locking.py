@@ -30,7 +30,7 @@ def _add_locks(locks: Locks, planner: Planner, operation: str, request: Any) -> 
         if request.await_budget:  # the parent gets a workflow's question
             locks.ending.add(request.task_id)
         if request.await_limit:  # or else a task could miss a call that comes while it is being suspended
-            locks.others |= {SHARED_RULES, Lock(Kind.PERMITS, ("task", request.task_id))}
+            locks.others |= {SHARED_RULES, Lock(Kind.PERMITS, ("waiter", request.task_id))}
     elif operation in ("claim", "claim_batch", "submit_and_claim") and _may_share(planner, request):
         locks.others.add(SHARED_RULES)
 

@@ -132,14 +132,14 @@ order by s.queue, s.resource for no key update of s;
 
 -- name: lock_permits
 -- Serialize the steps that use a resource. A key is ["resource", name], ["permit", name] for the resources of a permit,
--- or ["task", id] for those in whose lines the task has a place.
+-- or ["task", id] for those in whose lines the task has a place. ["waiter", id] locks the latter in shared mode.
 with keys as (select k ->> 0 as type, k ->> 1 as name from json_array_elements(:keys::json) k),
 wanted (name, is_exclusive) as (
   select '' collate "C", false
   union all select name, true from keys where type = 'resource'
   union all select unnest(array(select p.resource from permits p where p.permit = k.name)), true from keys k where type = 'permit'
-  union all select unnest(array(select w.resource from places w where w.serial = (select serial from tasks where task_id = k.name))), true
-    from keys k where type = 'task')
+  union all select unnest(array(select w.resource from places w where w.serial = (select serial from tasks where task_id = k.name))),
+    type = 'task' from keys k where type in ('task', 'waiter'))
 select case when name = '' and (is_exclusive or names > 64) then pg_advisory_xact_lock(1413829459, 36)
   when name = '' or names > 64 then pg_advisory_xact_lock_shared(1413829459, 36)
   when is_exclusive then pg_advisory_xact_lock(hashtextextended(name, 1413829459::bigint << 8 | 36))
