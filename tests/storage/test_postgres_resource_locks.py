@@ -268,7 +268,7 @@ def test_operations_that_share_a_transaction_wait_in_order(dsn, store, operation
 @pytest.mark.parametrize(
     ("kind", "key"),
     [
-        (Kind.SHARED_LIMITS, lambda name: (name, True)),
+        (Kind.SHARED_LIMITS, lambda name: (name,)),
         (Kind.BUDGET_NAMES, lambda name: ("exclusive", name)),
         (Kind.PERMITS, lambda name: ("resource", name)),
     ],

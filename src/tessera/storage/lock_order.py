@@ -19,9 +19,11 @@ class Kind(IntEnum):
 
     REQUEUES = auto()
     CLAIM_KEYS = auto()
+    SHARED_RULES = auto()
     SHARED_LIMITS = auto()
     TASKS = auto()
     ROWS = auto()  # an entry of a `locks_postgres.sql`; the key is its name, followed by its parameters
+    BUDGET_FLAGS = auto()
     BUDGET_NAMES = auto()
     BUDGETS = auto()
     QUEUE_USAGE = auto()

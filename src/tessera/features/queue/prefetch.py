@@ -220,7 +220,7 @@ def _postgres_claim_reads(planner: Planner, calls: Calls, *, after_submits: bool
     elif queue.limited == 1 and limit == 1 and planner.recall("shared_rules") == Text("[]"):
         yield planner.read("next_grouped", queue=queue.queue, lanes=lanes.value)
     else:
-        yield from (Read("lock_shared_rules", ()), Read("queue_states", (queue.queue,)), ungrouped)
+        yield from (Read("hold_shared_rules", ()), Read("queue_states", (queue.queue,)), ungrouped)
         yield planner.read("next_groups", lanes=lanes.value, skip=None, limit=limit)
         for priority in (-PRIORITY_MAX - 1, 0):  # if the claim finds no task, or one of default priority
             yield planner.read("resources_with_more", queue=queue.queue, above=priority)

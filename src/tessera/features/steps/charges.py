@@ -58,12 +58,17 @@ def costs_of(request: RecordSteps | RecordCosts) -> Sequence[NewStep | StepCost]
     return request.steps if isinstance(request, RecordSteps) else request.costs
 
 
+def has_amount(cost: NewStep | StepCost) -> bool:
+    """Return True if an entry reports dollars or tokens."""
+    return (cost.input_tokens, cost.output_tokens, cost.cost_usd) != (None, None, None)
+
+
 def job_ids(task_id: str, costs: Iterable[NewStep | StepCost]) -> dict[str, str]:
     """Return the id of the model job for each key that has an amount. An id can be charged only once."""
     return {
         each.key: "step_" + sha256(f"{task_id} {each.key}".encode()).hexdigest()[:32]
         for each in costs
-        if (each.input_tokens, each.output_tokens, each.cost_usd) != (None, None, None)
+        if has_amount(each)
     }
 
 
@@ -71,7 +76,8 @@ class Charges:
     """The costs and returned permits that a transaction has accepted, but not written yet."""
 
     def __init__(self) -> None:
-        self._jobs: list[tuple[TaskRow, list[JobRow]]] = []
+        self._jobs: list[JobRow] = []
+        self._budgeted: list[tuple[TaskRow, list[JobRow]]] = []
         self._permits: list[SimpleNamespace] = []
 
     def add(
@@ -101,8 +107,9 @@ class Charges:
                 self._permits.append(
                     SimpleNamespace(permit=cost.permit, serial=task.serial, now=tx.now, tokens=tokens)
                 )
-        if jobs:
-            self._jobs.append((task, jobs))
+        self._jobs += jobs
+        if jobs and budgets.may_cover(tx, task):
+            self._budgeted.append((task, jobs))
         return existing
 
     def next_in_line(self, tx: Transaction) -> lines.Calls:
@@ -116,8 +123,8 @@ class Charges:
     def write(self, tx: Transaction, calls: lines.Calls) -> None:
         """Save the costs as model jobs, charge the budgets, and pass the permits on."""
         if self._jobs:
-            tx.save_all("insert_job", [job for _, jobs in self._jobs for job in jobs])
-        for task, jobs in self._jobs:
+            tx.save_all("insert_job", self._jobs)
+        for task, jobs in self._budgeted:
             usd, tokens = sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(job.usage) for job in jobs)
             budgets.charge(tx, task, usd, tokens)
         if self._permits:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tessera.features.queue.limits.locking import SHARED_RULES, charge_locks
-from tessera.features.steps.charges import costs_of, job_ids
+from tessera.features.steps.charges import costs_of, has_amount
 from tessera.features.steps.models import RecordCosts, RecordSteps, StartStep
 from tessera.features.transcripts.rows import Relative
 from tessera.storage.hints import Hints, Planner
@@ -19,24 +19,33 @@ def _start_locks(request: StartStep) -> Iterator[Lock]:
         yield from (SHARED_RULES, Lock(Kind.PERMITS, ("resource", name)))
 
 
-def _return_locks(request: RecordSteps | RecordCosts) -> Iterator[Lock]:
-    """Lock the resources of returned permits, so that no task joins a line unseen and misses its call."""
-    permits = {cost.permit for cost in costs_of(request)} | {getattr(request, "hold", None)}
-    if locks := [Lock(Kind.PERMITS, ("permit", permit)) for permit in permits if permit]:
-        yield from (SHARED_RULES, Lock(Kind.PERMITS, ("task", request.task_id)), *locks)
-        if job_ids(request.task_id, costs_of(request)):  # these locks precede those on permits
-            yield from charge_locks(request)
+def _record_locks(request: RecordSteps | RecordCosts) -> Iterator[Lock]:
+    for cost in costs_of(request):
+        if has_amount(cost):
+            yield Lock(Kind.BUDGET_FLAGS, (request.task_id,))
+        if cost.permit:  # or else a task could join the line unseen, and miss its call
+            yield from (SHARED_RULES, Lock(Kind.PERMITS, ("permit", cost.permit)))
+            yield Lock(Kind.PERMITS, ("task", request.task_id))
+    if isinstance(request, RecordCosts) and request.hold:
+        yield from (SHARED_RULES, Lock(Kind.PERMITS, ("permit", request.hold)))
 
 
-def _add_locks(locks: Locks, planner: Planner, operation: str, request: object) -> None:
+def _lock_budgets(locks: Locks, planner: Planner, operation: str, request: object) -> None:
+    """Lock the budgets to charge at the start, if the transaction also takes the later locks on permits."""
+    is_charge = isinstance(request, RecordSteps | RecordCosts) and any(map(has_amount, costs_of(request)))
+    if is_charge and SHARED_RULES in locks.others:
+        locks.others.update(charge_locks(request))
+
+
+def _lock_ancestors(locks: Locks, planner: Planner, operation: str, request: object) -> None:
     """Lock the ancestors of a task that streams."""
     steps = request.steps if isinstance(request, RecordSteps) else ()
     locks.ancestors |= operation == "append_streams" or any(step.stream_end for step in steps)
 
 
 POSTGRES = Hints(
-    locks=(_add_locks,),
-    request_locks={"start_step": _start_locks, "record_steps": _return_locks, "record_costs": _return_locks},
+    locks=(_lock_budgets, _lock_ancestors),
+    request_locks={"start_step": _start_locks, "record_steps": _record_locks, "record_costs": _record_locks},
     locked_rows=(Relative,),
     pools=_POOLS,
     optimistic={

@@ -287,6 +287,8 @@ class Writer(Batching):
         self._end(wrote)
         self._marked = self._number if wrote else self._marked
         self.pending.committed()
+        if self.invalidates_caches:  # the next transaction must read the new generation
+            self._pause = max(self._pause, 0)
         self.database.leased.update(self.tasks)
         self.runtime.reach("commit.written")
         self._clear()

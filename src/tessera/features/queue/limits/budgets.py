@@ -41,6 +41,12 @@ def of_task(tx: Transaction, task: TaskRow) -> BudgetRow | None:
     return None if task.budget is None else tx.one("budget_named", budget=task.budget)
 
 
+def may_cover(tx: Transaction, task: TaskRow) -> bool:
+    """Return False if no budget covers a task, so that `charge` can be skipped."""
+    queue = tasks.queue_of(tx, task)
+    return bool(task.budget or task.labels or queue.has_budgets or queue.name.endswith(".landing"))
+
+
 def charge(tx: Transaction, task: TaskRow, usd: float, tokens: int) -> None:
     """Add a cost to every budget that covers a task."""
     if usd or tokens:

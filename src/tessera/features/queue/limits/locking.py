@@ -16,7 +16,7 @@ import msgspec
 from tessera.storage.hints import Hints, Planner
 from tessera.storage.lock_order import Kind, Lock, Locks
 
-SHARED_RULES: Final = Lock(Kind.SHARED_LIMITS, ("", False))  # no shared limit changes while this is held
+SHARED_RULES: Final = Lock(Kind.SHARED_RULES, ("shared",))  # no shared limit changes while this is held
 
 
 def charge_locks(charged: Any) -> Iterator[Lock]:
@@ -42,12 +42,12 @@ def _may_share(planner: Planner, claim: Any) -> bool:
 
 
 def _shared_rules(params: Any) -> Iterator[Lock]:
-    yield Lock(Kind.SHARED_LIMITS, ("", params.exclusive))
+    yield Lock(Kind.SHARED_RULES, ("exclusive",)) if params.exclusive else SHARED_RULES
 
 
 def _shared_resources(params: Any) -> Iterator[Lock]:
     for name in msgspec.json.decode(params.resources):
-        yield Lock(Kind.SHARED_LIMITS, (name, True))
+        yield Lock(Kind.SHARED_LIMITS, (name,))
 
 
 def _budget_rules(params: Any) -> Iterator[Lock]:
@@ -59,8 +59,10 @@ def _budget_rules(params: Any) -> Iterator[Lock]:
 
 def _total(params: Any) -> Iterator[Lock]:
     """Exclude the charges of a label, or those of a queue and its landing queue."""
-    name = params.name if params.scope == "label" else params.queue.replace(".landing", "")
+    name = params.queue.name.replace(".landing", "") if params.queue else params.name
     yield Lock(Kind.BUDGET_NAMES, ("exclusive", f"total {name}"))
+    if params.queue and not params.queue.has_budgets:
+        yield Lock(Kind.BUDGET_FLAGS, (None, params.queue.queue))
 
 
 def _budget(params: Any) -> Iterator[Lock]:
@@ -86,7 +88,7 @@ def _usages(params: Any) -> Iterator[Lock]:
 POSTGRES = Hints(
     locks=(_add_locks,),
     operation_locks={
-        "lock_shared_rules": _shared_rules,
+        "hold_shared_rules": _shared_rules,
         "label_budgets_to_change": _budget_rules,
         "budget_to_change": _budget,
         **dict.fromkeys(("spending_of_label", "spending_of_queue", "spending_of_family"), _total),

@@ -85,7 +85,7 @@ def with_recorded_costs(tx: Transaction, budget: BudgetRow) -> BudgetRow:
     A transaction that can write locks out their charges, which would miss the row that it is about to store.
     """
     statement = _SPENDING.get(budget.scope, "spending_of_family")
-    queue = None if budget.queue is None else tx.one("queue_numbered", queue=budget.queue).name
+    queue = None if budget.queue is None else tx.one("queue_numbered", queue=budget.queue)
     rows = tx.all(statement, name=budget.name, scope=budget.scope, day=first_day(budget), queue=queue)
     tokens = sum(int(row.tokens) + row.jobs * tokens_in(row.usage) for row in rows)
     return replace(

@@ -227,7 +227,7 @@ def apply_to(tx: Transaction, queues: Iterable[QueueRow | None]) -> bool:
 
 def lock(tx: Transaction, *, exclusive: bool = False) -> None:
     """Keep the shared limits unchanged until the commit or, if `exclusive`, wait for all that use them."""
-    tx.one("lock_shared_rules", exclusive=exclusive)
+    tx.one("hold_shared_rules", exclusive=exclusive)
 
 
 def wake_waiting_queues(tx: Transaction, names: Sequence[str]) -> None:

@@ -462,7 +462,7 @@ set at_once = excluded.at_once, per_minute = excluded.per_minute, tokens_per_min
 -- Delete a shared limit.
 delete from shared_limits where resource = :resource;
 
--- name: lock_shared_rules
+-- name: hold_shared_rules
 -- row: Scalar
 -- Take the lock on the definitions of shared limits (see `locking.py`). Has no effect without row locks.
 select 0 as value;
@@ -574,7 +574,7 @@ values (:budget, 0, 0, :allowed_usd, :allowed_tokens, :spent_usd, :spent_tokens,
 on conflict do nothing;
 
 -- name: flag_budgets
--- Record that a queue, or one of its tasks, has a named budget. Without this flag, version 0.5 does not charge it.
+-- Record that a queue, or one of its tasks, has a named budget.
 update queues set has_budgets = 1 where queue = :queue and has_budgets = 0;
 
 -- name: spending_of_queue

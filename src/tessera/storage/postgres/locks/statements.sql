@@ -3,7 +3,9 @@
 --
 -- Limits and budgets may have no row, so their names are advisory locks. The empty name stands for all names of its kind.
 -- It is taken first, in shared mode. A transaction with more than 64 names takes it exclusively instead of them, because
--- the server's lock table has room for 64 locks per connection by default. Version 0.5 always takes it exclusively.
+-- the server's lock table has room for 64 locks per connection by default.
+--
+-- Version 0.5 takes the locks 27 and 35 exclusively, for all limits and for all budgets. Sharing them excludes it.
 
 -- name: lock_requeues
 -- Serialize requeues, which discover the tasks of a family one after another.
@@ -15,15 +17,20 @@ select pg_advisory_xact_lock(1413829459, 9);
 select pg_advisory_xact_lock(hashtextextended(key, 6072340420451722 + 1413829459))
 from (select k ->> 0 as key from json_array_elements(:keys::json) k order by 1) sorted;
 
+-- name: lock_shared_rules
+-- Keep the definitions of shared limits unchanged. A key is ["shared"], or ["exclusive"] to change them.
+select case when :keys::jsonb @> '[["exclusive"]]' then pg_advisory_xact_lock(1413829459, 27)
+  else pg_advisory_xact_lock_shared(1413829459, 27) end;
+
 -- name: lock_shared_limits
--- Serialize the claims that may start a task on a shared resource. A key is [resource, whether the lock is exclusive].
+-- Serialize the claims that may start a task on a shared resource. A key is [resource].
 with wanted (name, is_exclusive) as (
   select '' collate "C", false
-  union all select k ->> 0, (k ->> 1)::boolean from json_array_elements(:keys::json) k)
-select case when name = '' and (is_exclusive or names > 64) then pg_advisory_xact_lock(1413829459, 27)
-  when name = '' or names > 64 then pg_advisory_xact_lock_shared(1413829459, 27)
-  when is_exclusive then pg_advisory_xact_lock(hashtextextended(name, 1413829459::bigint << 8 | 27))
-  else pg_advisory_xact_lock_shared(hashtextextended(name, 1413829459::bigint << 8 | 27)) end
+  union all select k ->> 0, true from json_array_elements(:keys::json) k)
+select case when name = '' and names > 64 then pg_advisory_xact_lock(1413829459, 37)
+  when name = '' or names > 64 then pg_advisory_xact_lock_shared(1413829459, 37)
+  when is_exclusive then pg_advisory_xact_lock(hashtextextended(name, 1413829459::bigint << 8 | 37))
+  else pg_advisory_xact_lock_shared(hashtextextended(name, 1413829459::bigint << 8 | 37)) end
 from (select name, bool_or(is_exclusive) as is_exclusive, count(*) over () as names from wanted group by 1 order by 1) sorted;
 
 -- name: lock_tasks
@@ -73,6 +80,14 @@ select t.serial as value from tasks t where t.serial = any (array(
   union select d.dependent from ending e join task_deps d on d.dependency = e.serial
 )) order by t.serial for no key update of t;
 
+-- name: lock_budget_flags
+-- Lock a queue's `has_budgets`, without which costs are not charged. A key is [task id] to rely on the flag of the task's
+-- queue, or [null, queue] to set it. Queues share 16 locks, because each sets its flag only once.
+select case when is_shared then pg_advisory_xact_lock_shared(1413829459, slot) else pg_advisory_xact_lock(1413829459, slot) end
+from (
+  select (100 + coalesce((k ->> 1)::bigint, (select queue from tasks where task_id = k ->> 0)) % 16)::int as slot, k ->> 1 is null as is_shared
+  from json_array_elements(:keys::json) k order by 1, 2) sorted;
+
 -- name: lock_budget_names
 -- A key is ["shared", name], ["exclusive", name] or ["task", id], which shares the totals of the task's queue and labels.
 with keys as (select k ->> 0 as type, k ->> 1 as name from json_array_elements(:keys::json) k),
@@ -84,7 +99,7 @@ wanted (name, is_exclusive) as (
   union all select name, type = 'exclusive' from keys where type <> 'task'
   union all select 'total ' || (select replace(q.name, '.landing', '') from queues q where q.queue = c.queue), false from charged c
   union all select 'total ' || unnest(array(select x.label from task_labels x where x.serial = c.serial)), false from charged c)
-select case when name = '' and (is_exclusive or names > 64) then pg_advisory_xact_lock(1413829459, 35)
+select case when name = '' and names > 64 then pg_advisory_xact_lock(1413829459, 35)
   when name = '' or names > 64 then pg_advisory_xact_lock_shared(1413829459, 35)
   when is_exclusive then pg_advisory_xact_lock(hashtextextended(name, 1413829459::bigint << 8 | 35))
   else pg_advisory_xact_lock_shared(hashtextextended(name, 1413829459::bigint << 8 | 35)) end
@@ -140,7 +155,7 @@ wanted (name, is_exclusive) as (
   union all select unnest(array(select p.resource from permits p where p.permit = k.name)), true from keys k where type = 'permit'
   union all select unnest(array(select w.resource from places w where w.serial = (select serial from tasks where task_id = k.name))),
     type = 'task' from keys k where type in ('task', 'waiter'))
-select case when name = '' and (is_exclusive or names > 64) then pg_advisory_xact_lock(1413829459, 36)
+select case when name = '' and names > 64 then pg_advisory_xact_lock(1413829459, 36)
   when name = '' or names > 64 then pg_advisory_xact_lock_shared(1413829459, 36)
   when is_exclusive then pg_advisory_xact_lock(hashtextextended(name, 1413829459::bigint << 8 | 36))
   else pg_advisory_xact_lock_shared(hashtextextended(name, 1413829459::bigint << 8 | 36)) end
