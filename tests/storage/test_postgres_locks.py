@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import replace
 
 import psycopg
@@ -110,12 +109,7 @@ def test_locked_tasks_shorten_the_retry_hint(dsn: str, store: tessera.Tessera) -
     database.close()
 
 
-def test_lease_expiry_survives_a_deadlock(dsn: str, world: World) -> None:
-    """Lease expiry completes even if it deadlocks with a transaction that locks parent before child.
-
-    Usually the expiry is aborted and retried. On a slow machine, the other transaction may be aborted
-    instead.
-    """
+def test_lease_expiry_waits_for_a_parent_without_holding_its_child(dsn: str, world: World) -> None:
     with tessera.open(dsn, runtime=world.runtime()) as store, ThreadPoolExecutor(1) as executor:
         store.define_queue("q", **QUEUE, max_attempts=1)
         parent = store.enqueue(queue="q", kind="k", brief={})
@@ -126,8 +120,7 @@ def test_lease_expiry_survives_a_deadlock(dsn: str, world: World) -> None:
             other.execute(LOCK, (parent,))
             claiming = executor.submit(store.claim, "q", "w")
             wait_for_lock_waiter(dsn)
-            with suppress(psycopg.errors.DeadlockDetected):
-                other.execute(LOCK, (child,))
+            other.execute(LOCK + " nowait", (child,))
         lease = claiming.result() or store.claim("q", "w")  # both tasks are unlocked by now
 
         assert (lease.task_id, lease.children[0].state) == (parent, "dead")

@@ -7,7 +7,6 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import replace
 from functools import partial
 
 import msgspec
@@ -67,16 +66,18 @@ def writer_of(dsn, runtime=None):
 
 @contextmanager
 def paused(dsn, *jobs):
-    """Keep a transaction open just before its commit. It must still be able to commit afterwards."""
+    """Keep a transaction open after its writes, but before it locks the event log to commit."""
     is_paused, may_commit = threading.Event(), threading.Event()
 
-    def reach(point):
-        if point == "commit.before":
-            is_paused.set()
-            while not may_commit.wait(0.2):  # the server disconnects an idle transaction
-                writer.pipeline.run(writer.prepared("log_end"))
+    def commit_later():
+        writer.flush()
+        is_paused.set()
+        while not may_commit.wait(0.2):  # the server disconnects an idle transaction
+            writer.pipeline.run(writer.prepared("log_end"))
+        Writer._commit(writer)
 
-    with writer_of(dsn, replace(real_runtime(), reach=reach)) as writer, ThreadPoolExecutor() as threads:
+    with writer_of(dsn) as writer, ThreadPoolExecutor() as threads:
+        writer._commit = commit_later
         running = threads.submit(writer.run, list(jobs))
         try:
             assert is_paused.wait(60)

@@ -377,8 +377,6 @@ def test_an_invalid_key_enqueues_nothing(dsn, end):
 
 def test_duplicates_are_recognized_and_rarely_waste_a_transaction(dsn, store, trips):
     lease = warmed(store)
-    assert record(store, lease, "first", output=2) == ["first"]
-    assert store.steps(lease.task_id).steps[0].output is None
     trips.clear()
     assert {enqueue(store, task_id="first-1") for _ in range(OPTIMISTIC_PAUSE_TRANSACTIONS + 1)} == {
         "first-1"
@@ -386,6 +384,8 @@ def test_duplicates_are_recognized_and_rarely_waste_a_transaction(dsn, store, tr
     assert trips.count(["rollback"]) == 1
     enqueue(store)
     assert "check_opening" in trips[-1]
+    assert record(store, lease, "first", output=2) == ["first"]
+    assert store.steps(lease.task_id).steps[0].output is None
     with psycopg.connect(dsn) as connection:
         assert connection.execute("select count(*) - count(distinct writer) from marks").fetchone() == (0,)
 

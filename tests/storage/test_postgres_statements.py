@@ -16,9 +16,12 @@ from tessera.storage.catalogue import Statement
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.migrate import PLANS, migrate
 from tessera.testing import World
+from tessera.storage import catalogue
 from tessera.testing_postgres import database
 from tests.storage.query_plans import SEARCHES, STATEMENTS, UPKEEP, walked
 
+LOCKS = {name: item.locks for name, item in STATEMENTS.items() if item.locks}
+LOCKS |= catalogue.load(("storage/postgres/locks",), catalogue.POSTGRES)
 OF_TYPE = {
     int: {"int2", "int4", "int8"},
     str: {"text"},
@@ -92,6 +95,11 @@ def test_every_lock_is_prepared(session: psycopg.Connection[Any], name: str) -> 
 
     assert result.status == psycopg.pq.ExecStatus.COMMAND_OK, result.error_message.decode()
     assert "for no key update" in lock.text or "pg_advisory_xact_lock" in lock.text
+
+
+@pytest.mark.parametrize("name", sorted(LOCKS))
+def test_every_lock_can_be_tried_without_a_scan(session: psycopg.Connection[Any], name: str) -> None:
+    assert not list(walked(_plan(session, Prepared(LOCKS[name]).attempt._statement)))
 
 
 def test_only_the_recount_scans_a_growing_table(session: psycopg.Connection[Any]) -> None:

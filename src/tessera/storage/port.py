@@ -116,8 +116,8 @@ class Transaction(Protocol):
         Args:
             step: The function to call. It can see the first operation's writes. It must do all its reads
                 before its own writes, and must not raise.
-            exclusive: True if `step` must be the store's only writer, to avoid deadlocks. Only SQLite can
-                guarantee that.
+            exclusive: True if `step` would take locks out of order, and so should run only as the store's
+                only writer. Only SQLite can guarantee that.
         """
 
     def after_commit(self, callback: Callable[[], None]) -> None:

@@ -105,7 +105,7 @@ def _lease_afterwards(
 
     Return each claim's outcome. If the database cannot run the claims now, every outcome is None, and the
     workers must claim again. Cloudflare D1 can never run them, because its transactions cannot read after a
-    write. PostgreSQL skips them if they could deadlock.
+    write. PostgreSQL skips them if they would lock rows out of order.
     """
     claims = [
         (caller, similar_claims.claim_of(without_claim(each) if type(each) is BehindWaitingClaims else each))

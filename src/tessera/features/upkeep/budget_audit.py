@@ -114,7 +114,7 @@ def problems(tx: Transaction) -> Iterator[tuple[str, str]]:
 
 
 def repair(engine: Engine) -> list[str]:
-    """Correct each wrong budget in a transaction of its own, and return their ids."""
+    """Correct each wrong budget in a separate transaction, and return their ids."""
     imported_until, budget_ids = engine.read(_find_wrong)
     return [each for each in budget_ids if engine.submit(_correct, (each, imported_until)).result()]
 

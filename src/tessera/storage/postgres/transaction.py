@@ -96,6 +96,7 @@ class PostgresTransaction(RemoteTransaction):
             return None
         finally:
             writer.missing = missing
+            writer.seen.clear()  # as after any operation that has written
             self.wrote |= wrote
 
     def skip_overdue(self, queue: int) -> None:

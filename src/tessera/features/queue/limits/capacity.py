@@ -104,13 +104,15 @@ class Capacity:
             self._may_wait = self._may_wait and not self.shared.has_locked_rows
             self.shared.has_locked_rows = True
         # Only the first batch of rows may wait for locks. Waiting for a later batch would take locks out of
-        # order, which could deadlock.
+        # order, which restarts the transaction if they are busy.
         statement = "resource_states" if self._may_wait else "resource_states_unless_locked"
         self._may_wait = self._may_wait and not new
         for part in in_parts(new):
             for row in self._tx.all(
                 statement if self._locking else "states_named", queue=self._queue, resources=part
             ):
+                if shared := self.shared.usages.get(row.resource):
+                    shared.update(row)
                 self.usages["", row.resource] = self.usage(row)
         self.reservations.read(
             used

@@ -154,8 +154,6 @@ def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow, shared: SharedUs
     limit, leased = rules.of(row.kind, row.resource), row.leased
     if not row.resource and limit.at_once is not None:
         leased = tx.one("leased_of_kind", queue=row.queue, kind=row.kind).value
-    if shared is not None:
-        shared.update(row)
     return Usage(row, limit, leased, tx.now, shared)
 
 
