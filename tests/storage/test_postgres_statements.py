@@ -12,11 +12,11 @@ import msgspec
 import psycopg
 import pytest
 
+from tessera.storage import catalogue
 from tessera.storage.catalogue import Statement
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.migrate import PLANS, migrate
 from tessera.testing import World
-from tessera.storage import catalogue
 from tessera.testing_postgres import database
 from tests.storage.query_plans import SEARCHES, STATEMENTS, UPKEEP, walked
 

@@ -70,6 +70,7 @@ BANNED = {
         "wake/store.py",
         "migrate.py",
         "postgres/upgrade.py",
+        "locks/attempts.py",
         "transfer.py",
         "transfer_tables.py",
         "d1/copying.py",

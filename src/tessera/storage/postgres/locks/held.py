@@ -21,6 +21,19 @@ from tessera.storage.postgres.statements import PendingResult, Pipeline
 
 Bound = tuple[Prepared, tuple[object, ...]]
 Keys = list[tuple[Any, ...]]
+_STATEMENTS: Final = {
+    Kind.REQUEUES: "lock_requeues",
+    Kind.CLAIM_KEYS: "lock_claim_keys",
+    Kind.SHARED_RULES: "lock_shared_rules",
+    Kind.SHARED_LIMITS: "lock_shared_limits",
+    Kind.BUDGET_FLAGS: "lock_budget_flags",
+    Kind.BUDGET_NAMES: "lock_budget_names",
+    Kind.BUDGETS: "lock_budgets",
+    Kind.QUEUE_USAGE: "lock_queue_usage",
+    Kind.GROUPS: "lock_groups",
+    Kind.RESOURCE_USAGE: "lock_resource_usage",
+    Kind.PERMITS: "lock_permits",
+}
 # The statements of these kinds must count all of a transaction's names, to stay within the lock table.
 _COUNTED: Final = (Kind.SHARED_LIMITS, Kind.BUDGET_NAMES, Kind.PERMITS)
 _NO_TASKS: Final = Locks()
@@ -96,7 +109,7 @@ class HeldLocks:
         else:
             if kind in _COUNTED:
                 keys = [lock.key for lock in self.requested if lock.kind is kind]
-            yield self._bound(f"lock_{kind.name.lower()}", keys=json_text(keys))
+            yield self._bound(_STATEMENTS[kind], keys=json_text(keys))
 
     def _task_statement(self, keys: Keys, named: Locks) -> Bound:
         rows = [(task_id, task_id in named.ending) for task_id in named.tasks]
