@@ -225,13 +225,36 @@ def test_a_step_that_waits_for_its_tenant_does_not_hold_the_provider(dsn, store)
     store.define_shared_limit("x", at_once=5)
     store.define_budget("tenant", usd=9)
     first, second = leased(store, "a"), leased(store, "b")
-    step(store, first, "creates the budget")
-    with tessera.open(dsn) as other, ThreadPoolExecutor() as threads, psycopg.connect(dsn) as holder:
-        holder.execute(BUDGET.format("a"))
+    creating = job("start_step", leased(store, "a"))
+    with tessera.open(dsn) as other, ThreadPoolExecutor() as threads, paused(dsn, creating):
         waiting = threads.submit(step, other, first, "waits")
         wait_for_lock_waiter(dsn)
         step(store, second, "passes")
     waiting.result()
+
+
+def test_a_step_that_waits_for_the_provider_does_not_hold_its_budget(dsn, store):
+    store.define_shared_limit("x", at_once=5)
+    store.define_budget("tenant", usd=9)
+    first, second = leased(store, "a"), leased(store, "a")
+    start(store, first, "first")
+    with ThreadPoolExecutor() as threads, paused(dsn, job("start_step", second, uses=["x"], permit="second")):
+        waiting = threads.submit(record, store, first, "waits", permit="first", cost_usd=1)
+        wait_for_lock_waiter(dsn)
+        with psycopg.connect(dsn) as other:
+            assert other.execute(BUDGET.format("a")).rowcount == 1
+    waiting.result()
+
+
+def test_a_child_submits_and_claims_its_sibling_in_two_round_trips(store, trips):
+    children = [dict(task_id=f"c{number}", brief={}, group="g") for number in range(4)]
+    store.update_waits(leased(store, "a").task_id, 1, children=children, groups=["g"], suspend=True)
+    lease = store.claim("q", "w")
+    for key in "ab":
+        trips.clear()
+        result = dict(task_id=lease.task_id, fencing_token=1, idempotency_key=key)
+        (lease,) = store.submit_and_claim([result], "q", "w", 1, idempotency_key=key).leases
+    assert len(trips) == 2, trips
 
 
 def test_an_approval_waits_for_a_task_without_holding_the_budget(dsn, store):

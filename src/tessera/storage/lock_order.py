@@ -25,11 +25,11 @@ class Kind(IntEnum):
     ROWS = auto()  # an entry of a `locks_postgres.sql`; the key is its name, followed by its parameters
     BUDGET_FLAGS = auto()
     BUDGET_NAMES = auto()
+    PERMITS = auto()  # a busy limit has many waiters, which must not hold the shared rows below
     BUDGETS = auto()
     QUEUE_USAGE = auto()
     GROUPS = auto()
     RESOURCE_USAGE = auto()
-    PERMITS = auto()  # all tenants share a provider's limit, so its holder must wait for nothing else
 
 
 class Lock(NamedTuple):

@@ -69,6 +69,7 @@ def _postgres_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[
     _, request = calls[0]
     if isinstance(request, Submit | SubmitBatch | SubmitAndClaim):
         yield from _submit_reads(planner, calls)
+        yield from _parent_reads(planner, calls)
         if claims := _chained_claims(calls):
             yield from _postgres_claim_reads(planner, claims, after_submits=True)
     elif isinstance(request, HeartbeatBatch):
@@ -143,6 +144,18 @@ def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
         yield Read("results_keyed", (json_text(keys),))
     if keys and (begun := planner.recall("removal_has_begun")) is not None and begun.value:
         yield Read("removed_tasks_keyed", (removed_tasks.key_lookups(keys),))
+
+
+def _parent_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
+    """Yield the queries about the parents of submitted tasks, whose siblings wait for the parent's lock."""
+    submits = (submit for _, request in calls for submit in getattr(request, "submits", [request]))
+    known = (planner.recall("task_named", task_id=submit.task_id) for submit in submits)
+    if children := [task for task in known if task and task.parent]:
+        serials = json_text([task.serial for task in children])
+        parents = sorted({task.parent for task in children})
+        yield from (Read("awaiting", (serials,)), Read("woken_by", (serials,)))
+        yield Read("each_task_numbered", (json_text(parents),))
+        yield from _parent_ids(children)
 
 
 def _tasks_read(task_ids: list[str]) -> Read:

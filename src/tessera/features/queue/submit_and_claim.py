@@ -17,6 +17,7 @@ from msgspec import structs
 
 from tessera.core.batch_outcomes import result_or_error, with_problems
 from tessera.core.runtime import Runtime
+from tessera.core.states import WAITING
 from tessera.features.access.grants import Caller
 from tessera.features.queue import claim, similar_claims, submit
 from tessera.features.queue.claim import ScheduleHooks
@@ -89,7 +90,8 @@ def _changes_candidates(submits: SubmitGroup, claims: Claims) -> bool:
     claim is a retry, because a retry returns the original claim's live leases.
     """
     keys = {request.idempotency_key for _, request in claims} - {None}
-    return bool(submits.endings.waiters or submits.endings.orphans) or any(
+    may_wake = any(each.wakes is not False or each.task.state != WAITING for each in submits.endings.waiters)
+    return bool(may_wake or submits.endings.orphans) or any(
         planned.failure is not None or planned.before.claim_key in keys for planned in submits.ended
     )
 

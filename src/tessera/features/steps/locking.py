@@ -31,10 +31,10 @@ def _record_locks(request: RecordSteps | RecordCosts) -> Iterator[Lock]:
 
 
 def _lock_budgets(locks: Locks, planner: Planner, operation: str, request: object) -> None:
-    """Lock the budgets to charge at the start, if the transaction also takes the later locks on permits."""
+    """Take the locks of a charge that precede those on permits, if the transaction needs both."""
     is_charge = isinstance(request, RecordSteps | RecordCosts) and any(map(has_amount, costs_of(request)))
     if is_charge and SHARED_RULES in locks.others:
-        locks.others.update(charge_locks(request))
+        locks.others.update(lock for lock in charge_locks(request) if lock.kind < Kind.PERMITS)
 
 
 def _lock_ancestors(locks: Locks, planner: Planner, operation: str, request: object) -> None:
