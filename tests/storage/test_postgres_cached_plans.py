@@ -134,7 +134,7 @@ def test_growth_is_noticed_within_a_transaction(session, world, seconds, items, 
     assert any(scan.startswith("tasks") for scan in scans(session, statement)) != expires
 
 
-def test_plans_are_kept_while_no_table_doubles(session):
+def test_plans_are_kept_while_no_table_grows(session):
     """A plan that survives keeps the settings under which it was made."""
     statement = STATEMENTS["each_task_numbered"]
     session.execute(ENGINE["expire_plans"].text)

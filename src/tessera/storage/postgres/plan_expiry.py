@@ -2,9 +2,9 @@
 
 A plan that was made while a table had a few rows may scan that table. PostgreSQL keeps the plan until the
 table is analyzed again, however much it grows. The statement `expire_plans` discards a session's plans once a
-table has doubled, but costs too much to run in every transaction.
+table has grown eightfold, but costs too much to run in every transaction.
 
-Why: docs/decisions/postgres.md#plans-expire-when-a-table-doubles
+Why: docs/decisions/postgres.md#plans-expire-as-tables-grow
 """
 
 from __future__ import annotations

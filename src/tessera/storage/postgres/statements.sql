@@ -219,11 +219,11 @@ select concat(
 ) as value;
 
 -- name: expire_plans
--- Discard this session's cached plans if the size of a table has passed a power of two since the last check. A table
--- that is locked exclusively cannot be measured, and must not delay the statements that do not use it.
+-- Discard this session's cached plans if a table's number of pages has passed a power of eight since the last check.
+-- A table that is locked exclusively cannot be measured, and must not delay the statements that do not use it.
 do $$ declare sizes text; timeout text := current_setting('lock_timeout'); begin
   set local lock_timeout = 1;
-  select string_agg(floor(ln(pg_relation_size(objid) + 1) / ln(2))::text, ' ') into sizes from pg_depend
+  select string_agg(floor(ln(pg_relation_size(objid) / 8192 + 1) / ln(8))::text, ' ') into sizes from pg_depend
   where refclassid = 'pg_namespace'::regclass and refobjid = quote_ident(current_schema())::regnamespace
     and classid = 'pg_class'::regclass;
   if sizes is distinct from current_setting('tessera.sizes', true) then
