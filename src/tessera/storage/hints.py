@@ -69,7 +69,8 @@ class Hints(Struct, frozen=True):
     prefetch: tuple[Callable[[Planner, str, Calls], Iterable[Read]], ...] = ()
     # By row type, a function that derives the results of other reads from such rows.
     implied_reads: Mapping[type[Row], Callable[[list[Any]], Iterable[tuple[Read, list[Any]]]]] = {}
-    # By operation name, the write queue that runs it: "holding" or "claiming". Default: "other".
+    # By operation name, the write queue that runs it: "holding", "claiming" or, on PostgreSQL, "submitting".
+    # Default: "other".
     pools: Mapping[str, str] = {}
 
     # PostgreSQL: by row type, the reads that such rows lead to. They are sent along with the next query.

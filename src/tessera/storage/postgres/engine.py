@@ -27,7 +27,13 @@ from tessera.storage.postgres.workers import WriteQueue
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
 
 # Each type of write has its own queue, so that it shares no transaction with another type.
-_QUEUES = {"heartbeats": Use.HEARTBEAT, "holding": Use.RESULT, "claiming": Use.WRITE, "other": Use.WRITE}
+_QUEUES = {
+    "heartbeats": Use.HEARTBEAT,
+    "submitting": Use.RESULT,
+    "holding": Use.RESULT,
+    "claiming": Use.WRITE,
+    "other": Use.WRITE,
+}
 
 
 def _set_up(database: Database, connection: Connection) -> None:

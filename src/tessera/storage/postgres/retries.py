@@ -7,7 +7,7 @@ import logging
 import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, LOST_RACES_MAX, SECOND_US
+from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, LOST_RACES_MAX, POSTGRES_BATCH_MAX, SECOND_US
 from tessera.storage.jobs import AGAIN, Job, name_of
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.connection import Lost, UnknownOutcome, translate_error
@@ -21,13 +21,13 @@ class Write:
 
     Attributes:
         is_optimistic: Whether the job may run on cached rows.
-        is_alone: Whether the job needs a transaction of its own.
+        batch_max: The most jobs that its next transaction may have.
     """
 
     def __init__(self, job: Job, database: Database) -> None:
         self.job = job
         self.is_optimistic = database.hints.is_optimistic(job)
-        self.is_alone = False
+        self.batch_max = POSTGRES_BATCH_MAX
         self.empty_claims = 0
         self._database = database
         self._reset()
@@ -36,16 +36,16 @@ class Write:
         """Return True if the committed transaction only processed overdue work that precedes the job."""
         if self.job.outcome is not AGAIN:
             return False
-        self.is_alone = True
+        self.batch_max = 1
         self._reset()  # only consecutive failures count, however many transactions the job needs
         return True
 
-    def retries_after(self, error: Exception, *, is_shared: bool = False, on_reserve: bool = False) -> bool:
+    def retries_after(self, error: Exception, *, batch_size: int = 1, on_reserve: bool = False) -> bool:
         """Return True if the job should run again after `error`. Otherwise, set the job's outcome.
 
         Args:
             error: Why the transaction failed, or could not begin.
-            is_shared: Whether the transaction had other jobs, any of which may have caused the error.
+            batch_size: The number of jobs in the transaction, any of which may have caused the error.
             on_reserve: Whether it ran on the pool's reserve, where lock waits end early.
         """
         job = self.job
@@ -53,8 +53,11 @@ class Write:
         if isinstance(error, UnknownOutcome):
             job.outcome = error
             return False
-        if is_shared or self._is_transient(error, on_reserve):
-            self.is_alone |= is_shared
+        if batch_size > 1:
+            # A brief wait may only have met a busy lock, for which every separate job would queue again.
+            was_brief = on_reserve and isinstance(error, psycopg.errors.LockNotAvailable)
+            self.batch_max = (batch_size + 1) // 2 if was_brief else 1
+        if batch_size > 1 or self._is_transient(error, on_reserve):
             job.outcome = None
             return True
         job.outcome = _reported(error)

@@ -20,7 +20,6 @@ from tessera.core.limits import (
     CLAIM_RETRY_DELAYS_SECONDS,
     LATE_SECONDS,
     POSTGRES_BACKLOG_THRESHOLD,
-    POSTGRES_BATCH_MAX,
     SECOND_US,
     WRITE_THREADS_MAX,
 )
@@ -158,11 +157,10 @@ class WriteQueue:
         with self._changed:
             first = self._queue.popleft()
             batch, others = [first], list[Write]()
-            size = 1 if first.is_alone else POSTGRES_BATCH_MAX
-            while self._queue and len(batch) < size and not batch[-1].job.is_large:
+            while self._queue and len(batch) < first.batch_max and not batch[-1].job.is_large:
                 write = self._queue.popleft()
                 # One job that reads would cost every optimistic job a round trip.
-                fits = write.is_optimistic == first.is_optimistic and not write.is_alone
+                fits = write.is_optimistic == first.is_optimistic and write.batch_max == first.batch_max
                 (batch if fits else others).append(write)
             self._queue.extendleft(reversed(others))
             self._running += 1
@@ -184,7 +182,7 @@ class WriteQueue:
             again = [
                 write
                 for write in batch
-                if write.retries_after(error, is_shared=len(batch) > 1, on_reserve=loan.is_reserve)
+                if write.retries_after(error, batch_size=len(batch), on_reserve=loan.is_reserve)
             ]
             if again and isinstance(error, Lost | Unavailable):
                 self._database.closing.wait(_PAUSE_SECONDS)
