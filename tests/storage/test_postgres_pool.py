@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, nullcontext
 
@@ -13,12 +15,14 @@ import tessera
 from conformance.backends.pgbouncer import pgbouncer
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.runtime import real_runtime
+from tessera.storage.jobs import Job
 from tessera.storage.postgres.connection import ENGINE, SESSION, Prepared
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.pool import IDLE_SECONDS, Busy, Pool, Use
 from tessera.storage.postgres.readers import Readers
+from tessera.storage.postgres.workers import WriteQueue
 from tests.storage.verified_store import LOCK_LOG, verified_store
 from tests.support.postgres_roles import owner_of
 from tests.support.waiting import until
@@ -167,6 +171,25 @@ def test_urgent_borrowers_go_first_but_starve_no_other(role, threads):
         until(lambda: len(served) == len(uses))
     assert served[:2] == [Use.HEARTBEAT, Use.RESULT]
     assert served[-1] is Use.RESULT
+
+
+def test_operations_share_one_batch_after_a_slow_transaction(store_dsn, world, monkeypatch):
+    monkeypatch.setattr("tessera.storage.postgres.workers._CONGESTED_WAIT_SECONDS_MAX", 600)
+    monkeypatch.setitem(SESSION, "idle_in_transaction_session_timeout", "0")
+    batches, may_end = [], threading.Event()
+    with (
+        pool_on(store_dsn, world.runtime()) as pool,
+        closing(WriteQueue(pool, Use.RESULT, batches.append)) as queue,
+    ):
+        queue.add(Job(lambda *_: world.pass_seconds(300), ()))
+        until(lambda: batches)
+        queue.add(Job(lambda *_: may_end.wait(), ()))
+        until(lambda: queue._running)
+        for _ in range(30):
+            queue.add(Job(lambda *_: None, ()))
+            time.sleep(0.01)  # long enough for another thread to join in
+        may_end.set()
+    assert sorted(map(len, batches)) == [1, 1, 30]
 
 
 def test_a_read_that_waits_too_long_names_the_setting(store_dsn, monkeypatch):

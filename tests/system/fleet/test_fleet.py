@@ -21,6 +21,8 @@ from tests.system.fleet import workflows
 from tests.system.fleet.workflows import CALL_USD, STEPS
 
 DEFAULTS = {"max_connections": "100", "shared_buffers": "128MB"}  # which `Server` would change
+SECONDS_MAX = 900
+FULL_SIZE = [pytest.mark.slow, pytest.mark.timeout(2 * SECONDS_MAX)]
 TENANTS = [f"tenant-{number}" for number in range(8)]
 
 
@@ -76,7 +78,14 @@ class Fleet:
 
 
 @pytest.fixture
-def fleet(tmp_path, monkeypatch):
+def at_once():
+    """The provider's limit. A process has 16 slots."""
+    return 1_000
+
+
+@pytest.fixture
+def fleet(tmp_path, monkeypatch, at_once):
+    monkeypatch.setenv("CALLS_AT_ONCE", str(at_once))
     monkeypatch.chdir(tmp_path)
     shutil.copy(workflows.__file__, tmp_path)
     with Server(settings=DEFAULTS) as server, database(server.dsn) as dsn, owner_of(dsn) as role:
@@ -87,7 +96,14 @@ def fleet(tmp_path, monkeypatch):
             yield Fleet(server, role, app.store, module["research"])
 
 
-@pytest.mark.parametrize(("processes", "count"), [(3, 96), pytest.param(20, 2_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    ("processes", "count", "at_once"),
+    [
+        (3, 96, 24),
+        pytest.param(20, 2_000, 1_000, marks=FULL_SIZE),
+        pytest.param(20, 2_000, 100, marks=FULL_SIZE),
+    ],
+)
 def test_a_fleet_finishes_while_budgets_run_out_and_are_raised(fleet, processes, count):
     """Half of the tenants get a larger amount, and an operator allows the others more."""
     store, raised = fleet.store, set()
@@ -106,7 +122,7 @@ def test_a_fleet_finishes_while_budgets_run_out_and_are_raised(fleet, processes,
     fleet.enqueue(count)
     store.define_budget("tenant", usd=fleet.tenant_usd / 4, per="total")
     with fleet.running(processes):
-        until(lambda: raise_spent_budgets() or fleet.is_finished())
+        until(lambda: raise_spent_budgets() or fleet.is_finished(), SECONDS_MAX)
         until(lambda: fleet.role.sessions() == 2 * processes)
     assert raised == set(TENANTS)
     assert fleet.most_connections <= 4 * processes

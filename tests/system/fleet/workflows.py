@@ -11,7 +11,7 @@ STEPS = 2
 CALL_USD = 0.25
 
 app = tessera.App()
-provider = app.limit("provider:model", at_once=100)
+provider = app.limit("provider:model", at_once=int(os.environ.get("CALLS_AT_ONCE", "100")))
 
 
 def note_call(name: str) -> None:
