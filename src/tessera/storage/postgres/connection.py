@@ -106,8 +106,8 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         # A pooler reports a process id of its own. It does not reveal its mode.
         mode = dsn.pool_mode or ("session" if self.info.backend_pid == session.process else "transaction")
         self.is_pooled = mode == "transaction"
-        self._settings = {
-            "application_name": dsn.application_name,
+        self._settings: dict[str, str] = {
+            "application_name": str(dsn.application_name),
             **settings,
             "search_path": session.search_path,
         }
