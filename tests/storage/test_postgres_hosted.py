@@ -99,7 +99,9 @@ def test_the_fallback_works_through_a_pooler(dsn):
 
 
 def test_a_write_whose_sync_is_refused_is_not_reported_as_failed(dsn):
-    with verified_store(dsn) as store:
+    with tessera.open(dsn) as store:
+        store.define_queue("q")
+    with tessera.open(dsn) as store:  # a prepared statement would keep calling the real function
         refuse_wal_functions(dsn)
         store.enqueue(**TASK)
         assert store.counts().queues["q"].ready == 1
