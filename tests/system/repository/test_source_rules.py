@@ -71,6 +71,7 @@ BANNED = {
         "migrate.py",
         "postgres/upgrade.py",
         "locks/attempts.py",
+        "inbox_insertion.py",
         "transfer.py",
         "transfer_tables.py",
         "d1/copying.py",
