@@ -113,7 +113,8 @@ class Batching:
         self.held_back.clear()
 
     def _want_locks(self, name: str, rows: Sequence[Any]) -> None:
-        self.wanted |= self.database.hints.locks_of_rows(name, rows) - self.locks.requested
+        if name in self.database.hints.statement_locks:
+            self.wanted |= self.database.hints.locks_of_rows(name, rows) - self.locks.requested
 
     def _queue_write(self, statement: Prepared, values: tuple[object, ...]) -> None:
         if self.wanted:

@@ -484,6 +484,7 @@ class Prepared:
         self.until = statement.remembered_until
         self.as_rows = statement.as_rows
         self.reads_server_now = "tessera.now" in statement.text
+        self.takes_lists = "[]" in statement.text or "json" in statement.text
         locks = statement.locks
         self.lock = None if locks is None else Prepared(replace(locks, name=f"lock_{locks.name}"))
 

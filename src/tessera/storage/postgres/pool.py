@@ -196,6 +196,8 @@ class Pool:
 
     def _dispatch(self) -> None:
         """Give idle connections to waiting borrowers, and ask for another connection if any are left."""
+        if not self._waiting:
+            return
         for loan in self._waiting.copy():
             if not self._idle:
                 break
