@@ -43,6 +43,7 @@ bench-durable: .venv/bench postgres  ## compare durable steps and typed tasks wi
 
 bench-limits: .venv/dev postgres  ## measure steps under provider limits and tenants' budgets on a distant PostgreSQL server
 	$(BIN)/python -m benchmarks.remote_limits
+	$(BIN)/python -m benchmarks.remote_children
 
 bench-streams: .venv/dev postgres  ## measure the delay of 100 streams from a worker to their readers
 	$(BIN)/python -m benchmarks.streams

@@ -283,6 +283,20 @@ def test_a_commit_wakes_workers(dsn, monkeypatch, route):
             assert outputs(echo) == ["x"]
 
 
+def test_the_guides_privileges_suffice_and_a_reader_delivers_nothing(echo, db, store_dsn, caplog):
+    role = db.info.dbname
+    db.execute(f"create role {role} login; grant insert on inbox to {role}; grant select on meta to {role}")
+    db.commit()
+    with psycopg.connect(store_dsn, user=role) as limited:
+        echo.options(connection=limited).enqueue("x")
+    db.execute(f"grant select on all tables in schema public to {role}")
+    db.commit()
+    with tessera.open(f"{store_dsn}&user={role}") as reader:
+        assert reader.backlog("default").ready == 0
+    assert not caplog.records
+    assert outputs(echo) == ["x"]
+
+
 def test_a_move_to_sqlite_takes_undelivered_tasks(store_dsn, tmp_path):
     with tessera.open(store_dsn) as store, psycopg.connect(store_dsn) as db:
         declared(store).options(connection=db).enqueue("x")
