@@ -17,7 +17,6 @@ from tessera.storage.postgres.connection import Prepared
 
 UNCHECKED_SECONDS_MAX: Final = 1  # for growth that other connections cause
 UNCHECKED_ROWS_MAX: Final = 2_000  # for growth that this connection causes, even within one transaction
-_BOUNDARIES: Final = frozenset({"begin", "begin_snapshot", "commit", "rollback"})
 
 
 class PlanExpiry:
@@ -25,24 +24,24 @@ class PlanExpiry:
 
     def __init__(self, runtime: Runtime) -> None:
         self._elapsed_us = runtime.elapsed_us
-        self._due_us = self._elapsed_us() + UNCHECKED_SECONDS_MAX * SECOND_US
+        self._checked_us = self._elapsed_us()
         self._rows = 0
         self._in_transaction = False
 
     def is_due_before(self, statement: Prepared, params: tuple[object, ...]) -> bool:
         """Count a statement. Return True if a check must precede it, within its transaction."""
-        if statement.name in _BOUNDARIES:
+        if statement.name in ("begin", "begin_snapshot", "commit", "rollback"):
             self._in_transaction = statement.name.startswith("begin")
-            if self._in_transaction and self._elapsed_us() >= self._due_us:
-                self._rows = UNCHECKED_ROWS_MAX  # check first, while the transaction holds no lock
             return False
         if not self._in_transaction:
             return False
         rows = _rows_in(statement, params) if statement.takes_lists else 0
+        now_us = self._elapsed_us()
         self._rows += rows
-        if self._rows < UNCHECKED_ROWS_MAX:
+        is_recent = now_us - self._checked_us < UNCHECKED_SECONDS_MAX * SECOND_US
+        if is_recent and self._rows < UNCHECKED_ROWS_MAX:
             return False
-        self._due_us = self._elapsed_us() + UNCHECKED_SECONDS_MAX * SECOND_US
+        self._checked_us = now_us
         self._rows = rows  # the check does not see what this statement writes
         return True
 
