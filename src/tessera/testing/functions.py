@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from tessera import models
 from tessera.core.plain_json import InvalidValue
@@ -15,10 +16,12 @@ from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.errors import CodeChanged, ContinueAsNew, Suspended
 from tessera.durable.stored.changes import adapted
 from tessera.durable.validation import values
+from tessera.testing.restarts import Restart
 from tessera.worker import Context, Park, Release, Split
 from tessera.worker.attempt import Handler, is_async
 from tessera.worker.outcomes import Suspend
 
+ReplayCheck = bool | Literal["every_step"]
 _ADVICE: Final = (
     "A task runs again from its first line after every wait or crash. Use the time, random numbers and "
     "external data only inside steps, and pass data out of a step only as its result"
@@ -37,7 +40,9 @@ class Functions:
             of the wrong type.
     """
 
-    def __init__(self, steps: Mapping[Any, Any], tasks: Mapping[str, Any], *, replay: bool) -> None:
+    def __init__(self, steps: Mapping[Any, Any], tasks: Mapping[str, Any], *, replay: ReplayCheck) -> None:
+        if isinstance(replay, str) and replay != "every_step":
+            raise ValueError(f'check_replay must be True, False or "every_step", not {replay!r}')
         self.error: BaseException | None = None
         self.violation: AssertionError | None = None
         self._steps, self._tasks, self._checks_replay = steps, tasks, replay
@@ -45,6 +50,7 @@ class Functions:
         self._used_steps: set[Any] = set()  # keys of `steps`
         self._step_names: dict[str, None] = {}
         self._task_names: dict[str, None] = {}
+        self._runs: Counter[str] = Counter()  # by task id
 
     def unused_fakes(self) -> str | None:
         """Return an error message that lists the fakes that were never used, or None if all were used."""
@@ -58,9 +64,12 @@ class Functions:
                 )
         return None
 
-    def call_task(self, task: Declaration, arguments: Mapping[str, Any], context: object) -> Any:
+    def call_task(self, task: Declaration, arguments: Mapping[str, Any], context: Any) -> Any:
         """Call a task's function or its fake. For an async function, return an awaitable."""
         self._task_names[task.name] = self.error = None
+        if self._checks_replay == "every_step":
+            self._runs[context.lease.task_id] += 1
+            context._execution.probe = Restart(context._execution, self._runs[context.lease.task_id])
         if task.name in self._tasks:
             call = task.parameters.signature.bind_partial()
             call.arguments.update(arguments)

@@ -11,12 +11,13 @@ from typing import Any, TypeVar
 
 from tessera.core.names import DEFAULT_MAILBOX
 from tessera.core.plain_json import plain_json
+from tessera.core.runtime import runtime_of
 from tessera.durable.app import App, Task
 from tessera.library import Tessera
 from tessera.testing import World, temporary_store
 from tessera.testing.answers import Approvals
 from tessera.testing.fake_agents import FakeAgents
-from tessera.testing.functions import Functions
+from tessera.testing.functions import Functions, ReplayCheck
 from tessera.testing.simulation import FOLLOW_UP_ROUNDS, WORKER_SETTINGS, Simulation, TaskRun
 from tessera.worker import Worker
 from tessera.worker.attempt import Handler
@@ -35,7 +36,8 @@ def run_task(
     send_messages: Sequence[Any] | Mapping[str, Sequence[Any]] = (),
     fake_agent: Any = None,
     fake_check: Any = True,
-    check_replay: bool = True,
+    check_replay: ReplayCheck = True,
+    store: Any = ...,
     **kwargs: Any,
 ) -> TaskRun[R]:
     """Run a task and its children to completion, on a temporary store with a fake clock.
@@ -61,7 +63,10 @@ def run_task(
             exception, the agent gives up.
         fake_check: A fake for `Work.check`, which gets the work's prompt and returns True if it passes.
         check_replay: After a task with steps finishes, replay it as a worker would after a crash.
-            The replay must run no step and return the same result.
+            The replay must run no step and return the same result. With "every_step", also interrupt
+            and replay each task between its steps. No step runs twice because of that.
+        store: A store from `temporary_store(World())` that the test has prepared, to use instead of an
+            empty one. Its schedules are removed. A value that is not a store is an argument for the task.
         **kwargs: The task's keyword arguments.
 
     Returns:
@@ -83,6 +88,7 @@ def run_task(
         "send_messages": send_messages,
         "fake_agent": fake_agent,
         "fake_check": fake_check,
+        "store": store,
     }
     return _run("run_task", run_task_async(task, *args, approvals=approvals, **(kwargs | options)))
 
@@ -97,7 +103,8 @@ async def run_task_async(
     send_messages: Sequence[Any] | Mapping[str, Sequence[Any]] = (),
     fake_agent: Any = None,
     fake_check: Any = True,
-    check_replay: bool = True,
+    check_replay: ReplayCheck = True,
+    store: Any = ...,
     **kwargs: Any,
 ) -> TaskRun[R]:
     """Run a task and its children to completion in an async test, with a temporary store and fake clock.
@@ -112,7 +119,8 @@ async def run_task_async(
         fake_agent: A fake for coding agents, which gets the prompt and gives the output.
         fake_check: A fake for `Work.check`.
         check_replay: Replay each finished task that has steps. The replay must run no step and return the
-            same result.
+            same result. With "every_step", also interrupt and replay each task between its steps.
+        store: A prepared store from `temporary_store(World())`. Other values are arguments for the task.
         **kwargs: The task's keyword arguments.
 
     Returns:
@@ -126,12 +134,14 @@ async def run_task_async(
         if not isinstance(given, Task) or given.app is not task.app:
             raise TypeError(f"{given!r} is not a task of the app under test; decorate it with @app.task")
     fakes = {child.name: fake for child, fake in (fake_tasks or {}).items()}
-    world = World()
-    with temporary_store(world) as store, _under_test(task.app, store):
+    prepared = store if isinstance(store, Tessera) else None
+    if prepared is None and store is not ...:
+        kwargs["store"] = store
+    with _store_and_clock(prepared) as (store, world), _under_test(task.app, store):
         functions = Functions(fake_steps or {}, fakes, replay=check_replay)
         simulation = Simulation(store, world, approvals, functions)
         agents = FakeAgents(fake_agent, fake_check, partial(setattr, functions, "violation"))
-        task_id = task.enqueue(*args, **kwargs).task_id
+        task_id = store.task(task.enqueue(*args, **kwargs).task_id, follow=True).task_id
         mailboxes = send_messages if isinstance(send_messages, Mapping) else {DEFAULT_MAILBOX: send_messages}
         for mailbox, value in ((name, value) for name, sent in mailboxes.items() for value in sent):
             task.handle(task_id).send(value, mailbox=mailbox)
@@ -218,6 +228,24 @@ def _run(name: str, test: Coroutine[Any, Any, TaskRun[R]]) -> TaskRun[R]:
             f"{name}() cannot be called in a running event loop; use `await {name}_async(...)`"
         )
     return asyncio.run(test)
+
+
+@contextmanager
+def _store_and_clock(prepared: Tessera | None) -> Iterator[tuple[Tessera, World]]:
+    """Yield the prepared store or an empty one, with its fake clock."""
+    if prepared is not None:
+        yield prepared, _clock_of(prepared)
+        return
+    world = World()
+    with temporary_store(world) as store:
+        yield store, world
+
+
+def _clock_of(store: Tessera) -> World:
+    world = getattr(runtime_of(store.door).sleep, "__self__", None)
+    if not isinstance(world, World):
+        raise ValueError("`store` needs a fake clock; open it with tessera.testing.temporary_store(World())")
+    return world
 
 
 @contextmanager

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final, Generic, TypeVar
 
@@ -80,6 +80,8 @@ class Simulation:
         self._last_errors: dict[str, BaseException | None] = {}
         self._pauses: defaultdict[str, int] = defaultdict(int)  # by task, since its last successful step
         self._awaited: list[str] = []
+        self._earlier_tasks = {task.task_id for task in self._tasks(None)}  # of a prepared store
+        self._queues: Collection[str] = ()
 
     async def run(self, worker: Worker, task_id: str, follow_up_rounds: int = 0) -> TaskRun[Any]:
         """Run `worker` until the task `task_id` has ended, and return what happened.
@@ -88,6 +90,9 @@ class Simulation:
         `follow_up_rounds` generations. Create the worker with `listener=` set to this simulation.
         """
         self._awaited, rounds = [task_id], iter(range(follow_up_rounds))
+        self._queues = worker._settings.queues
+        earlier_costs = self._store.costs()
+        start_us = self._world.elapsed_us
 
         async def before_claim() -> float:
             if await self._advance():
@@ -114,15 +119,16 @@ class Simulation:
         result = self._store.result(task_id, timeout=0)
         if unused is not None:
             raise AssertionError(unused)
+        costs = self._store.costs()
         return TaskRun(
             result=result,
             enqueued=enqueued,
             steps=self._steps,
             questions=self._answers.questions,
             errors=self._errors,
-            cost_usd=self._store.costs().total_usd,
-            unpriced_calls=self._store.costs().unpriced,
-            elapsed_seconds=self._world.elapsed_us / SECOND_US,
+            cost_usd=costs.total_usd - earlier_costs.total_usd,
+            unpriced_calls=costs.unpriced - earlier_costs.unpriced,
+            elapsed_seconds=(self._world.elapsed_us - start_us) / SECOND_US,
         )
 
     def settled(self, report: Report) -> None:
@@ -137,7 +143,12 @@ class Simulation:
         raise trouble
 
     def _enqueued(self, task_id: str) -> list[models.TaskView]:
-        return [task for task in self._tasks(None) if task.parent_id is None and task.task_id != task_id]
+        known = {task_id, *self._earlier_tasks}
+        return [task for task in self._tasks(None) if task.parent_id is None and task.task_id not in known]
+
+    def _takes_part(self, task: models.TaskView) -> bool:
+        """Return False for a task that a prepared store holds for another worker."""
+        return task.queue in self._queues or task.task_id not in self._earlier_tasks
 
     async def _advance(self) -> bool:
         """Move the simulation forward before the worker's next claim.
@@ -202,7 +213,7 @@ class Simulation:
     def _pass_time(self) -> None:
         """Move the clock to the next time at which a task may be able to start."""
         now_us = self._world.now_us
-        ready, times_us = list(self._tasks("ready")), []
+        ready, times_us = list(filter(self._takes_part, self._tasks("ready"))), []
         for task in (*ready, *self._tasks("waiting")):
             stamps = (task.not_before, task.resume_at, task.cancel_at)
             times_us += [instant_us(stamp) for stamp in stamps if isinstance(stamp, str)]

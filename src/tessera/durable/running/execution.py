@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn, Protocol, TypeVar
 
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
@@ -75,6 +75,16 @@ class Line:
     is_long: bool = False
 
 
+class Probe(Protocol):
+    """A test's hook into one run of a task function."""
+
+    def before_call(self, call: Call) -> None:
+        """Observe a call that is about to begin, or interrupt the run. `History.lock` is held."""
+
+    def before_raise(self, error: BaseException) -> None:
+        """Observe a step's exception before the task function receives it."""
+
+
 class Execution:
     """One run of a task function, from its first line until it returns, raises or waits.
 
@@ -102,6 +112,7 @@ class Execution:
     """
 
     replay: Replay
+    probe: Probe | None = None
     mismatch: tuple[Record, str | None] | None = None
     awaits_limit = False
     result: Any = None
@@ -228,6 +239,8 @@ class Execution:
         """Remember which entry an exception stands for, and return the exception."""
         self.errors[id(error)], self.collected[entry] = (error, entry), error
         self.sharing.is_unordered |= len(self.labels) > 1  # a retry may withdraw it
+        if self.probe and isinstance(entry.event, events.Raised) and entry.event.call.kind == "step":
+            self.probe.before_raise(error)
         return error
 
     def entries_of(self, errors: Iterable[BaseException]) -> list[Entry]:
@@ -273,6 +286,8 @@ class Execution:
         if self.policy.is_dry_run:
             self.interrupt(EndOfHistory())
         with self.history.lock:
+            if self.probe:
+                self.probe.before_call(call)
             replay.begin(call)
             if call.kind in EFFECTS:
                 self.history.rely_on(call.seen)
