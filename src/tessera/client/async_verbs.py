@@ -2108,6 +2108,8 @@ class AsyncVerbs:
         join_line: bool = False,
         hold: bool = False,
         nested: bool = False,
+        ignore_budget: bool = False,
+        pass_late: bool = False,
     ) -> models.StepAdmission:
         """Ask whether the workflow's budget and the shared limits let a step start.
 
@@ -2122,6 +2124,8 @@ class AsyncVerbs:
             join_line: Take turns with other tasks. `update_waits` can suspend the task until its turn.
             hold: Keep the permit for `heartbeat_seconds` even if the lease ends.
             nested: The step is part of a running step, which the budgets of labels let finish.
+            ignore_budget: Start the step even if a budget is spent.
+            pass_late: Take the turn of a task that was called over a second ago and has not asked.
 
         Returns:
             `may_start`, or else `is_over_budget` or the `wait_seconds` until a limit opens, if known.
@@ -2137,6 +2141,8 @@ class AsyncVerbs:
             uses=list(uses),
             permit=permit,
             **{"join_line": join_line, "hold": hold} if join_line or hold else {},
+            **{"ignore_budget": True} if ignore_budget else {},
+            **{"pass_late": True} if pass_late else {},
             **{"nested": True} if nested else {},
             budget_usd=budget_usd,
             budget_tokens=budget_tokens,

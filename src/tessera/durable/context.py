@@ -232,6 +232,7 @@ class BaseContext:
         uses: Resources | None = None,
         record_inputs: bool | None = None,
         stoppable: bool | None = None,
+        ignore_budget: bool | None = None,
     ) -> Self:
         """Return a copy of this context whose steps have the given options.
 
@@ -250,6 +251,8 @@ class BaseContext:
             record_inputs: Whether to store a step's inputs for people to read. Default: as for the app.
             stoppable: Let `Handle.stop` end a step as a timeout would. The step then raises `StepStopped`,
                 and its chunks stay in the stream.
+            ignore_budget: Start a step even if a budget is spent, for example to save a paid result. Any
+                cost is still charged. Steps inside it need the option too.
 
         Returns:
             The new context.
@@ -271,6 +274,7 @@ class BaseContext:
             "uses": None if uses is None else _resources(uses),
             "record_inputs": record_inputs,
             "stoppable": stoppable,
+            "ignore_budget": ignore_budget,
         }
         changes = {name: value for name, value in given.items() if value is not None}
         return type(self)(self._calls, replace(self._options, **changes))

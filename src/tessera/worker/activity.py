@@ -7,7 +7,7 @@ import gc
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from itertools import takewhile
@@ -37,6 +37,7 @@ class Activity:
         timeout: A step's time limit in seconds.
         handler: For a step, the activity of its handler.
         steps: For a handler, its running steps in the order in which they started.
+        begun: For a handler that works in steps, those that have not returned, even if they are not running.
         time_out: For a handler, fails the attempt with the given error.
         leave_thread: For a synchronous handler, ends the attempt as if it had raised the given exception.
         abandon: For a step, called if its attempt ends first.
@@ -52,6 +53,12 @@ class Activity:
     leave_thread: Callable[[BaseException], object] = str
     abandon: Callable[[], object] = str
     delayed_seconds: float = 0.0
+    begun: Collection[object] | None = None
+
+    @property
+    def is_working(self) -> bool:
+        """False for a handler that is between its steps."""
+        return self.begun is None or bool(self.begun)
 
     def position(self, thread: threading.Thread | None = None) -> str:
         """Describe the line of user code that the runner, or else the given thread, has reached."""

@@ -104,6 +104,8 @@ class Attempt:
                 self._lose()  # the claim's response was read too late
             if held.lease.children and children.may_lack_outputs(held.lease):
                 await self._load_child_outputs()
+            if not self.context._slot.enter():  # its lender took it back during the claim
+                await self.context._enter_slot(self._is_unwanted)
             await self._call(handler, on_loop)
             if isinstance(split := self._outcome(), Split) and split.children in ([], ()):
                 # There are no children to wait for.
@@ -138,9 +140,12 @@ class Attempt:
 
     async def _call(self, handler: Handler, on_loop: bool) -> None:
         """Run the handler. Skip it if the attempt has already ended or the worker is stopping."""
-        if not (self._ended.done() or self.context.stopping or self.context.lost):
+        if not self._is_unwanted():
             self._start(handler, on_loop)
             await self._until_ended()
+
+    def _is_unwanted(self) -> bool:
+        return self._ended.done() or self.context.stopping or self.context.lost
 
     def _start(self, handler: Handler, on_loop: bool) -> None:
         running, variables = self.context.activity, contextvars.copy_context()  # with the trace context

@@ -13,7 +13,7 @@ from tessera import models
 from tessera.core.errors import StaleLease
 from tessera.core.purposes import Purpose, Subject
 from tessera.library import Tessera
-from tessera.worker.activity import Activity
+from tessera.worker.free_slots import Slot
 from tessera.worker.held_lease import HeldLease
 from tessera.worker.outcomes import Stopped
 
@@ -40,14 +40,15 @@ class Context:
             return {"words": words}
     """
 
-    def __init__(self, store: Tessera, holding: HeldLease) -> None:
+    def __init__(self, store: Tessera, holding: HeldLease, slot: Slot | None = None) -> None:
         self._store = store
         self._held = holding
         self._loop = asyncio.get_running_loop()
         self._lost = self._is_in_doubt = self._stopping = False
         self._waiters: list[Callable[[], None]] = []  # called when the handler should stop
         self._handled_children: tuple[str, ...] = ()  # failed, but with no part in a durable task's failure
-        self.activity = Activity()
+        self._slot = slot or Slot()
+        self.activity = self._slot.activity
 
     @property
     def store(self) -> Tessera:
@@ -251,6 +252,15 @@ class Context:
             yield
         finally:
             self._waiters.remove(wake)
+
+    async def _enter_slot(self, gives_up: Callable[[], bool]) -> bool:
+        """Wait until the worker has a slot for the handler. Return False if `gives_up` returns True first."""
+        while not gives_up():
+            if self._slot.enter():
+                return True
+            self._held.checkpoint_saved()  # waiting here does not mean that the task is stuck
+            await self._slot.wait()
+        return False
 
     def _with_token(self, action: Callable[[int], T]) -> T:
         """Call `action` with the lease's fencing token.

@@ -232,7 +232,7 @@ class WorkerRun:
         key = self._new_key()
         while not self._stopping.is_set():
             slots.changed.clear()
-            if not slots.free:
+            if slots.free <= 0 or self._wanted_kinds() == []:
                 await slots.changed.wait()
                 continue
             try:
@@ -305,7 +305,10 @@ class WorkerRun:
                 return decision
         sent_us, limit = self._runtime.elapsed_us(), slots.claim_limit
         self._unanswered_since_us.setdefault(key, sent_us)
-        claim = self._claim(queues, key, self._settings.wait_seconds if self._waits else 0, limit)
+        wait_seconds = self._settings.wait_seconds if self._waits else 0
+        if slots.crowded_kinds:  # they may be wanted again soon
+            wait_seconds = min(wait_seconds, self._settings.poll_seconds)
+        claim = self._claim(queues, key, wait_seconds, limit)
         response = await self._unless_stopped(claim, 0 if self._waits else LAST_CLAIM_SECONDS)
         if response is None:
             await self._release_orphans(key)
@@ -323,11 +326,16 @@ class WorkerRun:
         waited = (self._runtime.elapsed_us() - sent_us) / SECOND_US
         return max(0.0, response.retry_after_seconds - waited)
 
+    def _wanted_kinds(self) -> list[str] | None:
+        """Return the kinds of task to claim now, or None for all."""
+        crowded = {kind for slots in self._dispatched for kind in slots.crowded_kinds}
+        return sorted({*self._kinds} - crowded) if self._kinds and crowded else self._kinds
+
     async def _claim(
         self, queues: list[str], key: str, wait_seconds: float, limit: int, kinds: list[str] | None = None
     ) -> Leases | Empty:
         store, name, effects = self._async_store, self._settings.name, self._settings.effect_classes
-        kinds = self._kinds if kinds is None else kinds
+        kinds = self._wanted_kinds() if kinds is None else kinds
         if self._dispatched[0].size > 1:  # even for one task: an earlier claim with this key may have more
             return await store.claim_batch_or_wait(
                 queues, name, limit, kinds, effects, idempotency_key=key, wait_seconds=wait_seconds
@@ -361,7 +369,7 @@ class WorkerRun:
         fields = {
             "queues": settings.queues,
             "worker": settings.name,
-            "kinds": self._kinds,
+            "kinds": self._wanted_kinds(),
             "effect_classes": settings.effect_classes,
             "limit": limit,
             "idempotency_key": key,
@@ -442,7 +450,7 @@ class WorkerRun:
 
     async def _has_drained(self, slots: Slots) -> bool:
         """Return True if `drain` is set and the queues have no ready, leased or waiting tasks."""
-        if not self._settings.drain or slots.free < slots.size:
+        if not self._settings.drain or slots.claimed:
             return False
         response = await self._unless_stopped(self._async_store.counts())
         if response is None:
@@ -461,7 +469,7 @@ class WorkerRun:
 
     def _start(self, leases: list[Lease], slots: Slots, key: str) -> None:
         for lease in leases:
-            self._spawn(self._process(lease, Slot(slots)))
+            self._spawn(self._process(lease, Slot(slots, lease.kind)))
         self._loop.call_soon(self.watchdog.open_claims.discard, key)  # once the attempts exist
 
     async def _process(self, lease: Lease, slot: Slot) -> None:
@@ -475,7 +483,7 @@ class WorkerRun:
         held = HeldLease(self._link, lease, is_patient=True)
         kind = lease.kind if lease.kind in self._handlers else ANY
         with _in_trace(lease) as span:
-            attempt = Attempt(held, Context(self._store, held), slot)
+            attempt = Attempt(held, Context(self._store, held, slot), slot)
             self._attempts[attempt] = None
             if self._stopping.is_set():
                 attempt.stop()

@@ -132,6 +132,7 @@ def test_a_suspended_step_can_be_stopped(cluster, app, start_app, event):
     @app.task
     async def chat(context):
         await single(context)
+        await context.sleep(3)
         reply, stop = asyncio.create_task(single(context)), asyncio.ensure_future(context.receive(str))
         await asyncio.wait([reply, stop], timeout=20, return_when=asyncio.FIRST_COMPLETED)
         reply.cancel()
@@ -144,7 +145,7 @@ def test_a_suspended_step_can_be_stopped(cluster, app, start_app, event):
     if event == "message":
         handle.send("stop")
 
-    finish(cluster, [handle], 3 if event == "message" else 16)
+    finish(cluster, [handle], 3 if event == "message" else 19)
     assert handle.cost().tokens == 1_000
 
 

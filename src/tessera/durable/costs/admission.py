@@ -1,79 +1,188 @@
-"""Hold a step back until its workflow's budget and its provider's limits let it start."""
+"""Hold a step back until its workflow's budget and its provider's limits let it start.
+
+A long wait for a limit suspends a task that has run no step yet. Any other task waits in place and lends its
+slot, because a replay would not restore what its steps have left in temporary files or open connections.
+
+Why: docs/decisions/applications.md#waiting-in-place
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from tessera import models
 from tessera.core.errors import InvalidRequest
 from tessera.durable.costs.usage import running_step
+from tessera.durable.costs.waiters import Waiter
 from tessera.durable.errors import OverBudget
 from tessera.durable.history.calls import Call
 from tessera.durable.running.execution import Execution, Line
 
 POLL_SECONDS_MIN: Final = 0.02
 POLL_SECONDS_MAX: Final = 0.5
+KEEP_PLACE_SECONDS: Final = 4.0  # between the polls of a task that is not next; the store waits 5 s for it
+LEND_AFTER_SECONDS: Final = 1.0  # unless the store specifies a time
 BUDGET_POLL_SECONDS: Final = 1.0
+REACTION_SECONDS: Final = 0.1  # for a branch to get from one step to its next
 
 
-async def admit(
-    execution: Execution, call: Call, uses: Sequence[str], permit: str | None, rest: Callable[[], object]
-) -> bool:
-    """Return True when a step may start, or False when its run is ending. Call this on the worker's loop.
+@dataclass
+class Request:
+    """One try of a step that wants to start.
 
-    If the budget is spent, the run ends with `OverBudget`. During a long wait for a limit, `rest` is called
-    to suspend the task. A step inside another step keeps its worker in both cases, because the outer step
-    would have to run again. It never waits for a label's budget, which would block other tenants.
+    Attributes:
+        rest: Suspends the task if it has nothing to do but wait for limits.
+        stop: Ends the wait of a synchronous step that is stoppable.
     """
-    line = execution.lines.setdefault(tuple(uses), Line()) if uses else Line()
-    line.calls.add(call)
-    try:
-        while (verdict := await _take_turn(execution, line, uses, permit, rest)) and verdict.is_over_budget:
-            if running_step.get() is None:
-                execution.interruption = execution.interruption or OverBudget()
-                return False
+
+    call: Call
+    uses: Sequence[str]
+    permit: str | None
+    ignores_budget: bool
+    rest: Callable[[], object]
+    stop: Future[None] | None
+
+
+async def admit(execution: Execution, request: Request) -> bool:
+    """Return True when a step may start, or False when it or its run ends. Call this on the worker's loop.
+
+    If the budget is spent, the run ends with `OverBudget`. A step inside another step waits instead, because
+    the outer step would have to run again. It never waits for a label's budget, which would block other
+    tenants.
+    """
+    while (verdict := await _Turn(execution, request).take()) and verdict.is_over_budget:
+        if running_step.get() is None:
+            await _end_over_budget(execution, request.call)
+        else:
             execution.worker.progress("waiting for more budget")
             await asyncio.sleep(BUDGET_POLL_SECONDS)
-        return verdict is not None
+    return verdict is not None
+
+
+async def _end_over_budget(execution: Execution, call: Call) -> None:
+    """End the run, unless other branches are still at work. Their next steps may need no budget."""
+    execution.unfunded.add(call)
+    try:
+        async with execution.budget_turn:
+            for _ in range(round(BUDGET_POLL_SECONDS / REACTION_SECONDS)):
+                if execution.must_stop() or execution.is_refusing:
+                    return
+                was_idle = execution.begun <= execution.unfunded
+                recorded = len(execution.history.entries)
+                if call.branch is not execution.root or len(execution.labels) > 1 or not was_idle:
+                    await asyncio.sleep(REACTION_SECONDS)
+                is_idle = execution.begun <= execution.unfunded
+                if was_idle and is_idle and recorded == len(execution.history.entries):
+                    execution.interruption = execution.interruption or OverBudget()
     finally:
-        line.calls.remove(call)
+        execution.unfunded.remove(call)
 
 
-async def _take_turn(
-    execution: Execution, line: Line, uses: Sequence[str], permit: str | None, rest: Callable[[], object]
-) -> models.StepAdmission | None:
-    """Ask until the step may start or the budget is spent. Return None if the run ends first."""
-    held, pause, entries = execution.held, POLL_SECONDS_MIN, execution.history.entries
-    clock = asyncio.get_running_loop().time  # a test's fake clock would not advance while the step sleeps
-    nested = bool(held.lease.labels and running_step.get())  # an older service has neither field
-    ask = partial(held.link.store.start_step, held.lease.task_id, uses=uses, permit=permit, nested=nested)
+class _Turn:
+    """A step's wait for its limits."""
 
-    async def join(token: int) -> models.StepAdmission:
-        with suppress(InvalidRequest):  # an older service has no lines
-            return await ask(token, join_line=True, hold=True)
-        return await ask(token)
+    def __init__(self, execution: Execution, request: Request) -> None:
+        self._execution, self._request = execution, request
+        self._line = execution.lines.setdefault(tuple(request.uses), Line()) if request.uses else Line()
+        self._slot = execution.worker._slot
+        self._waiter: Waiter | None = None  # once the store has refused the step
+        self._clock = asyncio.get_running_loop().time  # a test's fake clock would not advance during a sleep
+        self._pause = POLL_SECONDS_MIN
+        self._recorded, self._idle_since = 0, 0.0
 
-    async with line.turn:
-        recorded, idle_since = len(entries), clock()
-        while not (execution.must_stop() or execution.is_refusing):
-            verdict: models.StepAdmission = await held.request(join if uses else ask)
-            if verdict.may_start or verdict.is_over_budget:
-                return verdict
-            held.checkpoint_saved()  # waiting here does not mean that a task is stuck
-            idle_seconds = clock() - idle_since
-            if execution.worker.activity.steps or recorded != len(entries):
-                recorded, idle_since = len(entries), clock()
-            elif verdict.suspend_after_seconds is not None and idle_seconds >= verdict.suspend_after_seconds:
-                line.is_long = True
-                rest()
-            try:
-                seconds = 0 if execution.is_refusing else min(verdict.wait_seconds or pause, POLL_SECONDS_MAX)
-                await asyncio.sleep(seconds)
-            finally:
-                line.is_long = False
-            pause *= 1.25
-    return None
+    async def take(self) -> models.StepAdmission | None:
+        """Ask until the step may start or the budget is spent. Return None if the wait ends otherwise."""
+        execution, request, line = self._execution, self._request, self._line
+        line.calls.add(request.call)
+        try:
+            async with line.turn:
+                self._note_activity()
+                # The slot comes first: a permit that is not used immediately would distort a rate limit.
+                while await execution.worker._enter_slot(self._is_over):
+                    verdict = await execution.held.request(self._ask)
+                    if verdict.may_start or verdict.is_over_budget:
+                        self._slot.end_loan()
+                        return verdict
+                    await self._wait(verdict)
+            return None
+        finally:
+            line.calls.remove(request.call)
+            if self._waiter is not None:
+                self._waiter.leave()
+
+    def _is_over(self) -> bool:
+        execution, stop = self._execution, self._request.stop
+        return execution.must_stop() or execution.is_refusing or bool(stop and stop.done())
+
+    async def _ask(self, token: int) -> models.StepAdmission:
+        held, request, waiter = self._execution.held, self._request, self._waiter
+        ask = partial(
+            held.link.store.start_step,
+            held.lease.task_id,
+            token,
+            uses=request.uses,
+            permit=request.permit,
+            nested=bool(held.lease.labels and running_step.get()),  # an older service has neither field
+            ignore_budget=request.ignores_budget,
+        )
+        if request.uses:
+            pass_late = bool(waiter and waiter.place and waiter.is_first)
+            with suppress(InvalidRequest):  # an older service has no lines
+                return await ask(join_line=True, hold=True, pass_late=pass_late)
+        return await ask()
+
+    async def _wait(self, verdict: models.StepAdmission) -> None:
+        """Sleep until it is time to ask again."""
+        execution, line = self._execution, self._line
+        waiter = self._waiter = self._waiter or Waiter(execution.worker, self._request.uses)
+        waiter.called.clear()
+        if execution.has_run_step or verdict.suspend_after_seconds is None:
+            waiter.join(verdict.place or [])
+        deadline = self._clock() + KEEP_PLACE_SECONDS
+        line.is_refused = True
+        try:
+            while self._clock() < deadline:
+                execution.held.checkpoint_saved()  # waiting here does not mean that a task is stuck
+                self._make_room(verdict.suspend_after_seconds)
+                if self._is_over():
+                    return
+                polls = waiter.is_first or not self._slot.is_lent
+                seconds = (verdict.wait_seconds or self._pause) if polls else POLL_SECONDS_MAX
+                if await waiter.sleep(min(seconds, POLL_SECONDS_MAX)):
+                    self._pause = POLL_SECONDS_MIN
+                    return
+                if polls:
+                    self._pause = min(1.25 * self._pause, POLL_SECONDS_MAX)
+                    return
+        finally:
+            line.is_refused = line.is_long = False
+
+    def _make_room(self, suspend_after: float | None) -> None:
+        """Suspend the task or lend its slot, if it has done nothing but wait for long enough."""
+        execution = self._execution
+        patience = LEND_AFTER_SECONDS if suspend_after is None else suspend_after
+        with execution.history.lock:  # no thread begins a step meanwhile
+            if not self._slot.is_lent:
+                if execution.worker.activity.steps or self._recorded != len(execution.history.entries):
+                    self._note_activity()
+                    return
+                if self._clock() - self._idle_since < patience:
+                    return
+            if not execution.only_waits_for_limits:
+                return
+            if execution.has_run_step or suspend_after is None:
+                self._slot.lend()
+                return
+            for line in execution.lines.values():
+                line.is_long = line.is_refused
+            self._request.rest()
+
+    def _note_activity(self) -> None:
+        self._recorded = len(self._execution.history.entries)
+        self._idle_since = self._clock()

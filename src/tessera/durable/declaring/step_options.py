@@ -26,6 +26,7 @@ class StepOptions:
     uses: tuple[str, ...] = ()
     record_inputs: bool | None = None
     stoppable: bool = False
+    ignore_budget: bool = False
 
     def is_retryable(self, error: Exception) -> bool:
         """Return True unless `error` rules out another try."""

@@ -67,11 +67,13 @@ class Line:
     """The steps of one run that wait for the same resources. Only the first polls the store.
 
     Attributes:
+        is_refused: True between the store's refusal and the next poll.
         is_long: True while their wait is a reason to suspend the task.
     """
 
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
     calls: set[Call] = field(default_factory=set)
+    is_refused: bool = False
     is_long: bool = False
 
 
@@ -100,6 +102,8 @@ class Execution:
         redone: The changes to their inputs that were repeated for steps in threads, by position.
         mismatch: The first recorded call that was replaced, and a description of the new call's inputs.
         running: The steps whose functions are running, with their asyncio tasks.
+        begun: The steps that have no recorded outcome, from their call until they return.
+        unfunded: Those of them that a spent budget holds back.
         lines: The steps that wait for limits, by their resources.
         awaits_limit: True if the task is being suspended while a step waits for a limit.
         is_shared: Tells whether other tasks may use an object too.
@@ -135,6 +139,9 @@ class Execution:
         self.sharing = Sharing()
         self.collected: dict[Entry, BaseException] = {}
         self.running: dict[Call, asyncio.Task[Any] | None] = {}
+        self.begun: set[Call] = set()
+        worker.activity.begun = self.begun if policy.takes_context else None
+        self.unfunded: set[Call] = set()
         self.lines: dict[tuple[str, ...], Line] = {}
         self.is_shared: Callable[[object], bool] = lambda value: False
         self.postponed = self.postponed_at = 0
@@ -150,6 +157,11 @@ class Execution:
     def stops(self) -> Stops:
         """The watcher of stop requests, which stoppable steps share."""
         return Stops(self.held, self.journal)
+
+    @cached_property
+    def budget_turn(self) -> asyncio.Lock:
+        """Held by the one unfunded step that watches the other branches."""
+        return asyncio.Lock()
 
     def now_us(self) -> int:
         """Return the time on the store's clock, so that workers' clocks need not agree."""
@@ -171,8 +183,16 @@ class Execution:
 
     @property
     def queued(self) -> set[Call]:
-        """The steps that will wait so long for a limit that they need not keep the task's worker."""
+        """The steps that will wait so long for a limit that the task should be suspended."""
+        if self.has_run_step:
+            return set()
         return {call for line in [*self.lines.values()] if line.is_long for call in line.calls.copy()}
+
+    @property
+    def only_waits_for_limits(self) -> bool:
+        """True if no step is running or about to start."""
+        refused = (line.calls for line in self.lines.values() if line.is_refused)
+        return self.begun <= self.unfunded.union(*refused)
 
     def must_stop(self) -> bool:
         """Return True if a step must not start. Unless the lease is lost, one inside a running step may."""
@@ -289,6 +309,8 @@ class Execution:
             if self.probe:
                 self.probe.before_call(call)
             replay.begin(call)
+            if call.kind == "step":
+                self.begun.add(call)
             if call.kind in EFFECTS:
                 self.history.rely_on(call.seen)
                 if self.history.cancellation:
@@ -297,11 +319,14 @@ class Execution:
     @property
     def is_ready_for_effect(self) -> bool:
         """True if `prepare_effect` has nothing to do."""
-        return self.journal.barrier not in self.journal.unsent and self.held.seconds_left > 0
+        is_saved = self.journal.barrier not in self.journal.unsent
+        return is_saved and self.held.seconds_left > 0 and not self.worker._slot.is_lent
 
     async def prepare_effect(self) -> None:
-        """Make durable what has led to a step, and wait for a live lease. Raise `StaleLease` otherwise."""
+        """Make durable what has led to a step, and wait for a slot and a live lease."""
         await self.journal.flush(self.journal.barrier)
+        if await self.worker._enter_slot(lambda: self.must_stop() or self.is_refusing):
+            self.worker._slot.end_loan()
         while self.held.seconds_left <= 0:  # the store is unavailable, or the process was frozen
             status, pause = await self.held.heartbeat()
             if status is LeaseStatus.LIVE:

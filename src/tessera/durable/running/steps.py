@@ -130,6 +130,7 @@ class StepCall(Call):
 
     def _leave(self) -> None:
         """Charge a try that has no recorded outcome. A suspended task keeps its place in a limit's line."""
+        self._execution.begun.discard(self)
         self._changes.leave()
         passed_on(sys.exception())
         if self._meter.is_open:
@@ -326,7 +327,7 @@ class StepCall(Call):
                 if delay:
                     threading.Event().wait(delay)
                 else:
-                    execution.blocking(self._prepare(self._rest()))
+                    execution.blocking(self._prepare(self._rest(), stop))
                 self._check_stop(stop)
             try:
                 with self._attempt(threading.current_thread()) as function, loop_hooks.paused():
@@ -368,14 +369,15 @@ class StepCall(Call):
 
     @property
     def _needs_admission(self) -> bool:
-        return self._execution.has_budget or bool(self._uses)
+        return (self._execution.has_budget and not self._options.ignore_budget) or bool(self._uses)
 
-    async def _prepare(self, rest: Callable[[], object]) -> None:
+    async def _prepare(self, rest: Callable[[], object], stop: Future[None] | None = None) -> None:
         execution, uses, meter = self._execution, self._uses, self._meter
         await execution.prepare_effect()
         if self._needs_admission:
             meter.permit = execution.journal.new_key() if uses else None
-            if await admission.admit(execution, self, uses, meter.permit, rest) and uses:
+            request = admission.Request(self, uses, meter.permit, self._options.ignore_budget, rest, stop)
+            if await admission.admit(execution, request) and uses:
                 meter.follow()
 
     def _rest(self) -> Callable[[], object]:

@@ -60,14 +60,24 @@ class _Admissions(Struct):
         task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
         if budgets.needs_own(tx, task, request.budget_usd, request.budget_tokens):
             self.declared.setdefault(task.serial, (task, request))
-        is_over_budget = self._is_over_budget(tx, task, request)
+        is_over_budget = not request.ignore_budget and self._is_over_budget(tx, task, request)
         if is_over_budget or not request.uses:
             return StepAdmission(not is_over_budget, is_over_budget, None)
-        permits = Permits(tx, self.limits, task, str(request.permit), request.uses, in_line=request.join_line)
+        permits = Permits(
+            tx,
+            self.limits,
+            task,
+            str(request.permit),
+            request.uses,
+            in_line=request.join_line,
+            passes_late=request.pass_late,
+        )
         self.permits.append((permits, round(queue.heartbeat_seconds * SECOND_US) if request.hold else None))
         self.key_id = task.key_id
         wait_seconds = permits.wait_seconds
-        return StepAdmission(wait_seconds is None, False, wait_seconds or None, permits.suspend_after_seconds)
+        return StepAdmission(
+            wait_seconds is None, False, wait_seconds or None, permits.suspend_after_seconds, permits.place
+        )
 
     def _is_over_budget(self, tx: Transaction, task: TaskRow, request: StartStep) -> bool:
         if not budgets.need_review(tx, task):

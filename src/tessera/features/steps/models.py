@@ -226,6 +226,10 @@ class StartStep(Model, frozen=True):
     """Keep the permit for `heartbeat_seconds` even if the lease ends. `record_costs` extends that."""
     nested: bool = False
     """The step is part of a running step, which the budgets of labels let finish."""
+    ignore_budget: bool = False
+    """Start the step even if a budget is spent, and ask no question."""
+    pass_late: bool = False
+    """With `join_line`, take the turn of a task that was called over a second ago and has not asked."""
 
 
 class StepAdmission(Answer, frozen=True):
@@ -239,6 +243,8 @@ class StepAdmission(Answer, frozen=True):
     """The time until a limit lets the step start, if that is known."""
     suspend_after_seconds: float | None = None
     """With `join_line`, how long to keep asking before suspending the task. Null if the task has a lock."""
+    place: list[int] | None = None
+    """With `join_line`, a key by which the waiting tasks sort in the order of their turns."""
 
 
 class Rerun(Model, frozen=True):

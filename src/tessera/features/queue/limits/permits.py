@@ -24,6 +24,7 @@ from tessera.storage.port import Transaction
 
 LINGER_SECONDS: Final = 1.0  # a shorter wait is not worth a suspension
 LINGERING_TASKS_MAX: Final = 16
+LATE_SECONDS: Final = 1
 # Nothing calls a task when a worker dies or the tasks before it are cancelled, so it also polls.
 RECHECK_SECONDS: Final = 30
 RECHECK_SECONDS_MAX: Final = 3_600
@@ -35,10 +36,12 @@ class Permits:
     Attributes:
         wait_seconds: None if the step may start. Otherwise the time until it may, or 0 if that is unknown.
         suspend_after_seconds: How long a task in line should keep its worker, or None if it must keep it.
+        place: The sort key of a task in line.
     """
 
     wait_seconds: float | None = None
     suspend_after_seconds: float | None = None
+    place: list[int] | None = None
 
     def __init__(
         self,
@@ -49,6 +52,7 @@ class Permits:
         uses: Sequence[str],
         *,
         in_line: bool,
+        passes_late: bool,
     ) -> None:
         self._task, self._permit = task, permit
         used = [limits[name] for name in dict.fromkeys(uses)]
@@ -60,6 +64,8 @@ class Permits:
             places = tx.all("places_of_task", task_id=task.task_id)
             for gate in self._gates:
                 gate.line_up(task, turns.tenant_of(task, uses), places)
+                if passes_late:
+                    gate.pass_late(tx.now)
         closed = max(
             (each for each in self._gates if each.ahead >= each.free),
             key=lambda each: each.opens_at,
@@ -107,6 +113,7 @@ class Permits:
 
     def _wait(self, tx: Transaction, gate: _Gate, known_seconds: float) -> None:
         old = gate.place
+        self.place = list(old.order)
         waited = (tx.now - old.joined_at) / SECOND_US
         if gate.ahead > gate.free:
             seconds = min(max(waited, RECHECK_SECONDS), RECHECK_SECONDS_MAX)
@@ -148,3 +155,9 @@ class _Gate:
         self.stored = self.limit.place_of(task, places)
         self.place = self.stored or self.limit.new_place(task, tenant, self.others)
         self.ahead = sum(each.order < self.place.order for each in self.others) if self.limit.rule else 0
+
+    def pass_late(self, now: int) -> None:
+        """Take the turn of the first late task, which may get no worker until this task has ended."""
+        late_before = now - LATE_SECONDS * SECOND_US
+        late = (index for index, each in enumerate(self.others[: self.ahead]) if each.due_at < late_before)
+        self.ahead = next(late, self.ahead)

@@ -1,0 +1,70 @@
+"""Decide which of a worker's tasks poll the store while they wait in place for the same limits.
+
+Why: docs/decisions/applications.md#waiting-in-place
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import insort
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import islice, takewhile
+from typing import Final
+from weakref import WeakValueDictionary
+
+from tessera.worker.context import Context
+
+CALLED_WAITERS: Final = 2  # by each one that leaves, so that a limit with much room fills quickly
+
+
+class _Waiters(list["Waiter"]):
+    """A worker's part of a line, in the store's order. A plain list allows no weak references."""
+
+
+_LINES: Final[WeakValueDictionary[tuple[object, ...], _Waiters]] = WeakValueDictionary()
+
+
+class Waiter:
+    """A task's place among those of its worker. Use it on the worker's loop.
+
+    Attributes:
+        called: Set when the task should ask the store without delay.
+        place: The sort key from the store. It is empty until the task joins, and with an older service.
+    """
+
+    def __init__(self, worker: Context, uses: Sequence[str]) -> None:
+        self.called = asyncio.Event()
+        self.place: list[int] = []
+        self._slot = worker._slot
+        self._line = _LINES.setdefault((id(worker.held_lease.link), *uses), _Waiters())
+
+    @property
+    def is_first(self) -> bool:
+        """True if no task is ahead. A task that has a slot passes those that cannot get one."""
+        ahead = takewhile(lambda each: each is not self, self._line)
+        return all(each._slot.is_awaited and not self._slot.is_lent for each in ahead)
+
+    def join(self, place: list[int]) -> None:
+        """Take a place, or move to it."""
+        if self in self._line:
+            if place == self.place:
+                return
+            self._line.remove(self)
+        self.place = place
+        insort(self._line, self, key=lambda each: each.place)
+
+    def leave(self) -> None:
+        """Give up the place, if there is one, and call the next tasks."""
+        if self in self._line:
+            self._line.remove(self)
+            uncalled = (each for each in self._line if not each.called.is_set())
+            for waiter in islice(uncalled, CALLED_WAITERS):
+                waiter.called.set()
+
+    async def sleep(self, seconds: float) -> bool:
+        """Sleep for up to `seconds`. Return True if the task was called."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.called.wait()
+        return self.called.is_set()
