@@ -377,7 +377,14 @@ class AsyncVerbs:
         """
         return await self._call("cancel", task_id=task_id, reason=reason)
 
-    async def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
+    async def requeue(
+        self,
+        task_id: str,
+        *,
+        downstream: bool = False,
+        from_scratch: bool = False,
+        from_failure: bool = False,
+    ) -> str:
         """Retry a dead task. This creates a successor: a new task that takes the dead one's place.
 
         Requires admin permission. Logs a warning in these cases:
@@ -390,6 +397,8 @@ class AsyncVerbs:
             downstream: Also requeue the parent and dependent tasks that died because this task failed.
             from_scratch: Discard all saved progress: the checkpoint, recorded steps, child tasks and the
                 inputs that the task was resumed with.
+            from_failure: Discard the steps that a durable task's `except`, `finally` and `with` blocks ran
+                after the failure, also in its failed children. `preview_requeue` lists them.
 
         Returns:
             The successor's id. While the successor is unfinished, another call returns the same id.
@@ -399,7 +408,7 @@ class AsyncVerbs:
             InvalidState: The task is not dead, another task holds its unique key, or data that the task needs
                 was deleted after its retention period.
         """
-        options = _only_set(downstream=downstream, from_scratch=from_scratch)
+        options = _only_set(downstream=downstream, from_scratch=from_scratch, from_failure=from_failure)
         successor = await self._call("requeue", task_id=task_id, **options)
         for warning in (successor.warnings or {}).values():
             logger("tessera").warning(warning)
@@ -3299,6 +3308,7 @@ class AsyncVerbs:
         change_id: str | None = None,
         downstream: bool = False,
         from_scratch: bool = False,
+        from_failure: bool = False,
         progress: Callable[[int], object] | None = None,
     ) -> models.Requeued:
         """Retry any number of dead or cancelled tasks, by creating a successor (a new task) for each.
@@ -3311,6 +3321,8 @@ class AsyncVerbs:
             downstream: Also requeue parents and dependents that died because these tasks failed.
             from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
                 checkpoints, their steps, their children, or the inputs that they were resumed with.
+            from_failure: Discard the steps that a durable task's `except`, `finally` and `with` blocks ran
+                after the failure, also in its failed children. `preview_requeue` lists them.
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
@@ -3320,12 +3332,41 @@ class AsyncVerbs:
         """
         from tessera.features.triage.bulk_requeue import BulkRequeue
 
-        bulk = BulkRequeue(_listed_ids(task_ids), change_id, downstream=downstream, from_scratch=from_scratch)
+        bulk = BulkRequeue(
+            _listed_ids(task_ids),
+            change_id,
+            downstream=downstream,
+            from_scratch=from_scratch,
+            from_failure=from_failure,
+        )
         while (request := bulk.next_request()) is not None:
             bulk.record(await self._call("requeue_tasks", **request))
             if progress is not None and (handled := (len(bulk.requeued) + len(bulk.passed_over))):
                 progress(handled)
         return bulk.result()
+
+    async def preview_requeue(
+        self, task_ids: Iterable[str], *, downstream: bool = False, from_failure: bool = False
+    ) -> list[models.HandledFailure]:
+        """List the steps that exception handlers ran in the tasks that `requeue_tasks` would retry.
+
+        Nothing changes. Requires admin permission.
+
+        Args:
+            task_ids: The ids of dead or cancelled tasks.
+            downstream: Include parents and dependents that died because these tasks failed.
+            from_failure: Include the children that only a retry from the failure runs again.
+
+        Returns:
+            The tasks, including children, for which `from_failure` makes a difference.
+        """
+        from tessera.features.triage.bulk_requeue import previews
+
+        found: dict[str, models.HandledFailure] = {}
+        for request in previews(_listed_ids(task_ids), downstream=downstream, from_failure=from_failure):
+            preview = await self._call("requeue_tasks", **request)
+            found |= {each.task_id: each for each in preview.handled_failures or ()}
+        return list(found.values())
 
     async def cancel_tasks(
         self, task_ids: Iterable[str], reason: str, *, change_id: str | None = None, unstarted: bool = False

@@ -255,6 +255,36 @@ class Handle(Generic[R]):
         """
         return self._app.store.workflow_cost(self._task_id)
 
+    def retry(self, *, from_failure: bool = False) -> None:
+        """Continue a failed or cancelled task, which this handle then follows. This needs admin permission.
+
+        Nothing happens if the task is unfinished, so repeating the call is safe.
+
+        Args:
+            from_failure: Discard the steps that `except`, `finally` and `with` blocks ran after the failure.
+                Their effects are not undone. `Tessera.preview_requeue` lists them.
+
+        Raises:
+            InvalidState: The task has succeeded, or cannot continue. The message says why.
+            NotFound: The task does not exist.
+        """
+        refuse_in_task("call retry inside a step: each replay would retry the task again")
+        store, view = self._app.store, self._view()
+        if view.state == "dead":
+            store.requeue(view.task_id, from_failure=from_failure)
+        elif view.state in ENDED_STATES:
+            result = store.requeue_tasks([view.task_id], from_failure=from_failure)
+            if reason := result.passed_over.get(view.task_id):
+                raise InvalidState(reason)
+
+    async def retry_async(self, *, from_failure: bool = False) -> None:
+        """Continue a failed or cancelled task as `retry` does, without blocking the event loop.
+
+        Args:
+            from_failure: Discard the steps that `except`, `finally` and `with` blocks ran after the failure.
+        """
+        await asyncio.to_thread(self.retry, from_failure=from_failure)
+
     def rerun(self, from_step: str | None = None) -> Handle[R]:
         """Run the task again as a new task, in whatever state it is. This needs admin permission.
 

@@ -494,7 +494,14 @@ class Tessera(
         """
         return self._call("cancel", task_id=task_id, reason=reason)
 
-    def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
+    def requeue(
+        self,
+        task_id: str,
+        *,
+        downstream: bool = False,
+        from_scratch: bool = False,
+        from_failure: bool = False,
+    ) -> str:
         """Retry a dead task. This creates a successor: a new task that takes the dead one's place.
 
         Requires admin permission. Logs a warning in these cases:
@@ -507,6 +514,8 @@ class Tessera(
             downstream: Also requeue the parent and dependent tasks that died because this task failed.
             from_scratch: Discard all saved progress: the checkpoint, recorded steps, child tasks and the
                 inputs that the task was resumed with.
+            from_failure: Discard the steps that a durable task's `except`, `finally` and `with` blocks ran
+                after the failure, also in its failed children. `preview_requeue` lists them.
 
         Returns:
             The successor's id. While the successor is unfinished, another call returns the same id.
@@ -516,7 +525,7 @@ class Tessera(
             InvalidState: The task is not dead, another task holds its unique key, or data that the task needs
                 was deleted after its retention period.
         """
-        options = _only_set(downstream=downstream, from_scratch=from_scratch)
+        options = _only_set(downstream=downstream, from_scratch=from_scratch, from_failure=from_failure)
         successor = self._call("requeue", task_id=task_id, **options)
         for warning in (successor.warnings or {}).values():
             logger("tessera").warning(warning)

@@ -113,6 +113,7 @@ class TriageMethods:
         change_id: str | None = None,
         downstream: bool = False,
         from_scratch: bool = False,
+        from_failure: bool = False,
         progress: Callable[[int], object] | None = None,
     ) -> models.Requeued:
         """Retry any number of dead or cancelled tasks, by creating a successor (a new task) for each.
@@ -125,6 +126,8 @@ class TriageMethods:
             downstream: Also requeue parents and dependents that died because these tasks failed.
             from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
                 checkpoints, their steps, their children, or the inputs that they were resumed with.
+            from_failure: Discard the steps that a durable task's `except`, `finally` and `with` blocks ran
+                after the failure, also in its failed children. `preview_requeue` lists them.
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
@@ -134,12 +137,41 @@ class TriageMethods:
         """
         from tessera.features.triage.bulk_requeue import BulkRequeue  # imported lazily: few programs need it
 
-        bulk = BulkRequeue(_listed_ids(task_ids), change_id, downstream=downstream, from_scratch=from_scratch)
+        bulk = BulkRequeue(
+            _listed_ids(task_ids),
+            change_id,
+            downstream=downstream,
+            from_scratch=from_scratch,
+            from_failure=from_failure,
+        )
         while (request := bulk.next_request()) is not None:
             bulk.record(self._call("requeue_tasks", **request))
             if progress is not None and (handled := len(bulk.requeued) + len(bulk.passed_over)):
                 progress(handled)
         return bulk.result()
+
+    def preview_requeue(
+        self, task_ids: Iterable[str], *, downstream: bool = False, from_failure: bool = False
+    ) -> list[models.HandledFailure]:
+        """List the steps that exception handlers ran in the tasks that `requeue_tasks` would retry.
+
+        Nothing changes. Requires admin permission.
+
+        Args:
+            task_ids: The ids of dead or cancelled tasks.
+            downstream: Include parents and dependents that died because these tasks failed.
+            from_failure: Include the children that only a retry from the failure runs again.
+
+        Returns:
+            The tasks, including children, for which `from_failure` makes a difference.
+        """
+        from tessera.features.triage.bulk_requeue import previews  # imported lazily: few programs need it
+
+        found: dict[str, models.HandledFailure] = {}
+        for request in previews(_listed_ids(task_ids), downstream=downstream, from_failure=from_failure):
+            preview = self._call("requeue_tasks", **request)
+            found |= {each.task_id: each for each in preview.handled_failures or ()}
+        return list(found.values())
 
     def cancel_tasks(
         self, task_ids: Iterable[str], reason: str, *, change_id: str | None = None, unstarted: bool = False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import islice
@@ -28,6 +29,7 @@ class Branch:
         is_shifted: True if one of them was recorded at another position, as after removing a step.
         seen: The set of history entries that may have influenced the branch.
         is_cleanup: True if the branch was started by code that handles a cancellation.
+        handling: The exception whose handler has started the branch.
     """
 
     def __init__(self, label: str = "", path: str = "", parent: Branch | None = None) -> None:
@@ -36,6 +38,7 @@ class Branch:
         self.latest: Any = None
         self.seen: int = 0 if parent is None else parent.observe()
         self.is_cleanup: bool = parent is not None and parent.is_cleanup
+        self.handling: BaseException | None = None if parent is None else sys.exception() or parent.handling
         self._counts: dict[str, int] = defaultdict(int)
         self._failed: list[tuple[asyncio.Task[Any], int]] = []
 

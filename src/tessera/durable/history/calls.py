@@ -22,6 +22,8 @@ class Call:
         explicit: The key that the program chose, with its occurrence.
         legacy_key: The call's key in the first journal format, if the task began in that format.
         is_cleanup: True if the caller is handling a cancellation.
+        handling: The exception whose handler makes the call, or has started its branch.
+        set_aside: The set of failures after which a loop has only moved on to its next items.
         passing: The exception that the caller is cleaning up after, and will raise again.
         cancellation: What cancelled the call while it waited for its recorded outcome.
         cancellations: How often the asyncio task of a step had been cancelled when the step started.
@@ -33,10 +35,11 @@ class Call:
     branch: Branch
     ordinal = explicit = legacy_key = ""
     is_cleanup = False
+    handling: BaseException | None = None
     passing: BaseException | None = None
     cancellation: BaseException | None = None
     after = -1
-    seen = cancellations = 0
+    seen = set_aside = cancellations = 0
     record: Record | None = None
 
     def __init__(self, kind: Kind, name: str, inputs: Inputs) -> None:

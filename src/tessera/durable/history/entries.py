@@ -152,9 +152,13 @@ class Relied(Event):
 
 
 class Withdrawn(Event):
-    """These entries no longer count, so their calls run again."""
+    """These entries no longer count, so their calls run again.
+
+    `discarded` has the keys of calls that are forgotten altogether: if they are made again, they are new.
+    """
 
     keys: list[str]
+    discarded: list[str] = []
 
 
 class AttemptFailed(Event):

@@ -10,10 +10,12 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import Entry, Event, Identity
+
+_DISCARDED: Final = "discarded"  # in place of a call's group and inputs, so that no call matches its record
 
 
 @dataclass(eq=False, slots=True)
@@ -46,6 +48,8 @@ class History:
         former_ids: The task's id, paired with each id that it had before a retry.
         results: The outcomes of steps and children.
         setbacks: The open setbacks.
+        all_setbacks: The setbacks, including the permanent and the withdrawn ones.
+        discarded_children: The ids of the children of discarded calls.
         generation: How often the task has continued as new.
         has_progressed: True if a step or a child has succeeded since the last failed attempt.
         fruitless_attempts: The number of attempts in a row that have failed without such a success.
@@ -60,7 +64,7 @@ class History:
         self.entries: list[Entry] = []
         self.records: dict[str, Record] = {}
         self.former_ids: list[tuple[str, str]] = []
-        self.results = self.setbacks = self.generation = self.fruitless_attempts = 0
+        self.results = self.setbacks = self.all_setbacks = self.generation = self.fruitless_attempts = 0
         self.has_progressed = False
         self.diverged_at = -1
         self.received: dict[str, int] = {}
@@ -68,6 +72,8 @@ class History:
         self.patches: dict[str, bool] = {}
         self.cancellation: Entry | None = None
         self.continuation: Entry | None = None
+        self.discarded_children: set[str] = set()
+        self._discarded_at: dict[str, int] = {}  # positions, by the call's key
         self._save = save
         self._by_key: dict[str, Entry] = {}
         self._by_outer: defaultdict[str, list[Record]] = defaultdict(list)
@@ -77,6 +83,9 @@ class History:
         """Add the entries that earlier runs stored."""
         for entry in entries:
             self._apply(entry)
+        for key, index in self._discarded_at.items():
+            if self.results >> index:  # the run that recorded a later result has reset the step
+                self.streamed.pop(key, None)
 
     def append(self, event: Event, name: str = "", output: Any = None, **columns: Any) -> Entry:
         """Add a new entry. `columns` are further fields for `record_steps`."""
@@ -145,9 +154,11 @@ class History:
                 end.changes = changes
             case events.Relied(keys):
                 self.setbacks &= ~self.bits(keys)
-            case events.Withdrawn(keys):
+            case events.Withdrawn(keys, discarded):
                 for withdrawn in self.members(self.bits(keys)):
                     self._remove(withdrawn)
+                for record in filter(None, map(self.records.get, discarded)):
+                    self._discard(record, entry.index)
             case events.AttemptFailed():
                 self.fruitless_attempts = 0 if self.has_progressed else self.fruitless_attempts + 1
                 self.has_progressed = False
@@ -167,6 +178,7 @@ class History:
         is_success = isinstance(entry.event, events.Returned)
         if not is_success:
             self.setbacks |= entry.bit
+            self.all_setbacks |= entry.bit
             self.streamed.pop(record.identity.key, None)
         if isinstance(event := entry.event, events.Received | events.Refused):
             self.received[event.mailbox] = event.number
@@ -186,6 +198,17 @@ class History:
             inner += self.inside(record.identity.key)
         for record in (each for each in self.records.values() if each.end is None):
             record.start, record.retries = record.start if record.identity.kind == "sleep" else None, 0
+
+    def _discard(self, record: Record, index: int) -> None:
+        """Forget a call. Its key stays taken, so that the same call gets a new idempotency key."""
+        call = record.identity
+        if call.kind == "children" and record.start:
+            self.discarded_children.update(record.start.output or ())
+        record.start = record.end = record.missed = None
+        record.identity = Identity(call.key, call.kind, outer=call.outer, group=_DISCARDED, exact=_DISCARDED)
+        self._discarded_at[call.key] = index
+        for inner in self.inside(call.key):
+            self._discard(inner, index)
 
     def _remove(self, entry: Entry) -> None:
         self.setbacks &= ~entry.bit

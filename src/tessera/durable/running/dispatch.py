@@ -139,7 +139,9 @@ class Dispatcher:
             call.ordinal, branch.latest = branch.next_call(), call
             call.after = execution.replay.delivered if execution.is_open else -1
             call.seen, call.is_cleanup = branch.observe(), branch.is_cleanup
+            call.handling = branch.handling
             if (error := sys.exception()) is not None:
+                call.handling = error
                 call.passing = error if self._can_postpone(call) else None
                 call.is_cleanup |= unwinding.is_cancelling()
                 for entry in execution.entries_of(causes(error)):
@@ -149,6 +151,7 @@ class Dispatcher:
                 execution.collected = {
                     entry: each for entry, each in failures if unwinding.is_next_item(each)
                 }
+                call.set_aside = sum(entry.bit for entry in execution.collected)
             if call.kind == "sleep" and call.seen & execution.history.setbacks:
                 execution.sleeps.append(call)
             if execution.journal.is_legacy:
@@ -195,6 +198,8 @@ class Dispatcher:
                 # A pool's thread continues with unrelated work, and passes the outcome to the function.
                 is_pooled = call.branch.label.startswith(THREAD)
                 (self.execution.root if is_pooled else call.branch).seen |= entry.bit
+        else:
+            self.execution.note_reaction(call)
         return entry
 
     async def result(self, wait: Wait, finish: Callable[[Entry], T]) -> T:

@@ -25,6 +25,7 @@ from tessera.durable.history.log import Record
 from tessera.durable.inputs.display import both_values
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
+from tessera.durable.running.retry_planner import RetryPlanner
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait, describe_brief
 from tessera.worker import reports
@@ -174,7 +175,7 @@ def _as_reported(execution: Execution, error: BaseException) -> BaseException:
     if standing and not (isinstance(error, Failed) and not error.retry):
         summary += (
             f". A later step has run in response to this failure, so {standing[0].name!r} is not retried. "
-            f"To start the task again, run `tessera retry {task_id} --from-scratch`"
+            f"After a fix, run `tessera retry {task_id} --from-failure`"
         )
     elif not is_final and (not execution.is_exhausted(error) or execution.will_retry(error)):
         return error
@@ -208,11 +209,14 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
     if history.results and not (execution.has_run_step or history.setbacks or isinstance(error, Failed)):
         error.add_note(_REPLAY_NOTE.format(held.lease.task_id))
     execution.worker._handled_children = _handled_children(execution, error)
+    planner = RetryPlanner(execution, execution.error or error)
     history.withdraw(history.setbacks & ~_unrelated_timeouts(execution, error) | _outdated_waits(execution))
     if history.has_progressed and held.lease.failures:
         await calls.waits.send(reset_failures=True)
         held.amend(failures=0)
     history.append(events.AttemptFailed())
+    if history.cancellation is None:
+        planner.save()
     return None, error
 
 

@@ -26,6 +26,7 @@ from tessera.durable.history.log import History, Record
 from tessera.durable.history.replay import OnChange, Replay
 from tessera.durable.inputs.sharing import Sharing
 from tessera.durable.running.hidden import hide
+from tessera.durable.running.reactions import Reaction
 from tessera.durable.running.stalls import StallGuard
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.durable.streams.stops import Stops
@@ -113,6 +114,7 @@ class Execution:
         collected: The failures after which a loop has only moved on to its next items.
         errors: The exceptions that the function has received from its calls, by id.
         escaped: The exceptions that have ended branches, by id, with what the first such branch had seen.
+        reactions: What led to each call since the first setback or exception, in order.
     """
 
     replay: Replay
@@ -149,6 +151,7 @@ class Execution:
         self.stalls = StallGuard(worker, self.submit)
         self.errors: dict[int, tuple[BaseException, Entry]] = {}
         self.escaped: dict[int, tuple[BaseException, int]] = {}
+        self.reactions: dict[Record, Reaction] = {}
         self.sleeps: list[Call] = []  # those that follow an open setback
         self.elapsed_us = self.held.link.runtime.elapsed_us
         self._start_us = self.elapsed_us()
@@ -252,8 +255,14 @@ class Execution:
     def deliver(self, call: Call, entry: Entry) -> None:
         """Note that the function receives a call's outcome."""
         self.replay.delivered = entry.index
+        self.note_reaction(call)
         if entry.is_legacy and call.kind in EFFECTS:  # that format did not record what an effect relied on
             self.history.rely_on(call.seen)
+
+    def note_reaction(self, call: Call) -> None:
+        """Remember what led to a call, if a retry from the failure may need to know."""
+        if (self.history.all_setbacks or self.reactions or call.handling) and call.record:
+            self.reactions[call.record] = Reaction.of(call)
 
     def raising(self, error: BaseException, entry: Entry) -> BaseException:
         """Remember which entry an exception stands for, and return the exception."""
@@ -311,6 +320,7 @@ class Execution:
             replay.begin(call)
             if call.kind == "step":
                 self.begun.add(call)
+            self.note_reaction(call)
             if call.kind in EFFECTS:
                 self.history.rely_on(call.seen)
                 if self.history.cancellation:

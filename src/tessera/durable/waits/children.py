@@ -92,4 +92,5 @@ class Family:
         replaced = execution.replay.unclaimed if execution.policy.on_change == "rerun" else {}
         records = (each for each in execution.history.inside("") if each.identity.kind == "children")
         starts = (each.start for each in records if each.start and each not in replaced)
-        return {task_id for start in starts for task_id in start.output or ()}
+        current = {task_id for start in starts for task_id in start.output or ()}
+        return current | execution.history.discarded_children

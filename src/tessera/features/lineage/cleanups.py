@@ -5,13 +5,14 @@ Why: docs/decisions/waits.md#clean-up-is-a-separate-task
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Container, Sequence
 from typing import Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
 from tessera.core.names import CLEANUP_PREFIX
-from tessera.core.states import CANCELLED
+from tessera.core.states import ENDED, FAILED
 from tessera.features.lineage.links import Links
 from tessera.features.queue import removed_tasks, tasks
 from tessera.features.queue.rows import TaskRow
@@ -26,8 +27,9 @@ class Cleanups:
 
     def __init__(self, tx: Transaction, links: Links) -> None:
         self._tx, self._links = tx, links
-        self._current: dict[int, TaskRow] = {}  # by the cancelled task's serial
-        self._begun: set[int] = set()  # the cancelled tasks whose clean-up may have had an effect
+        self._current: dict[int, TaskRow] = {}  # by the serial of the cancelled or crashed task
+        self._begun: set[int] = set()  # the tasks whose clean-up may have had an effect
+        self._calls: defaultdict[int, dict[str, None]] = defaultdict(dict)  # the names of those effects
         self._are_cleanups: set[int] = set()
         self.superseded: dict[int, TaskRow] = {}  # the clean-up tasks that must no longer run, by serial
 
@@ -40,21 +42,26 @@ class Cleanups:
         }
         prefixed = [serial for serial, task_id in first.items() if task_id.startswith(CLEANUP_PREFIX)]
         self._are_cleanups |= self._with_step("cancelled", prefixed)
-        cancelled = {id_for(row.task_id): row.serial for row in sources if row.state == CANCELLED}
-        if not cancelled:
+        ended = {row.serial: self._links.with_history(row) for row in sources}
+        failed = {id_for(row.task_id): serial for serial, row in ended.items() if row.state in FAILED}
+        if not failed:
             return
-        named = tasks.named(tx, cancelled)
-        self._begun.update(
-            cancelled[each] for each in removed_tasks.named(tx, cancelled.keys() - named.keys())
-        )
+        named = tasks.named(tx, failed)
+        self._begun.update(failed[each] for each in removed_tasks.named(tx, failed.keys() - named.keys()))
         self._links.load(row.serial for row in named.values())
-        current = {cancelled[task_id]: self._links.current(row.serial) for task_id, row in named.items()}
+        current = {failed[task_id]: self._links.current(row.serial) for task_id, row in named.items()}
         serials = [row.serial for row in current.values()]
         cleaning = self._with_step("cleaning", serials)
         self._begun.update(serial for serial, row in current.items() if row.serial in cleaning)
         self._current |= current
+        if cleaning:
+            owners = {row.serial: serial for serial, row in current.items()}
+            for call in tx.all("cleanup_calls", serials=json_text(sorted(cleaning)), started='%"started"%'):
+                self._calls[owners[call.serial]][call.name] = None
 
-    def check(self, source: TaskRow, selected: Container[int], *, from_scratch: bool) -> None:
+    def check(
+        self, source: TaskRow, selected: Container[int], *, from_scratch: bool, from_failure: bool
+    ) -> None:
         """Raise `InvalidState` if `source` cannot be requeued along with the lineages in `selected`."""
         if source.cancel_reason == SUPERSEDED or source.serial in self.superseded:
             raise InvalidState(f"this clean-up task cannot run again: {SUPERSEDED}")
@@ -62,11 +69,24 @@ class Cleanups:
             raise InvalidState("a clean-up task needs its recorded steps: requeue it without `from_scratch`")
         cleanup = self._current.get(source.serial)
         is_requeued = cleanup is not None and self._links.lineages.origin(cleanup.serial) in selected
-        if not from_scratch and (is_requeued or source.serial in self._begun):
+        if from_scratch or not (is_requeued or self.has_begun(source)):
+            return
+        if not from_failure:
             raise InvalidState(
                 "the task's clean-up may have undone its steps, so it cannot continue: requeue it with "
-                "`from_scratch` (`--from-scratch`)"
+                "`from_scratch` (`--from-scratch`), or with `from_failure` (`--from-failure`) if the steps "
+                "are still valid"
             )
+        if cleanup is not None and (is_requeued or cleanup.state not in ENDED):
+            raise InvalidState(f"the task's clean-up has not ended: wait for {cleanup.task_id}, or cancel it")
+
+    def has_begun(self, source: TaskRow) -> bool:
+        """Return True if the task's clean-up may have had an effect."""
+        return source.serial in self._begun
+
+    def steps(self, source: TaskRow) -> list[str] | None:
+        """Return the names of the calls that a task's clean-up has made, or None if they are unknown."""
+        return [*self._calls[source.serial]] or None
 
     def supersede(self, source: TaskRow) -> None:
         """Record that `source` continues, so that its clean-up task must not run."""

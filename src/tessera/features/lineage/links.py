@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
-from tessera.core.states import DEAD, ENDED, FAILED
+from tessera.core.states import CANCELLED, DEAD, ENDED, FAILED
 from tessera.features.lineage.rows import Link
 from tessera.features.queue import tasks
 from tessera.features.queue.lineages import Lineages
@@ -37,6 +37,7 @@ class Links:
         self.lineages = Lineages(tx)
         self.rows: dict[int, TaskRow] = {}
         self._links: dict[int, list[Link]] = {}  # by waiter, oldest prerequisite first
+        self._undone: dict[int, int] = {}  # the predecessors of undone retries from the failure
         self._incomplete: set[int] = set()
         self._without_output: set[int] = set()
 
@@ -53,6 +54,7 @@ class Links:
         ended = [serial for serial in new if self.rows[serial].state in ENDED]
         if ended:
             self._load_prerequisites(ended)
+            self._load_undone(ended)
         return [self.rows[serial] for serial in new]
 
     def load_rows(self, serials: Iterable[int]) -> None:
@@ -65,6 +67,15 @@ class Links:
         Call `load` first.
         """
         return self.rows[self.lineages.current(serial)]
+
+    def with_history(self, task: TaskRow) -> TaskRow:
+        """Return the task whose steps a successor of `task` inherits.
+
+        That is `task` itself, unless it is a retry from the failure that was cancelled before it started.
+        """
+        while task.serial in self._undone:
+            task = self.rows[self._undone[task.serial]]
+        return task
 
     def prerequisites(self, task: TaskRow) -> list[Prerequisite]:
         """Return the children and dependencies of a finished task.
@@ -91,6 +102,19 @@ class Links:
         return not self._incomplete.isdisjoint(sources) or any(
             prerequisite.task.serial in self._without_output for prerequisite in needed
         )
+
+    def _load_undone(self, serials: list[int]) -> None:
+        unstarted = {
+            row.serial: row.requeued_from
+            for row in map(self.rows.__getitem__, serials)
+            if row.state == CANCELLED and row.requeued_from and not row.attempts
+        }
+        if unstarted:
+            found = self._tx.all("retried_from_failure", serials=json_text(sorted(unstarted)))
+            undone = {row.value: unstarted[row.value] for row in found}
+            self._undone |= undone
+            self.load_rows(undone.values())
+            self._load_undone([*undone.values()])
 
     def _load_prerequisites(self, serials: list[int]) -> None:
         tx, rows = self._tx, [self.rows[serial] for serial in serials]

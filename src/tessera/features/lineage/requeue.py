@@ -12,7 +12,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, DONE, ENDED
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.lineage.selection import Selection
+from tessera.features.lineage.selection import Selection, check_mode
 from tessera.features.lineage.succession import Succession
 from tessera.features.queue import tasks
 from tessera.features.queue.models import Requeue, Successor
@@ -30,7 +30,8 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
     grants.may_start(caller, dead.effect)
     if dead.state != DEAD:
         raise InvalidState("only a failed task can be requeued")
-    selection = Selection(tx, runtime, caller, [dead])
+    check_mode(request.from_scratch, request.from_failure)
+    selection = Selection(tx, runtime, caller, [dead], from_failure=request.from_failure)
     current = selection.current(dead)
     is_requeued = current.state not in ENDED or (request.downstream and current.state == DONE)
     if not is_requeued:

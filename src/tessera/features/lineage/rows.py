@@ -32,7 +32,14 @@ class SavedState(Row, frozen=True):
 
 
 class LastOutput(Row, frozen=True):
-    """The output of the failure that made a task dead."""
+    """The output of a task's last failure, or of one of its last steps."""
 
     serial: int
     output: str
+
+
+class CallName(Row, frozen=True):
+    """The name of a step or wait that a task has recorded."""
+
+    serial: int
+    name: str

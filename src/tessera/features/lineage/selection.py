@@ -7,19 +7,20 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct, json
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidState, TesseraError
+from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
 from tessera.core.names import FAILED_CHILDREN
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATE_WORDS
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lineage.cleanups import Cleanups
+from tessera.features.lineage.discards import Plan, plans_of, predates_plans
 from tessera.features.lineage.links import Links, Prerequisite, waiters_of
 from tessera.features.queue import briefs, handover, tasks, titles, unique_tasks
 from tessera.features.queue.endings import PARENT_ENDED
@@ -33,6 +34,20 @@ _INPUTS_REMOVED: Final = (
     "retention has removed a required child, dependency or output, or an import left it out: "
     "enqueue the work again"
 )
+_NO_PLAN: Final = (
+    "the task failed under an earlier version of Tessera, which did not record what its handlers did. Retry "
+    "it once without `from_failure` (`--from-failure`): it replays the failure, repeats no finished step, "
+    "and records that. Then retry the new task from the failure"
+)
+
+
+class Handled(NamedTuple):
+    """What a task's exception handlers did after its failure, and what that means for a plain retry."""
+
+    task_id: str
+    title: str
+    steps: list[str] | None
+    warning: str
 
 
 class Selected(Struct, frozen=True):
@@ -42,6 +57,7 @@ class Selected(Struct, frozen=True):
         task_id: The id of the task that was selected.
         source: The row to copy: the selected task, or its current copy if it was requeued before.
         new: The task to create.
+        plan: What the new task discards, if it continues from the failure.
     """
 
     task_id: str
@@ -50,6 +66,7 @@ class Selected(Struct, frozen=True):
     prerequisites: list[Prerequisite]
     from_scratch: bool
     is_listed: bool  # false for a child that is included only because it was cancelled with its parent
+    plan: Plan | None
 
 
 class Selection:
@@ -58,8 +75,20 @@ class Selection:
     At most one task is selected from each lineage (chain of requeues).
     """
 
-    def __init__(self, tx: Transaction, runtime: Runtime, caller: Caller, named: Sequence[TaskRow]) -> None:
+    def __init__(
+        self,
+        tx: Transaction,
+        runtime: Runtime,
+        caller: Caller,
+        named: Sequence[TaskRow],
+        *,
+        from_failure: bool = False,
+        is_preview: bool = False,
+    ) -> None:
         self._tx, self._runtime, self._caller = tx, runtime, caller
+        self._from_failure, self._is_preview = from_failure, is_preview
+        self._plans: dict[int, Plan] = {}
+        self.handled: dict[int, Handled] = {}  # in a preview, by the source's serial
         self.links = Links(tx)
         self.selected: dict[int, Selected] = {}  # by the lineage's origin
         self.refused: dict[str, str] = {}  # rejection reasons by id, for tasks selected implicitly
@@ -130,12 +159,18 @@ class Selection:
         if brief is None:
             raise InvalidState("the task's stored input (`brief`) is damaged: enqueue the task again")
         needed = [link for link in self.links.prerequisites(source) if not (from_scratch and link.is_child)]
+        if self._is_preview and not from_scratch:
+            self._note_handlers(source, brief)
+        plan = self._plan(source) if self._from_failure else None
+        if plan is not None:
+            origin = self.links.lineages.origin
+            needed = [link for link in needed if origin(link.task.serial) not in plan.dropped]
         if self.links.lacks_input(source, needed):
             raise InvalidState(_INPUTS_REMOVED)
-        self.cleanups.check(source, self.selected, from_scratch=from_scratch)
+        self.cleanups.check(source, self.selected, from_scratch=from_scratch, from_failure=self._from_failure)
         lineage = self.links.lineages.serials(source.serial)
         new = self._keys.take(self._successor(source, brief), lineage)
-        self.selected[lineage[0]] = Selected(task.task_id, source, new, needed, from_scratch, is_listed)
+        self.selected[lineage[0]] = Selected(task.task_id, source, new, needed, from_scratch, is_listed, plan)
         if not from_scratch:
             self.cleanups.supersede(source)
 
@@ -169,8 +204,9 @@ class Selection:
         - If the parent died because children failed, select its dead and cancelled children, except those
           whose failure it has handled.
         - Otherwise select the children that were cancelled because the parent died or was cancelled.
+        - If it continues from the failure, also select the failed children of the calls that run again.
         """
-        parents = list(self.selected.values())
+        parents, origin = list(self.selected.values()), self.links.lineages.origin
         while parents:
             blaming = self._died_of_children(parents)
             children = [
@@ -182,10 +218,10 @@ class Selection:
                 and (
                     _is_blamed(link.task, blaming.get(parent.source.serial))
                     or _cancelled_together(parent.source, link.task)
+                    or (parent.plan and origin(link.task.serial) in parent.plan.retried)
                 )
             ]
             self._load(child.serial for child, _ in children)
-            origin = self.links.lineages.origin
             parents = [
                 self.selected[origin(child.serial)]
                 for child, is_listed in children
@@ -202,6 +238,36 @@ class Selection:
           result.
         """
         return self._without_prerequisite() | self._left_behind()
+
+    def _plan(self, source: TaskRow) -> Plan | None:
+        """Return what a task discards to continue from its failure, or None if no handler has run."""
+        if plan := self._plans.get(self.links.with_history(source).serial):
+            return plan
+        if predates_plans(source):
+            raise InvalidState(_NO_PLAN)
+        return Plan() if self.cleanups.has_begun(source) else None  # its clean-up has a separate history
+
+    def _note_handlers(self, source: TaskRow, brief: briefs.Brief) -> None:
+        plan = self._plans.get(self.links.with_history(source).serial)
+        if self.cleanups.has_begun(source):
+            steps = self.cleanups.steps(source)
+            warning = "A plain retry is refused, because the task's clean-up may have undone its steps."
+        elif plan and plan.failed_step:
+            steps = plan.steps
+            warning = f"A plain retry will replay the failure of {plan.failed_step!r}."
+        elif plan and plan.steps:
+            steps = plan.steps
+            warning = "A plain retry keeps the steps that followed the failure, and may fail again."
+        elif predates_plans(source):
+            steps = None
+            warning = (
+                "A plain retry will replay the failure. The task failed under an earlier version, so it "
+                "needs one such retry before it can continue from the failure."
+            )
+        else:
+            return
+        title = titles.of_task(self._titles.get(source.serial), brief.text) or source.kind
+        self.handled[source.serial] = Handled(source.task_id, title, steps, warning)
 
     def _died_of_children(self, parents: Iterable[Selected]) -> dict[int, set[str]]:
         """Map each parent that died of its children to the ids of those whose failure it has handled."""
@@ -258,6 +324,8 @@ class Selection:
         sources = [row for row in self.links.load(serials) if row.state in ENDED]
         if sources:
             self.cleanups.load(sources)
+            if self._from_failure or self._is_preview:
+                self._plans |= plans_of(self._tx, [self.links.with_history(row).serial for row in sources])
             self._briefs |= briefs.each_intact(self._tx, sources)
             self._titles |= handover.titles_of(self._tx, [row.serial for row in sources])
             delayed = (row.serial for row in sources if row.state == CANCELLED and row.not_before)
@@ -293,6 +361,12 @@ class Selection:
         return replace(
             new, not_before=None if source.serial in self._awaiting else not_before, cancel_at=cancel_at
         )
+
+
+def check_mode(from_scratch: bool, from_failure: bool) -> None:
+    """Raise `InvalidRequest` if a requeue names two places to start from."""
+    if from_scratch and from_failure:
+        raise InvalidRequest("from_failure: cannot be combined with `from_scratch`; choose one")
 
 
 def _warning(waiter: TaskRow, requeued_id: str) -> str:

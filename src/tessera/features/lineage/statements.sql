@@ -158,3 +158,37 @@ select s.serial as value from json_each(:serials) j cross join steps s on s.seri
 update task_messages set serial = (select max(t.serial) from tasks t where t.requeued_from = task_messages.serial),
   is_received = case when mailbox = 'tessera.stop' then 1 else is_received end
 where serial in (select t.requeued_from from json_each(:task_ids) j cross join tasks t on t.task_id = j.value);
+
+-- name: retry_plans
+-- row: LastOutput
+-- List the parts of retry plans that follow the last history entry of each task in `serials` (a JSON array), apart from
+-- failed attempts. The pattern `event` matches the `detail` of an entry.
+select s.serial, s.output from json_each(:serials) j
+  cross join steps s on s.serial = j.value and s.key > 'plan:' and s.key < 'plan;'
+where s.kind = 'internal' and s.number + 0 > (
+  select e.number from steps e where e.serial = s.serial and e.detail like :event and e.name <> 'attemptfailed'
+  order by e.number desc limit 1)
+order by s.serial, s.number + 0;
+
+-- name: retried_from_failure
+-- row: Scalar
+-- List the tasks in `serials` (a JSON array) that a requeue with `from_failure` has created.
+select t.serial as value from json_each(:serials) j
+  cross join tasks t on t.serial = j.value
+  cross join steps s on s.serial = t.serial and s.key = 'discarded:1:' || t.task_id;
+
+-- name: cleanup_calls
+-- row: CallName
+-- List the steps, children and questions that the clean-up tasks in `serials` (a JSON array) have added, in order.
+-- The pattern `started` matches the `detail` of a call's start.
+select s.serial, s.name from json_each(:serials) j
+  cross join steps c on c.serial = j.value and c.key = 'cleaning'
+  cross join steps s on s.serial = c.serial and s.number > c.number
+where s.kind = 'step' or s.detail like :started order by s.serial, s.number;
+
+-- name: insert_withdrawal
+-- Append a step that applies a part of a retry plan.
+insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, sha256, blobs, detail, output)
+select t.serial, 1 + (select max(number) from steps where serial = t.serial), :size, 1, 1, t.created_at,
+  :key, 'withdrawn', 'internal', :sha256, '[]', :detail, 'null'
+from tasks t where t.task_id = :task_id;

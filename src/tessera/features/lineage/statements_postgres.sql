@@ -172,3 +172,30 @@ update task_messages set serial = (select max(t.serial) from tasks t where t.req
   is_received = case when mailbox = 'tessera.stop' then 1 else is_received end
 where serial = any (array(
   select t.requeued_from from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value));
+
+-- name: retry_plans
+-- row: LastOutput
+-- List the parts of retry plans that follow the last history entry of each task in `serials` (a JSON array), apart from
+-- failed attempts. The pattern `event` matches the `detail` of an entry.
+select s.serial, s.output from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join lateral (select * from steps s where s.serial = j.value and s.key > 'plan:' and s.key < 'plan;' offset 0) s on true
+where s.kind = 'internal' and s.number + 0 > (
+  select e.number from steps e where e.serial = s.serial and e.detail like :event and e.name <> 'attemptfailed'
+  order by e.number desc limit 1)
+order by s.serial, s.number + 0;
+
+-- name: retried_from_failure
+-- row: Scalar
+-- List the tasks in `serials` (a JSON array) that a requeue with `from_failure` has created.
+select t.serial as value from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join lateral (select * from tasks t where t.serial = j.value offset 0) t on true
+  join lateral (select * from steps s where s.serial = t.serial and s.key = 'discarded:1:' || t.task_id offset 0) s on true;
+
+-- name: cleanup_calls
+-- row: CallName
+-- List the steps, children and questions that the clean-up tasks in `serials` (a JSON array) have added, in order.
+-- The pattern `started` matches the `detail` of a call's start.
+select s.serial, s.name from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join lateral (select * from steps c where c.serial = j.value and c.key = 'cleaning' offset 0) c on true
+  join lateral (select * from steps s where s.serial = c.serial and s.number > c.number offset 0) s on true
+where s.kind = 'step' or s.detail like :started order by s.serial, s.number;

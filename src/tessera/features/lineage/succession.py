@@ -17,6 +17,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import CHILDREN_PER_UPDATE_MAX
 from tessera.core.states import ENDED, FAILED, LEASED, READY, WAITING
 from tessera.features.lineage.cleanups import SUPERSEDED
+from tessera.features.lineage.discards import withdrawals
 from tessera.features.lineage.links import waiters_of
 from tessera.features.lineage.rows import SavedState
 from tessera.features.lineage.selection import Selected, Selection
@@ -66,10 +67,24 @@ class Succession:
         )
         self._inputs = {continued[item.serial]: item.inputs for item in saved if item.inputs}
         self._with_checkpoint = [continued[item.serial] for item in saved if item.checkpoints]
-        self._with_steps = [(continued[item.serial], item.serial) for item in saved if item.has_steps]
+        self._with_steps = [
+            (continued[item.serial], self._links.with_history(self._links.rows[item.serial]).serial)
+            for item in saved
+            if item.has_steps
+        ]
+        self._withdrawals = [
+            step for item in selected if item.plan for step in withdrawals(item.new.task_id, item.plan)
+        ]
         self._with_step_blobs = [(continued[item.serial], item.serial) for item in saved if item.step_blobs]
         heirs = {*dict(self._with_steps), *(link.waiter_id for link in self._new_links if link.is_child)}
         restarted = [item.source for item in selected if item.new.task_id not in heirs]
+        restarted += [
+            link.task
+            for item in selected
+            if item.plan
+            for link in self._links.prerequisites(item.source)
+            if self._links.lineages.origin(link.task.serial) in item.plan.dropped
+        ]
         self._resets = Appender(tx, [task for task in restarted if task.parent or task.requeued_from])
         self._resets.withdraw(restarted)
 
@@ -110,6 +125,8 @@ class Succession:
             tx.write("inherit_inputs", task_ids=json_text([*self._inputs]))
         if self._with_steps:
             tx.write("inherit_steps", rows=json_text(self._with_steps))
+        if self._withdrawals:
+            tx.save_all("insert_withdrawal", self._withdrawals)
         if self._with_step_blobs:
             tx.write("inherit_step_blobs", rows=json_text(self._with_step_blobs))
         if self._with_waits:

@@ -392,6 +392,8 @@ class Requeue(TaskRef, frozen=True):
 
     downstream: bool = False  # also requeue the tasks that died for lack of its result
     from_scratch: bool = False  # discard its children, resume inputs and checkpoint
+    from_failure: bool = False
+    """Discard what the exception handlers of durable tasks recorded after the failure."""
 
 
 class Enqueued(Answer, frozen=True):

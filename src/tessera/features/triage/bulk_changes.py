@@ -21,7 +21,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, ENDED, FAILED, STATE_WORDS
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.lineage.selection import Selection
+from tessera.features.lineage.selection import Selection, check_mode
 from tessera.features.lineage.succession import Succession
 from tessera.features.queue import event_log, tasks, transitions
 from tessera.features.queue.cancel import plan_cancellation, write_cancellation
@@ -34,6 +34,7 @@ from tessera.features.triage.models import (
     Change,
     Dismissed,
     DismissTasks,
+    HandledFailure,
     Requeued,
     RequeueTasks,
 )
@@ -51,7 +52,10 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
     grants.require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_requeue)
-    selection = Selection(tx, runtime, caller, rows)
+    check_mode(request.from_scratch, request.from_failure)
+    selection = Selection(
+        tx, runtime, caller, rows, from_failure=request.from_failure, is_preview=request.preview
+    )
     for row in sorted(rows, key=attrgetter("serial")):
         if successor := selection.continued_as(row):
             passed_over[row.task_id] = f"already requeued as {successor}"
@@ -63,7 +67,7 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
     if request.downstream:
         selection.add_downstream(rows)
     if request.preview:
-        return Requeued(change_id, {}, {}, failed_prerequisites=selection.failed_prerequisites())
+        return _preview(change_id, selection)
     selection.add_needed_children()
     succession, warnings = Succession(tx, selection), selection.warnings()
     runtime.reach("requeue_tasks.read")
@@ -73,6 +77,13 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
     new_ids = selection.new_ids
     named = {row.task_id: new_ids[row.task_id] for row in rows if row.task_id in new_ids}
     return Requeued(change_id, named | new_ids, passed_over | selection.refused, warnings or msgspec.UNSET)
+
+
+def _preview(change_id: str, selection: Selection) -> Requeued:
+    failed = selection.failed_prerequisites()
+    selection.add_needed_children()
+    handled = [HandledFailure(**each._asdict()) for each in selection.handled.values()]
+    return Requeued(change_id, {}, {}, failed_prerequisites=failed, handled_failures=handled or msgspec.UNSET)
 
 
 def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: CancelTasks) -> CancelledTasks:

@@ -32,7 +32,9 @@ class BulkRequeue:
         *,
         downstream: bool = False,
         from_scratch: bool = False,
+        from_failure: bool = False,
     ) -> None:
+        self._from_failure = from_failure
         self.change_id = change_id
         self.requeued: dict[str, str] = {}
         self.passed_over: dict[str, str] = {}
@@ -45,6 +47,7 @@ class BulkRequeue:
         request = next(self._requests, None)
         if request is None:
             return None
+        request["from_failure"] = self._from_failure
         # Unset options are omitted, since an older service rejects fields that it does not know.
         return {name: value for name, value in request.items() if value} | {"change_id": self.change_id}
 
@@ -81,6 +84,11 @@ class BulkRequeue:
         for task_id, prerequisites in self._failed.items():
             sorter.add(task_id, *(each for each in prerequisites if each in self._failed))
         return list(sorter.static_order())
+
+
+def previews(task_ids: Sequence[str], **options: bool) -> Iterator[dict[str, Any]]:
+    """Yield the arguments of the `requeue_tasks` calls that preview a requeue with `options`."""
+    return _batches(list(task_ids), preview=True, **{name: True for name in options if options[name]})
 
 
 def _batches(task_ids: list[str], **options: bool) -> Iterator[dict[str, Any]]:

@@ -206,7 +206,9 @@ class RequeueTasks(Model, frozen=True):
     downstream: bool = False  # also requeue the tasks that died without their results
     from_scratch: bool = False  # drop the named tasks' children, resume inputs, steps and checkpoints
     preview: bool = False
-    """Change nothing; only report which tasks should be requeued first."""
+    """Change nothing; only report which tasks should be requeued first, and what their handlers did."""
+    from_failure: bool = False
+    """Discard what the exception handlers of durable tasks recorded after the failure."""
 
 
 class CancelTasks(Model, frozen=True):
@@ -266,6 +268,17 @@ class Edited(Answer, frozen=True):
     passed_over: dict[str, str]
 
 
+class HandledFailure(Answer, frozen=True):
+    """A durable task whose `except`, `finally` or `with` blocks ran steps after it had failed."""
+
+    task_id: str
+    title: str
+    steps: list[str] | None
+    """The names of the steps and waits that `from_failure` discards, or null if they are unknown."""
+    warning: str
+    """What a requeue without `from_failure` would do."""
+
+
 class Requeued(Answer, frozen=True):
     """The result of a bulk requeue.
 
@@ -281,6 +294,8 @@ class Requeued(Answer, frozen=True):
     """Warnings about tasks that still lack a result they need, by task id."""
     failed_prerequisites: dict[str, list[str]] | UnsetType = UNSET
     """In a preview: the tasks to requeue, each with its failed children and dependencies."""
+    handled_failures: list[HandledFailure] | UnsetType = UNSET
+    """In a preview: the tasks, including children, for which `from_failure` makes a difference."""
 
 
 class CancelledTasks(Answer, frozen=True):

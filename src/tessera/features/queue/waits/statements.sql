@@ -105,10 +105,13 @@ from given_rows j cross join tasks t where t.serial = :serial;
 -- name: needing_cleanup
 -- row: TitleRow
 -- List the durable tasks in `serials` (a JSON array) that need a clean-up task when they are cancelled.
+-- A retry from the failure needs none until it has started.
 select b.serial, b.title, null as beginning
 from json_each(:serials) j cross join steps s on s.serial = j.value and s.key = 'format' and s.kind = 'internal'
   cross join tasks t on t.serial = s.serial cross join briefs b on b.serial = s.serial
 where not exists (select 1 from steps c where c.serial = t.serial and c.key = 'cancelled')
+  and (t.attempts > 0
+    or not exists (select 1 from steps d where d.serial = t.serial and d.key = 'discarded:1:' || t.task_id))
   and not exists (
     select 1 from task_waits w where w.serial = t.serial and w.suspended_attempt = t.attempts and w.needs_cleanup = 0);
 

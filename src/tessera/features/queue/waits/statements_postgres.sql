@@ -84,12 +84,15 @@ where question = any (array(select json_array_elements_text(cast(:questions as j
 -- name: needing_cleanup
 -- row: TitleRow
 -- List the durable tasks in `serials` (a JSON array) that need a clean-up task when they are cancelled.
+-- A retry from the failure needs none until it has started.
 select b.serial, b.title, null as beginning
 from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
   join lateral (select * from steps where serial = j.value and key = 'format' offset 0) s on s.kind = 'internal'
   join lateral (select * from tasks where serial = s.serial offset 0) t on true
   join lateral (select * from briefs where serial = s.serial offset 0) b on true
 where not exists (select 1 from steps c where c.serial = t.serial and c.key = 'cancelled' offset 0)
+  and (t.attempts > 0
+    or not exists (select 1 from steps d where d.serial = t.serial and d.key = 'discarded:1:' || t.task_id offset 0))
   and not exists (
     select 1 from task_waits w where w.serial = t.serial and w.suspended_attempt = t.attempts and w.needs_cleanup = 0);
 
