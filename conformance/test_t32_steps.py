@@ -144,3 +144,16 @@ def test_a_successor_inherits_steps_unless_it_starts_from_scratch(bench: Bench) 
             bench.client.step_blob(second.task_id, sha256)
     assert bench.client.costs(queue=first.queue).total_usd == 2
     audit(bench)
+
+
+def test_doubts_are_listed_in_order(bench: Bench) -> None:
+    """Only internal steps with the prefix count, and the list says whether it is complete."""
+    lease = leased(bench)
+    record(bench, lease, "doubt:own")
+    for key in ("doubt:z", "doubtful", "doubt:a"):
+        record(bench, lease, key, kind="internal", output=key)
+    found = bench.client.doubts(lease.task_id)
+    assert ([each.text for each in found.doubts], found.more) == (["doubt:z", "doubt:a"], False)
+    record(bench, lease, *(f"doubt:{number}" for number in range(99)), kind="internal")
+    found = bench.client.doubts(lease.task_id)
+    assert (len(found.doubts), found.more) == (100, True)

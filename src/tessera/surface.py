@@ -386,6 +386,7 @@ _ROWS: tuple[Row, ...] = (
         idempotent=True, many="steps.operations.record_many",
     ),
     Row("steps.operations.steps", "ReadSteps", "Steps", "/v1/tasks/{task_id}/steps", _QUEUE, "steps", "GET"),
+    Row("steps.doubts.doubts", "ListDoubts", "Doubts", "/v1/tasks/{task_id}/doubts", _QUEUE, "steps", "GET"),
     Row(
         "steps.blobs.put_step_blob", "PutStepBlob", "Blob", "/v1/tasks/{task_id}/steps/blobs", _HOLDER,
         "work", status=201, body="bytes", idempotent=True,

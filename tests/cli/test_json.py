@@ -177,6 +177,7 @@ TESTED_ELSEWHERE = {
     "record_costs",
     "task_messages",
     "workflow_cost",
+    "doubts",
     "change",
     "export_entries",
     "import_entries",

@@ -65,8 +65,40 @@ def test_an_option_that_allows_changes_is_explained(cli, store, module, option, 
         await draft(context, f"Please: {text}")
 
     result = cli("replay", "deployed:app")
-    assert result.stdout == "0 of 2 unfinished tasks would break.\n"
+    assert "0 of 2 unfinished tasks would break." in result.stdout
     assert f"edited (2 unfinished) has {option}=True: any changed step {effect}." in result.stderr
+
+
+def test_a_doubt_is_predicted_and_then_shown(any_cli, store, module) -> None:
+    @module.app.task
+    async def post(context: TaskContext) -> None:
+        text = texts[-1]
+        await context.step("moderate", lambda: len(text))
+        await context.approval("ok?")
+        await context.options(retries=0).step("publish", int, "fails")
+
+    def work():
+        with module.app.using(store):
+            list(iter(module.app.worker().run_once, None))
+
+    texts = ["kind"]
+    doubt = "step 'moderate' keeps its recorded result, although the captured variable `text` differs"
+    with module.app.using(store):
+        post.enqueue(task_id="p")
+    work()
+    texts.append("rude")
+
+    predicted = any_cli("replay", "deployed:app").stdout
+    assert doubt in predicted
+    assert predicted.endswith("0 of 1 unfinished tasks would break. 1 would continue with doubts.\n")
+    assert store.doubts("p").doubts == []
+
+    store.resume("p", True)
+    work()
+    store.requeue("p")
+    texts.append("kind")  # only the stored doubt is left
+    for command in ("logs p", "steps p", "steps p --json", "tasks show p", "replay deployed:app --json"):
+        assert any_cli(*command.split()).stdout.count(doubt) == 1, command
 
 
 def test_each_kind_of_problem(any_cli: Cli, store: Tessera, module: Any) -> None:

@@ -82,5 +82,9 @@ class Pipeline:
         return [each.question for each in self.store.questions(open=True).questions]
 
     @property
+    def doubts(self):
+        return [each.text for each in self.store.doubts(self.task.task_id).doubts]
+
+    @property
     def result(self):
         return self.handle.result(timeout=0)

@@ -1849,6 +1849,21 @@ class AsyncVerbs:
             "steps", task_id=task_id, after=after, limit=limit, from_last=from_last, **newer
         )
 
+    async def doubts(self, task_id: str) -> models.Doubts:
+        """List the steps that kept a result despite a difference, or whose changes a replay may lose.
+
+        Args:
+            task_id: The task's id.
+
+        Returns:
+            The first 100 `doubts`, and whether there are `more`.
+
+        Raises:
+            NotFound: The task does not exist.
+            Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
+        """
+        return await self._call("doubts", task_id=task_id)
+
     async def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
         """Upload one chunk of a large step output.
 

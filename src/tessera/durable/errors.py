@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any
 
 from tessera.worker.outcomes import Failed
@@ -13,15 +14,23 @@ class CodeChanged(Failed):
     The task fails without a retry.
     """
 
-    def __init__(self, task_id: str, difference: str) -> None:
-        super().__init__(
-            f"{difference}. Either the code has changed, or it uses the time, randomness or external data "
-            f"outside a step. Restore the code, or declare the task with reuse_changed=True to keep the "
-            f"recorded results or rerun_changed=True to run the changed steps again. Then run `tessera retry "
-            f"{task_id}`. To discard all recorded steps instead, add --from-scratch.",
-            retry=False,
+    def __init__(self, task_id: str, difference: str, remedies: Collection[str] = ()) -> None:
+        """`remedies` has "rerun" and "reuse" if the declarations of those names allow the difference."""
+        text = (
+            f"{difference}. If the function reads changing data, such as the time or a list of pending "
+            "items, read it in a step. To let this task continue, restore the earlier code and data"
         )
+        if "rerun" in remedies:
+            text += ", or declare rerun_changed=True, which runs the changed steps again"
+        text += f". Then run `tessera retry {task_id}`. To run every step again instead, add --from-scratch."
+        if "reuse" in remedies:
+            text += (
+                " Declare reuse_changed=True only if the recorded results are still right: in a loop, it can "
+                "give an item the result of another."
+            )
+        super().__init__(text, retry=False)
         self.difference = difference
+        self.remedies = remedies
 
 
 class ApprovalTimeout(TimeoutError):

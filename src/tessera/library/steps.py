@@ -7,7 +7,7 @@ from typing import Any
 
 from tessera import models
 from tessera.core.canonical_json import ordered_json
-from tessera.core.errors import NotFound
+from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.library.blobs import _joined
 
@@ -85,6 +85,21 @@ class StepMethods:
         """
         newer = {"inputs": True} if inputs else {}  # an older service rejects the field
         return self._call("steps", task_id=task_id, after=after, limit=limit, from_last=from_last, **newer)
+
+    def doubts(self, task_id: str) -> models.Doubts:
+        """List the steps that kept a result despite a difference, or whose changes a replay may lose.
+
+        Args:
+            task_id: The task's id.
+
+        Returns:
+            The first 100 `doubts`, and whether there are `more`.
+
+        Raises:
+            NotFound: The task does not exist.
+            Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
+        """
+        return self._call("doubts", task_id=task_id)
 
     def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
         """Upload one chunk of a large step output.
@@ -253,3 +268,11 @@ def step_key(store: StepMethods, task_id: str, name: str) -> str:
     if not keys:
         raise NotFound(f"task {task_id} has no step {name!r}: see `tessera steps {task_id}`")
     return keys[-1]
+
+
+def visible_doubts(store: StepMethods, task_id: str) -> models.Doubts:
+    """Return a task's doubts, or none if the service is too old or hides the task's steps."""
+    try:
+        return store.doubts(task_id)
+    except (NotFound, Forbidden):
+        return models.Doubts([], more=False)

@@ -44,6 +44,8 @@ class TaskRun(Generic[R]):
         prompts: The prompts that coding agents got, in order.
         landed: The titles of the agents' work that has landed, in order.
         unpriced_calls: The number of model calls that `cost_usd` leaves out, because their cost is unknown.
+        doubts: The steps of all tasks that kept a result despite a difference, or whose changes a replay may
+            lose. Each has its `step` and a `text`.
     """
 
     result: R
@@ -56,6 +58,7 @@ class TaskRun(Generic[R]):
     prompts: list[str] = field(default_factory=list)
     landed: list[str] = field(default_factory=list)
     unpriced_calls: int = 0
+    doubts: list[models.Doubt] = field(default_factory=list)
 
     @property
     def step_names(self) -> list[str]:
@@ -124,6 +127,7 @@ class Simulation:
             result=result,
             enqueued=enqueued,
             steps=self._steps,
+            doubts=[doubt for each in self._cursors for doubt in self._store.doubts(each).doubts],
             questions=self._answers.questions,
             errors=self._errors,
             cost_usd=costs.total_usd - earlier_costs.total_usd,

@@ -83,6 +83,7 @@ CALLS: dict[str, Call] = {
     "check_budget": lambda key, queue, task: key.check_budget("task", task),
     "task_messages": lambda key, queue, task: key.task_messages(task),
     "workflow_cost": lambda key, queue, task: key.workflow_cost(task),
+    "doubts": lambda key, queue, task: key.doubts(task),
     "reclaim": lambda key, queue, task: key.reclaim(task, 1),
     "claimable": lambda key, queue, task: key.claimable(queue),
     "announce_worker": lambda key, queue, task: key.announce_worker("w", [queue], 1),

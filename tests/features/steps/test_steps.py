@@ -20,7 +20,7 @@ from tests.support import raw_sql
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse, unchanged
 
-VERBS = ("record_steps", "steps", "put_step_blob", "step_blob")
+VERBS = ("record_steps", "steps", "put_step_blob", "step_blob", "doubts")
 NO_BLOB = "0" * 64
 
 
@@ -59,6 +59,9 @@ def test_rejections(harness: StoreHarness, lease: Lease) -> None:
     refused(harness, "forbidden", outsider.steps, "t", 0)
     refused(harness, "not_found", store.steps, "none", 0)
     refused(harness, "invalid_request", store.steps, "t", -1)
+    refused(harness, "forbidden", outsider.doubts, "t")
+    refused(harness, "not_found", store.doubts, "none")
+    refused(harness, "invalid_request", store.doubts, "")
     refused(harness, "forbidden", outsider.step_blob, "t", sha256)
     refused(harness, "not_found", store.step_blob, "none", sha256)
     refused(harness, "invalid_request", store.step_blob, "t", -1)

@@ -32,6 +32,19 @@ def test_a_step_shows_its_input_and_runs_again(service, queue, ui_client):
     ui.send(path, f"{path}/rerun", 404, from_step="none")
 
 
+def test_a_task_shows_its_doubts(service, queue, ui_client):
+    def flow(context):
+        context.step("<i>take</i>", next, iter("ab"))
+
+    with tessera.open(str(service.store)) as store:
+        app = tessera.App(store, queue=queue)
+        task_id = app.task(flow).enqueue().task_id
+        app.worker().run_once()
+
+    text = ui_client(service.key(queues=[queue])).get(f"/admin/tasks/{task_id}").text
+    assert "step '<i>take</i>' changed argument 1" in text
+
+
 def test_a_task_shows_that_it_waits_for_its_budget(service, queue, ui_client):
     with tessera.open(str(service.store)) as store:
         task_id = store.enqueue(queue=queue, kind="k", brief={"count": 3}, budget_usd=1)

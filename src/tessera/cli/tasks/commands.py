@@ -220,10 +220,12 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
       tessera tasks show t_0198c2
     """
     from tessera.cli.tasks.message_views import show_messages
+    from tessera.cli.tasks.step_views import show_doubts
 
     task = store.task(task_id, follow=follow)
     emit(task)
     show_messages(store, emit, task.task_id)
+    show_doubts(store, emit, task.task_id)
     _mention_successor(store, task)
 
 

@@ -9,17 +9,19 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 import msgspec
 
-from tessera.cli.common import text_layout
+from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.money import total_text
+from tessera.core.names import DOUBT_PREFIX
 from tessera.core.safe_text import shortened, visible
 from tessera.core.step_endings import interruption
 from tessera.core.terminal_text import reveal_controls
 from tessera.features.queue.waits.models import MessageSent
-from tessera.features.steps.models import Step, Steps
+from tessera.features.steps.models import Doubt, Doubts, Step, Steps
 from tessera.features.triage.models import WorkflowCost
+from tessera.library.steps import visible_doubts
 
 if TYPE_CHECKING:
     from tessera.features.transcripts.models import StreamEvent
@@ -29,9 +31,10 @@ VALUE_CHARS: Final = 60  # of an input or output in a table
 
 
 class StepReport(Steps, frozen=True):
-    """A task's steps, and the total cost of its workflow."""
+    """A task's steps, the doubts about them, and the total cost of its workflow."""
 
     workflow: WorkflowCost | None
+    doubts: list[Doubt]
 
 
 class StreamPrinter:
@@ -72,15 +75,13 @@ class StreamPrinter:
         self._open_step = None
 
 
-def read(
-    store: Tessera, task_id: str, after: int = 0, *, with_internal: bool = False, inputs: bool = False
-) -> Steps:
+def read(store: Tessera, task_id: str, after: int = 0, *, inputs: bool = False) -> Steps:
     """Return a task's recorded steps that come after the cursor `after`, with all pages combined."""
     steps: list[Step] = []
     more = True
     while more:
         page = store.steps(task_id, after, PAGE_MAX, inputs=inputs)
-        steps += [step for step in page.steps if with_internal or step.kind != "internal"]
+        steps += page.steps
         after, more = page.cursor, page.more
     return Steps(steps, after, more=False)
 
@@ -90,8 +91,21 @@ def report(store: Tessera, task_id: str, *, with_internal: bool) -> StepReport:
     cost = None
     with suppress(NotFound):  # an older service has neither totals nor inputs
         cost = store.workflow_cost(task_id)
-    found = read(store, task_id, with_internal=with_internal, inputs=cost is not None)
-    return StepReport(found.steps, found.cursor, more=False, workflow=cost)
+    found = read(store, task_id, inputs=cost is not None)
+    shown = [step for step in found.steps if with_internal or step.kind != "internal"]
+    return StepReport(shown, found.cursor, more=False, workflow=cost, doubts=doubts_among(found.steps))
+
+
+def doubts_among(steps: list[Step]) -> list[Doubt]:
+    """Return the doubts that some of a task's internal steps record."""
+    found = (step for step in steps if step.kind == "internal" and step.key.startswith(DOUBT_PREFIX))
+    return [Doubt(step.name, str(step.output), step.recorded_at) for step in found]
+
+
+def show_doubts(store: Tessera, emit: Any, task_id: str) -> None:
+    """Print a task's doubts, unless it has none or the command was given `--json`."""
+    if not options.wants_json() and (found := visible_doubts(store, task_id)).doubts:
+        emit(found)
 
 
 def summary(step: Step) -> str:
@@ -113,7 +127,15 @@ def _report(answer: StepReport) -> Renderable:
     ]
     values = (text_layout.table("step, key, input?, output?", rows, none=""), Text()) if rows else ()
     totals = _totals(answer.workflow, answer.steps) if answer.workflow else ()
-    return Group(*values, _steps(answer), *(Text(visible(line)) for line in totals))
+    doubts = [_doubts(Doubts(answer.doubts, more=False))] if answer.doubts else []
+    return Group(*values, _steps(answer), *(Text(visible(line)) for line in totals), *doubts)
+
+
+@view
+def _doubts(answer: Doubts) -> Renderable:
+    lines = [Text(f"Doubt: {visible(each.text)}.", "yellow") for each in answer.doubts]
+    more = [Text("`tessera steps` lists further doubts.")] if answer.more else []
+    return Group(Text(), *lines, *more)
 
 
 @view

@@ -25,6 +25,7 @@ from tessera.features.user_tasks import related_tasks
 
 if TYPE_CHECKING:
     from tessera.features.queue.models import TaskView
+    from tessera.features.steps.models import Doubt
     from tessera.library import Tessera
 
 _INDENT: Final = "    "
@@ -83,6 +84,7 @@ class TimelineReader:
         self._history = HistoryReader(store, task_id)
         self._cursors: defaultdict[str, int] = defaultdict(int)
         self._step_cursors: defaultdict[str, int] = defaultdict(int)
+        self._doubts: set[Doubt] = set()
         self._complete: set[str] = set()  # tasks that had ended when their transcript was read
         self.running: str | None = None
         self.dead: str | None = None
@@ -129,7 +131,11 @@ class TimelineReader:
                 incomplete = incomplete or error.detail
                 continue
             self._step_cursors[task_id] = page.cursor
-            for step in (step for step in page.steps if not step.inherited):
+            for doubt in step_views.doubts_among(page.steps):
+                if doubt not in self._doubts:  # a retry inherits it
+                    self._doubts.add(doubt)
+                    entries.append(Entry(doubt.recorded_at, task_id, "doubt", None, doubt.text))
+            for step in (step for step in page.steps if not step.inherited and step.kind != "internal"):
                 label = f"{step.kind} failed" if step.error else step.kind
                 entries.append(Entry(step.recorded_at, task_id, label, None, step_views.summary(step)))
         return structs.replace(history, entries=sorted(entries, key=lambda e: e.at), incomplete=incomplete)

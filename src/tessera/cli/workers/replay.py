@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, redirect_stdout
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 from click.core import ParameterSource
@@ -18,9 +18,10 @@ from tessera.cli.common import options
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
     from tessera.durable import App
-    from tessera.durable.deploying.dry_run import Problem
+    from tessera.durable.deploying.dry_run import Doubted, Problem
     from tessera.library import Tessera
 
+Finding = TypeVar("Finding", "Problem", "Doubted")
 TASKS_PER_PROGRESS_LINE: Final = 500
 TASKS_SHOWN_PER_REASON_MAX: Final = 10
 _ON_CHANGE: Final = {
@@ -53,7 +54,7 @@ def replay(
     recorded steps does run. For a task without recorded steps, only its name and input are checked.
 
     Uses the app's own store unless you pass --store. Exits with 1 if a task would break or could not be
-    checked.
+    checked. Doubts, such as a result that would be kept despite a difference, are listed too.
 
     \b
     Example:
@@ -74,11 +75,11 @@ def replay(
         where, key = (url, None) if is_given else (app._connection.given, app._connection.key)
         key = options.read_key(key_file) if key_file else key
         with _read_only(where, key, real_runtime()) as store, app.using(store):
-            total, problems = _check(app, queues, timeout)
+            total, problems, doubts = _check(app, queues, timeout)
     if options.wants_json():
-        emit({"tasks": total, "problems": problems})
+        emit({"tasks": total, "problems": problems, "doubts": doubts})
     else:
-        _show(total, problems)
+        _show(total, problems, doubts)
     if problems:
         raise click.exceptions.Exit(1)
 
@@ -107,7 +108,7 @@ def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tesser
         yield Tessera(ReadOnlyTransport(store.door))
 
 
-def _check(app: App, queues: tuple[str, ...], timeout: float) -> tuple[int, list[Problem]]:
+def _check(app: App, queues: tuple[str, ...], timeout: float) -> tuple[int, list[Problem], list[Doubted]]:
     from tessera.durable.deploying.dry_run import DryRun, unfinished
 
     try:
@@ -122,26 +123,42 @@ def _check(app: App, queues: tuple[str, ...], timeout: float) -> tuple[int, list
         if kind in app._declarations and (effect := _ON_CHANGE.get(app._declarations[kind].on_change)):
             options.hint(f"{kind} ({count:,} unfinished) has {effect}.")
     problems = []
+    doubts = []
     with closing(DryRun(app, timeout)) as run:
         for number, task in enumerate(tasks, 1):
             if problem := run.check(task):
                 problems.append(problem)
+            doubts += run.doubts(task)
             if number % TASKS_PER_PROGRESS_LINE == 0:
                 options.hint(f"Checked {number:,} of {len(tasks):,} tasks")
-    return len(tasks), problems
+    return len(tasks), problems, doubts
 
 
-def _show(total: int, problems: list[Problem]) -> None:
-    from tessera.cli.common.text_layout import Text, write
-
-    groups: dict[str, list[Problem]] = {}
-    for each in problems:
-        groups.setdefault(f"{each.kind}: {each.reason}", []).append(each)
-    for heading, group in groups.items():
-        lines = [f"{each.title} ({each.task_id})" for each in group[:TASKS_SHOWN_PER_REASON_MAX]]
-        if more := len(group) - len(lines):
-            lines.append(f"and {more:,} more, which --json lists")
-        write(Text("\n  ".join([heading, *lines, f"Next: {group[0].next_step}\n"])))
+def _show(total: int, problems: list[Problem], doubts: list[Doubted]) -> None:
+    for group in _grouped(doubts):
+        _show_group(f"Doubt about {group[0].kind}", group)
+    for broken in _grouped(problems):
+        _show_group(broken[0].kind, broken, f"Next: {broken[0].next_step}")
     unchecked = sum(each.code == "not_checked" for each in problems)
     summary = f"{len(problems) - unchecked:,} of {total:,} unfinished tasks would break."
-    click.echo(summary + (f" {unchecked:,} could not be checked." if unchecked else ""))
+    if unchecked:
+        summary += f" {unchecked:,} could not be checked."
+    if doubted := {each.task_id for each in doubts} - {each.task_id for each in problems}:
+        summary += f" {len(doubted):,} would continue with doubts."
+    click.echo(summary)
+
+
+def _grouped(findings: list[Finding]) -> list[list[Finding]]:
+    groups: dict[tuple[str, str], list[Finding]] = {}
+    for each in findings:
+        groups.setdefault((each.kind, each.reason), []).append(each)
+    return list(groups.values())
+
+
+def _show_group(subject: str, group: Sequence[Problem | Doubted], *advice: str) -> None:
+    from tessera.cli.common.text_layout import Text, write
+
+    lines = [f"{each.title} ({each.task_id})" for each in group[:TASKS_SHOWN_PER_REASON_MAX]]
+    if more := len(group) - len(lines):
+        lines.append(f"and {more:,} more, which --json lists")
+    write(Text("\n  ".join([f"{subject}: {group[0].reason}", *lines, *advice]) + "\n"))

@@ -21,10 +21,12 @@ from tessera.core.plain_json import InvalidValue
 from tessera.durable.app import App
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.errors import CodeChanged, Suspended
+from tessera.durable.history.entries import Row
 from tessera.durable.running.handler import TaskHandler
 from tessera.durable.running.run import run_async, run_sync
 from tessera.durable.running.threads import in_thread
 from tessera.library import Door, Tessera
+from tessera.library.steps import visible_doubts
 from tessera.surface import SURFACE
 from tessera.worker import Context
 from tessera.worker.batches import HeartbeatBatcher
@@ -38,11 +40,20 @@ _UNFINISHED: Final = ("ready", "leased", "waiting")
 _NEXT_STEPS: Final = {
     "unknown_task": "Keep the old name with @app.task(name=...), or cancel the task.",
     "invalid_input": "Give new parameters and fields a default, or correct the input with `tessera edit`.",
-    "code_changed": "Guard the change with context.patched(...), or declare the task with reuse_changed=True "
-    "or rerun_changed=True.",
+    "code_changed": "Restore the earlier code, or let the task finish before you deploy.",
     "error": "Make the function accept the recorded results, or let the task finish before you deploy.",
     "not_checked": "Move slow work and writes into steps, or raise --timeout.",
 }
+_REMEDIES: Final = {
+    "rerun": "Guard the change with context.patched(...), or declare the task with rerun_changed=True.",
+    "reuse": "Declare reuse_changed=True only if the recorded results are still right.",
+}
+
+
+class _Finding(Struct, frozen=True):
+    code: str
+    reason: str
+    next_step: str = ""  # by default, that of the code
 
 
 class Problem(Struct, frozen=True):
@@ -54,6 +65,15 @@ class Problem(Struct, frozen=True):
     code: str
     reason: str
     next_step: str
+
+
+class Doubted(Struct, frozen=True):
+    """A doubt that a task has, or would get from this code."""
+
+    task_id: str
+    title: str
+    kind: str
+    reason: str
 
 
 class WriteRefused(Exception):
@@ -101,6 +121,7 @@ class DryRun:
         self._app, self._store, self._seconds = app, app.store, timeout_seconds
         self._runtime = app._connection.runtime
         self._timeouts: Counter[str] = Counter()
+        self._new_doubts: dict[str, list[Row]] = {}  # by the id of each replayed task
         self._start_loop()
 
     def check(self, task: models.FoundTask) -> Problem | None:
@@ -108,8 +129,17 @@ class DryRun:
         with suppress(NotFound):  # it has ended and was removed
             view = self._store.task(task.task_id)
             if view.state in (*_UNFINISHED, task.state) and (found := self._find_problem(view)):
-                return Problem(task.task_id, task.title, task.kind, *found, _NEXT_STEPS[found[0]])
+                next_step = found.next_step or _NEXT_STEPS[found.code]
+                return Problem(task.task_id, task.title, task.kind, found.code, found.reason, next_step)
         return None
+
+    def doubts(self, task: models.FoundTask) -> list[Doubted]:
+        """Return the stored doubts of a task that `check` has replayed, and those that the replay raised."""
+        if (rows := self._new_doubts.pop(task.task_id, None)) is None:
+            return []
+        texts = [each.text for each in visible_doubts(self._store, task.task_id).doubts]
+        texts += [row["output"] for row in rows]
+        return [Doubted(task.task_id, task.title, task.kind, text) for text in dict.fromkeys(texts)]
 
     def close(self) -> None:
         """Stop the event loop, once no task function blocks it."""
@@ -127,17 +157,17 @@ class DryRun:
         in_thread(partial(asyncio.run, serve(self._closed)))
         self._loop, self._async_store = started.result()
 
-    def _find_problem(self, view: models.TaskView) -> tuple[str, str] | None:
+    def _find_problem(self, view: models.TaskView) -> _Finding | None:
         if (task := self._app._declarations.get(view.kind)) is None:
-            return "unknown_task", f"the app has no task named {view.kind}"
+            return _Finding("unknown_task", f"the app has no task named {view.kind}")
         if not self._store.steps(view.task_id, limit=1).steps:
             try:
                 task.parameters.arguments(view.brief)
             except InvalidValue as error:
-                return "invalid_input", f"invalid arguments for {task.name}: {error}"
+                return _Finding("invalid_input", f"invalid arguments for {task.name}: {error}")
             return None
         if self._timeouts[task.name] >= TIMEOUTS_PER_FUNCTION_MAX:
-            return "not_checked", f"skipped, because other replays of {task.name} did not end"
+            return _Finding("not_checked", f"skipped, because other replays of {task.name} did not end")
         replay = asyncio.run_coroutine_threadsafe(self._replay(task, self._lease(view)), self._loop)
         try:
             return _explain(replay.result(self._seconds), view)
@@ -145,7 +175,7 @@ class DryRun:
             self._timeouts[task.name] += 1
             self.close()
             self._start_loop()
-            return "not_checked", f"the replay did not end within {self._seconds:g} s"
+            return _Finding("not_checked", f"the replay did not end within {self._seconds:g} s")
 
     async def _replay(self, task: Declaration, lease: models.Lease) -> BaseException | None:
         clock, batcher = StoreClock(), HeartbeatBatcher(self._async_store)
@@ -153,7 +183,8 @@ class DryRun:
         link = Link(self._async_store, batcher, batcher, self._runtime, clock, SharedTimer())
         context = Context(self._store, HeldLease(link, lease))
         handler = TaskHandler(task, (), {}, {}, self._runtime, self._app._signature(task))
-        policy = replace(handler.policy(lease), is_dry_run=True)
+        rows = self._new_doubts.setdefault(lease.task_id, [])
+        policy = replace(handler.policy(lease), is_dry_run=True, save_doubt=rows.append)
         try:
             if task.parameters.is_async:
                 await run_async(handler.call, context, policy)
@@ -185,15 +216,17 @@ class DryRun:
         return list(answers.values())
 
 
-def _explain(error: BaseException | None, view: models.TaskView) -> tuple[str, str] | None:
+def _explain(error: BaseException | None, view: models.TaskView) -> _Finding | None:
     if isinstance(error, CodeChanged):
-        return "code_changed", error.difference
+        return _Finding(
+            "code_changed", error.difference, " ".join(_REMEDIES[each] for each in error.remedies)
+        )
     if isinstance(error, WriteRefused):
-        return "not_checked", str(error)
+        return _Finding("not_checked", str(error))
     if str(error).startswith(f"invalid arguments for {view.kind}: "):
-        return "invalid_input", str(error)
+        return _Finding("invalid_input", str(error))
     text = f"{type(error).__name__}: {error}"
     # A task that is being retried after the same error is not broken by this code.
     if error is None or isinstance(error, Suspended) or view.last_error in (text, str(error)):
         return None
-    return "error", f"the function raises {text}"
+    return _Finding("error", f"the function raises {text}")

@@ -6,9 +6,11 @@ from contextvars import ContextVar
 
 from tessera.core.limits import STEP_NAME_CHARS_MAX
 from tessera.durable.history.branches import Branch
+from tessera.durable.history.doubts import BY_ROTATION, REUSED, UNCHECKED
 from tessera.durable.history.entries import Entry, Identity, Kind, digest
 from tessera.durable.history.log import History, Record
 from tessera.durable.inputs import Inputs
+from tessera.durable.inputs.run_state import RunState, phrase
 
 # The key of the step that opened the current group of calls, and the labels for new calls. See `groups.py`.
 group_key: ContextVar[str] = ContextVar("tessera_group_key", default="")
@@ -19,7 +21,9 @@ class Call:
     """A call's place, which identifies it, and its inputs, which reveal a change.
 
     Attributes:
+        run_state: What the calls of this run share. A timer has none.
         explicit: The key that the program chose, with its occurrence.
+        item: For a call with such a key, a hash of the items of the enclosing loops.
         legacy_key: The call's key in the first journal format, if the task began in that format.
         is_cleanup: True if the caller is handling a cancellation.
         handling: The exception whose handler makes the call, or has started its branch.
@@ -33,7 +37,8 @@ class Call:
     """
 
     branch: Branch
-    ordinal = explicit = legacy_key = ""
+    run_state: RunState
+    ordinal = explicit = item = legacy_key = ""
     is_cleanup = False
     handling: BaseException | None = None
     passing: BaseException | None = None
@@ -41,6 +46,7 @@ class Call:
     after = -1
     seen = set_aside = cancellations = 0
     record: Record | None = None
+    _concealed: dict[str, str] | None = None
 
     def __init__(self, kind: Kind, name: str, inputs: Inputs) -> None:
         self.kind, self.name, self.inputs = kind, name[:STEP_NAME_CHARS_MAX], inputs
@@ -57,6 +63,18 @@ class Call:
         assert self.record is not None
         return self.record.identity
 
+    @property
+    def stored_item(self) -> str:
+        """`item` as it is recorded. The salt is unknown until the history is open."""
+        return self.item and self.run_state.salted(self.item)
+
+    @property
+    def concealed(self) -> dict[str, str]:
+        """See `Identity`. Only steps use credentials."""
+        if self._concealed is None:
+            self._concealed = self.run_state.concealed(self.inputs.outlines) if self.kind == "step" else {}
+        return self._concealed
+
     def is_at(self, record: Record) -> bool:
         """Return True if a record has the call's name and place."""
         old, place = record.identity, (self.kind, self.group, self.branch.label, self.ordinal)
@@ -70,9 +88,41 @@ class Call:
     def identify(self, key: str, outer: str) -> Identity:
         """Return the identity under which to record the call."""
         place = self.branch.label, self.branch.path, self.ordinal
-        return Identity(
+        identity = Identity(
             key, self.kind, *place, self.explicit, outer, self.group, self.inputs.exact, None, self.labels
         )
+        if self.item or self.concealed:
+            identity.item = self.stored_item
+            identity.concealed = self.concealed or None
+            identity.salt = self.run_state.salt
+        return identity
+
+    def rotated(self, recorded: Identity) -> set[str]:
+        """Return the labels of the inputs that match a recorded call's but for the environment's secrets."""
+        hashes = recorded.concealed or {}
+        return {label for label, hashed in hashes.items() if self.concealed.get(label) == hashed}
+
+    def note_differences(self, record: Record, reason: str) -> None:
+        """Store a doubt for each input that differs from a record whose outcome the call will get."""
+        recorded, around = record.identity, self.inputs.around
+        is_decided = record.end if self.kind == "step" else record.first
+        if not is_decided or self.kind in ("sleep", "timer") or not (recorded.exact or reason):
+            return
+        doubts = self.run_state.doubts
+        argument = self.inputs.difference(recorded.exact, recorded.check, self.run_state.former_ids)
+        if argument or not recorded.exact:  # the first format has no hashes
+            doubts.add(self.name, REUSED.format(argument or "an input", reason or BY_ROTATION))
+        if around and recorded.check:
+            labels = around.differences(recorded.check)
+            rotated = self.rotated(recorded)
+            # One doubt for each input, and not for each of its traits.
+            found = {
+                (label.partition(".")[0], label in rotated): label
+                for label in reversed(labels + around.changed_objects(recorded.check, labels))
+            }
+            for label in found.values():
+                remark = BY_ROTATION if label in rotated else reason or UNCHECKED
+                doubts.add(self.name, REUSED.format(phrase(label), remark))
 
     def describe_inputs(self) -> str | None:
         """Return the inputs as JSON for people to read, if this kind of call stores them."""

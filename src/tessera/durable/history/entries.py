@@ -37,6 +37,9 @@ class Identity(Struct, omit_defaults=True, gc=False):
         exact: A hash of all inputs.
         check: What `Inputs.difference` needs to judge inputs that have another hash.
         labels: Names under which a replay can find the call without reaching it.
+        item: For a call with an explicit key, a hash of the items of the enclosing loops.
+        concealed: Hashes of the inputs that contain an environment's secret, with its name in its place.
+        salt: The salt of those two, if the call has either.
     """
 
     key: str
@@ -50,6 +53,9 @@ class Identity(Struct, omit_defaults=True, gc=False):
     exact: str = ""
     check: Any = None
     labels: tuple[str, ...] = ()
+    item: str = ""
+    concealed: dict[str, str] | None = None
+    salt: str = ""
 
 
 class Event(Struct, tag=str.lower, omit_defaults=True, gc=False):

@@ -7,20 +7,25 @@ recorded call.
 
 from __future__ import annotations
 
+import heapq
 import math
 from collections import defaultdict, deque
 from collections.abc import Callable, Container, Iterable
 from typing import Final, Literal
 
 from tessera.durable.history.calls import Call
+from tessera.durable.history.doubts import BY_DECLARATION, BY_KEY
 from tessera.durable.history.entries import Diverged
 from tessera.durable.history.log import History, Record
+from tessera.durable.inputs.comparison import ARGUMENTS
 from tessera.durable.inputs.run_state import phrase
 
 MIX_UP: Final = (
-    "might get the result of another call, because {} differs. Get that value from a step, or give each "
-    "call its own key, as in context.options(key=item.id).step(...)"
+    "might get the result of another call, because {} differs. If that is a new id or a credential, get it "
+    "inside the step's function. In a `for` loop whose items change, give each call its own key, as in "
+    "context.options(key=item.id).step(...)"
 )
+_AFTER_KEYS: Final = ". If it follows a loop whose calls have keys, give it a key too"
 _ARGUMENTS: Final = "now has a different function or different arguments ({})"
 OnChange = Literal["fail", "rerun", "reuse"]
 Excuse = Callable[[Record], bool]  # True if the record's branch is delayed, and may still make the call
@@ -87,7 +92,7 @@ class Replay:
             is_same = (record.identity.explicit, record.identity.exact) == (call.explicit, call.inputs.exact)
             if is_same and self._claim_first(call, [record]):
                 return True
-        if self._claim_first(call, self._find("key", call.kind, call.group, call.explicit)):
+        if self._claim_first(call, self._find("key", call.kind, call.group, call.explicit), BY_KEY):
             return True
         placed = self._at_place(call)
         if self._claim_first(call, (each for each in placed if each.identity.exact == call.inputs.exact)):
@@ -105,7 +110,8 @@ class Replay:
     def search(self, call: Call, is_excused: Excuse = lambda record: False) -> bool:
         """Give a call a record from another place that has the same name and inputs."""
         item = call.inputs.around.item if call.inputs.around else call.inputs.exact
-        for records in (self._named(call, call.inputs.exact), self._named(call, item), self._named(call)):
+        others = self._find("keyless" if call.explicit else "name", call.kind, call.name, call.group)
+        for records in (self._named(call, call.inputs.exact), self._named(call, item), others):
             found = (each for each in records if self.difference(call, each) is None and not is_excused(each))
             if self._claim_first(call, found):
                 return True
@@ -123,16 +129,20 @@ class Replay:
         """Give a call the record that has its name and place, although the inputs differ."""
         if (call.name, call.inputs.exact) in self._reused:
             return False
+        if not self._claim_first(call, self.reusable(call), BY_DECLARATION):
+            return False
+        assert call.record is not None
+        self._reused[call.name, call.identity.exact] = call.record
+        return True
+
+    def reusable(self, call: Call) -> list[Record]:
+        """Return the records that have a call's name and place, and not another key."""
         # The first format recorded no branches, and no ids of children.
         is_plain = call.branch.parent is None and call.kind != "children"
         legacy = [
             each for each in self._named(call, "") if is_plain and each.identity.ordinal == call.ordinal
         ]
-        if not self._claim_first(call, self._at_place(call) or legacy):
-            return False
-        assert call.record is not None
-        self._reused[call.name, call.identity.exact] = call.record
-        return True
+        return [each for each in self._at_place(call) or legacy if not _has_other_key(call, each)]
 
     def replaced_by(
         self, call: Call, before: float = math.inf, is_excused: Excuse = lambda record: False
@@ -141,7 +151,7 @@ class Replay:
         if taken := self._reused.get((call.name, call.inputs.exact)):  # another call has this one's result
             return taken
         found = None
-        for record in self.unclaimed:
+        for record in self._rivals(call):
             if record.index >= before:
                 break
             if self._conflicts(call, record) and not is_excused(record):
@@ -157,14 +167,20 @@ class Replay:
             return None
         if not recorded.exact:
             return _ARGUMENTS.format("an earlier version of Tessera recorded no details")
-        if argument := inputs.difference(recorded.exact, recorded.check, history.former_ids):
+        argument = inputs.difference(recorded.exact, recorded.check, history.former_ids)
+        rotated = call.rotated(recorded)
+        if argument and (self._reruns or ARGUMENTS not in rotated):
             return _ARGUMENTS.format(f"{argument} differs")
         if not (inputs.around and recorded.check):
             return None
         # Data that differs again after a rerun differs on every run, and must not cause endless reruns.
         is_strict = self._reruns and not record.index > history.diverged_at >= 0
         label = inputs.around.mix_up(
-            recorded.check, self._telling[_base(record)], self._seen[_run(record)], is_strict=is_strict
+            recorded.check,
+            self._telling[_base(record)],
+            self._seen[_run(record)],
+            rotated,
+            is_strict=is_strict,
         )
         return label and MIX_UP.format(phrase(label))
 
@@ -172,6 +188,8 @@ class Replay:
         """Describe how a call differs from the recorded one that it has replaced."""
         if replaced.name != call.name:
             change = f"it was {replaced.name!r} and is now {call.name!r}"
+            if replaced.identity.item and not call.explicit:
+                change += _AFTER_KEYS
         else:
             change = f"{call.name!r} {self.difference(call, replaced) or 'now has another key or place'}"
         where = f"step {call.ordinal}" + (" of a concurrent branch" if call.branch.label else "")
@@ -199,13 +217,24 @@ class Replay:
         """Return True if a call with `label` has an entry, and this run has not made it."""
         return any(each.first for each in self._find("label", label))
 
+    def _rivals(self, call: Call) -> Iterable[Record]:
+        """Return the unclaimed records that a call might have replaced, oldest first.
+
+        Another key for another item is a new call. Another key for the same item may be a random key.
+        """
+        if not (call.item and self.unclaimed):
+            return self.unclaimed
+        groups = self._find("item", ""), self._find("item", call.stored_item)
+        unclaimed = (filter(self.unclaimed.__contains__, group) for group in groups)
+        return heapq.merge(*unclaimed, key=lambda record: record.index)
+
     def _conflicts(self, call: Call, record: Record) -> bool:
         first, is_ahead = record.first, record.index > call.after
         if first is None or first.bit & self._history.setbacks:
             return False
         if call.explicit and record.identity.explicit and (around := call.inputs.around):
             item = (record.identity.check or {}).get("loop", around.item)
-            if item != around.item:  # a key of its own for another item, and not a key that has changed
+            if item != around.item:  # version 0.5 recorded the item only here
                 return False
         is_namesake = record.name == call.name and call.kind != "sleep"
         if first.is_legacy:  # without an ordinal, it may have been made inside a step
@@ -233,12 +262,14 @@ class Replay:
         self._unindexed.clear()
         return self._index.get(key, ())
 
-    def _claim_first(self, call: Call, records: Iterable[Record]) -> bool:
-        """Give a call the first record that it adopts. Outdated records before that one are discarded."""
+    def _claim_first(self, call: Call, records: Iterable[Record], reason: str = "") -> bool:
+        """Give a call the first record that it adopts. Outdated records before that one are discarded.
+
+        `reason` says why the record applies whatever its inputs are.
+        """
         tried = []
         for record in records:
-            is_foreign = call.explicit and record.identity.explicit not in ("", call.explicit)
-            if record not in self._claimed and not is_foreign:
+            if record not in self._claimed and not _has_other_key(call, record):
                 tried.append(record)
                 if call.adopt(record, self._history):
                     break
@@ -249,7 +280,13 @@ class Replay:
             self._unindexed.pop(record, None)
             for key in _index_keys(record) if self._index else ():
                 self._index[key].pop(record, None)
+        if call.record is not None and call.identity.exact != call.inputs.exact:
+            call.note_differences(call.record, reason)
         return call.record is not None
+
+
+def _has_other_key(call: Call, record: Record) -> bool:
+    return bool(call.explicit) and record.identity.explicit not in ("", call.explicit)
 
 
 def _base(record: Record) -> str:
@@ -272,4 +309,7 @@ def _index_keys(record: Record) -> list[tuple[str, ...]]:
         keys.append(("name", *name, call.check["loop"]))
     if call.explicit:
         keys.append(("key", call.kind, call.group, call.explicit))
+    else:
+        keys.append(("keyless", *name))
+    keys.append(("item", call.item))
     return keys

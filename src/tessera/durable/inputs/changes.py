@@ -195,7 +195,7 @@ class Changes:
         self._warn(_LOST, label, value)
 
     def _warn(self, problem: str, label: str, value: object) -> None:
-        self._run.warn(self._name, problem.format(f"{phrase(label)} ({type(value).__name__})"))
+        self._run.doubts.add(self._name, problem.format(f"{phrase(label)} ({type(value).__name__})"))
 
 
 def _is_used_up(value: object) -> bool:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property
-from typing import Any
+from typing import Any, Final
 
-from tessera.durable.inputs.library_objects import states_in
 from tessera.durable.inputs.lifetimes import changing_globals
 from tessera.durable.inputs.snapshot import (
     HASH_CHARS,
@@ -17,6 +16,8 @@ from tessera.durable.inputs.snapshot import (
     without_defaults,
 )
 from tessera.durable.inputs.surroundings import Surroundings
+
+ARGUMENTS: Final = "the arguments"  # a label for all of them together
 
 
 class Inputs:
@@ -39,10 +40,6 @@ class Inputs:
     ) -> None:
         self._arguments, self.watched, self.around, self.variables = arguments, watched, around, variables
         self._classes = sorted({names for each in watched.values() for names in each.classes})
-        # These help a call to find its own record, but may differ for harmless reasons.
-        self._library_states = around and [
-            sorted(states_in(each, around.run.lifetimes)) for each in watched.values()
-        ]
         self.digest = hash_of(arguments, without_defaults)
 
     @classmethod
@@ -61,7 +58,12 @@ class Inputs:
         around = self.around
         parts = (around.captured, around.traits) if around else ({}, {})
         hashed = hash_of([self._arguments, *parts, list(self.watched)])[:HASH_CHARS]
-        return around.run.salted(hashed, self._library_states) if around else hashed
+        return around.run.salted(hashed, list(around.states.values())) if around else hashed
+
+    @property
+    def outlines(self) -> dict[str, Any]:
+        """Everything that a replay compares, by label."""
+        return {ARGUMENTS: self._arguments, **(self.around.outlines if self.around else {})}
 
     @property
     def global_state(self) -> set[str]:

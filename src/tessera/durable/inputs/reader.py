@@ -19,10 +19,12 @@ from types import (
 )
 from typing import Any, Final
 
+from tessera.durable.history.doubts import DoubtRecorder
 from tessera.durable.inputs.comparison import Inputs
 from tessera.durable.inputs.growing_lists import GrowingLists
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.objects import is_own_module
+from tessera.durable.inputs.repetition import Repetition
 from tessera.durable.inputs.run_state import RunState
 from tessera.durable.inputs.snapshot import Snapshot, is_simple, name_of, skimmer
 from tessera.durable.inputs.surroundings import Surroundings, Trace
@@ -39,8 +41,8 @@ class InputReader:
     Safe to use from several threads: its state changes only by single dict and set operations.
     """
 
-    def __init__(self, task_function: Callable[..., Any], task: str) -> None:
-        self.run = RunState(task_function, task)
+    def __init__(self, task_function: Callable[..., Any], doubts: DoubtRecorder) -> None:
+        self.run = RunState(task_function, doubts)
         self._first_calls: dict[tuple[str, ...], Trace] = {}
 
     def is_shared(self, value: object) -> bool:
@@ -61,6 +63,11 @@ class InputReader:
             items = around.repetition.items if around.is_numbered else ()
             around.join(self._first_calls.setdefault((name, inputs.digest, *items), around.trace))
         return inputs
+
+    def current_item(self) -> str:
+        """Return a hash of the items of the loops and the concurrent branch around the calling code."""
+        lifetimes = self.run.lifetimes
+        return Repetition(_own_frames(lifetimes), lifetimes, reads_arguments=False).hash_of_items()
 
     def _confirm(self, function: partial[Any], expected: str) -> Inputs | None:
         """Skim a step's inputs. Return None, and forget what was found, if a full reading might differ."""
@@ -127,17 +134,7 @@ class _Call:
 
     @cached_property
     def frames(self) -> list[FrameType]:
-        """The application's stack frames that belong to the current run, innermost first."""
-        frames: list[FrameType] = []
-        end = None
-        for frame in stack():
-            module = frame.f_globals.get("__name__", "")
-            if module in ("tessera.durable.running.run", "asyncio.events", "asyncio.runners"):
-                break
-            if is_own_module(module, self._lifetimes.package):
-                frames.append(frame)
-            end = len(frames) if frame.f_code.co_flags & inspect.CO_COROUTINE else end
-        return frames[:end]  # uvloop has no frames of its own
+        return _own_frames(self._lifetimes)
 
     def _add_callable(self, function: Any) -> None:
         if isinstance(function, FunctionType):
@@ -189,6 +186,20 @@ class _Call:
 
     def _unused(self, label: str) -> str:
         return self._unused(f"{label}'") if label in self.watched else label
+
+
+def _own_frames(lifetimes: Lifetimes) -> list[FrameType]:
+    """Return the application's stack frames that belong to the current run, innermost first."""
+    frames: list[FrameType] = []
+    end = None
+    for frame in stack():
+        module = frame.f_globals.get("__name__", "")
+        if module in ("tessera.durable.running.run", "asyncio.events", "asyncio.runners"):
+            break
+        if is_own_module(module, lifetimes.package):
+            frames.append(frame)
+        end = len(frames) if frame.f_code.co_flags & inspect.CO_COROUTINE else end
+    return frames[:end]  # uvloop has no frames of its own
 
 
 def _encloses(outer: CodeType, inner: CodeType) -> bool:

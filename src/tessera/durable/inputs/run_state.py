@@ -6,9 +6,10 @@ import time
 from datetime import MAXYEAR, UTC, datetime
 from typing import Any, Final
 
+from tessera.durable.history.doubts import DoubtRecorder
+from tessera.durable.inputs.environment import Secrets
 from tessera.durable.inputs.lifetimes import Lifetimes
-from tessera.durable.inputs.snapshot import hash_of
-from tessera.worker.reports import log
+from tessera.durable.inputs.snapshot import HASH_CHARS, hash_of
 
 # The application reads these, whatever clock the worker has.
 _CLOCKS: Final = (time.time, time.monotonic, time.perf_counter, time.time_ns)
@@ -23,11 +24,13 @@ class RunState:
             that version 0.4 began.
     """
 
-    def __init__(self, task_function: Any, task: str) -> None:
-        self.lifetimes, self.salt, self._task = Lifetimes(task_function), "", task
+    def __init__(self, task_function: Any, doubts: DoubtRecorder) -> None:
+        self.lifetimes = Lifetimes(task_function)
+        self.doubts = doubts
+        self.salt = ""
+        self._secrets = Secrets()  # a variable that the function sets later may identify an item
         self._started = [clock() for clock in _CLOCKS]
         self.former_ids: list[tuple[str, str]] = []
-        self._warned: set[object] = set()
 
     def salted(self, hashed: str, *more: object) -> str:
         """Return the form of a hash that is stored. It covers `more` too, except in a history of 0.4."""
@@ -40,11 +43,10 @@ class RunState:
         clocks = zip(self._started, _CLOCKS, strict=True)
         return any(type(value) is type(start) and start <= value <= clock() for start, clock in clocks)
 
-    def warn(self, step: str, problem: str) -> None:
-        """Log a problem with a step, unless another step of this run has had the same one."""
-        if problem not in self._warned:
-            self._warned.add(problem)
-            log.warning("%s: step %r %s", self._task, step, problem)
+    def concealed(self, outlines: dict[str, Any]) -> dict[str, str]:
+        """Hash the labelled outlines that contain a secret from the environment, whatever its value is."""
+        found = self._secrets.conceal(outlines)
+        return {label: self.salted(hash_of(outline)[:HASH_CHARS]) for label, outline in found.items()}
 
 
 def phrase(label: str) -> str:

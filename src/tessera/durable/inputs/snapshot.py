@@ -328,12 +328,12 @@ def without_defaults(node: Node) -> Any:
     )
 
 
-def with_text_replaced(outline: Any, old: str, new: str) -> Any:
-    """Return a copy of an outline in which `new` replaces `old` in every string."""
-    replaced = partial(with_text_replaced, old=old, new=new)
+def with_text_replaced(outline: Any, old: str, new: str, *, only_whole: bool = False) -> Any:
+    """Return a copy of an outline in which `new` replaces `old`, by default also within longer strings."""
+    replaced = partial(with_text_replaced, old=old, new=new, only_whole=only_whole)
     match msgpack.decode(outline) if isinstance(outline, Raw) else outline:
         case str(text):
-            return text.replace(old, new)
+            return text if only_whole and text != old else text.replace(old, new)
         case list(items):
             return list(map(replaced, items))
         case dict(entries):

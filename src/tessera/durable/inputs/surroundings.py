@@ -11,10 +11,11 @@ from functools import cached_property
 from types import FrameType
 from typing import Any, NamedTuple
 
-from tessera.durable.inputs.repetition import Repetition, can_identify
-from tessera.durable.inputs.run_state import RunState, phrase
+from tessera.durable.inputs.library_objects import states_in
+from tessera.durable.inputs.repetition import CALLERS, ITEMS, Repetition, can_identify
+from tessera.durable.inputs.run_state import RunState
 from tessera.durable.inputs.snapshot import Snapshot, hash_of, hasher, with_text_replaced
-from tessera.durable.inputs.traits import TRAIT_CHARS, hash_of_trait, traits_of
+from tessera.durable.inputs.traits import TRAIT_CHARS, hash_of_trait, outline_of, short_hash, traits_of
 
 
 class Trace(NamedTuple):
@@ -34,6 +35,9 @@ class Surroundings:
     Attributes:
         captured: The outlines of this run's data in closures, default arguments and `self`.
         traits: Hashes of the attributes of objects, and of other state that may differ between runs.
+        outlines: Those of the captured data, the traits, and the `repetition`.
+        states: Hashes of the objects of libraries in each input. They help a call to find its own record, but
+            may differ for harmless reasons.
         is_numbered: True if the step captures the counter of every loop that has no other item.
         changed: The inputs that the step has changed.
         telling: The labels in which this run's calls with the same name, arguments and item differ.
@@ -53,9 +57,12 @@ class Surroundings:
         self._has_data_arguments = has_data_arguments
         self.run, self.captured, self._watched, self._objects = run, captured, watched, objects
         self._values = traits_of(objects, run.lifetimes)
-        self.traits = {label: hash_of_trait(each, run.lifetimes) for label, each in self._values.items()}
+        outlines = {label: outline_of(each, run.lifetimes) for label, each in self._values.items()}
+        self.traits = {label: short_hash(each) for label, each in outlines.items()}
+        self.states = {label: sorted(states_in(each, run.lifetimes)) for label, each in watched.items()}
         self._values |= {label: watched[label].value for label in captured}
         self.repetition = Repetition(frames, run.lifetimes, reads_arguments=bool(captured))
+        self.outlines = outlines | captured | self.repetition.outlines
         self.is_numbered = self.repetition.counters <= captured.keys()
         self.changed, self.telling, self.accepted = set[str](), set[str](), set[str]()
 
@@ -108,6 +115,7 @@ class Surroundings:
             "telling": sorted(self.telling),
             "loop": self.item,
             "callers": self._callers,
+            "states": {k: self._stored_state(k) for k, v in self.states.items() if v and k not in unstable},
             "salt": self.run.salt,
         }
 
@@ -131,6 +139,7 @@ class Surroundings:
         check: dict[str, Any],
         telling: Collection[str],
         seen: Collection[tuple[str, str]],
+        rotated: Collection[str],
         *,
         is_strict: bool,
     ) -> str | None:
@@ -140,11 +149,12 @@ class Surroundings:
             check: What was recorded.
             telling: The labels in which recorded calls with this name and these arguments differ.
             seen: The labels and hashes of all calls that the same run recorded.
+            rotated: The labels that match except for secrets from the environment.
             is_strict: Whether all captured data must match.
         """
         now = self._stored_hashes(check.get("classes", ()))
         for label in self.differences(check):
-            if self.run.is_clock_reading(value := self._values.get(label)):
+            if self.run.is_clock_reading(value := self._values.get(label)) or label in rotated:
                 continue
             belongs_to_other_call = (label, now.get(label)) in seen and can_identify(value)
             is_edited = _root(label) not in self._watched or (
@@ -154,7 +164,7 @@ class Surroundings:
                 belongs_to_other_call
                 or is_edited
                 or label in {*telling, *self.telling}
-                or not self._is_same_repetition(label, check)
+                or not self._is_same_repetition(label, check, rotated)
             ):
                 return label
         return None
@@ -167,22 +177,23 @@ class Surroundings:
         now = self._stored_hashes(check["classes"])
         return any(now.get(each) != check["around"].get(each) for each in labels)
 
-    def accept(self, step: str, check: dict[str, Any]) -> None:
-        """Warn of the differences from the record that the step has taken."""
-        self.accepted.update(labels := self.differences(check))
-        for label in {_root(label): label for label in reversed(labels)}.values():
-            self.run.warn(
-                step,
-                f"keeps its recorded result, although {phrase(label)} differs from the earlier attempt. If "
-                "that value must stay the same, get it from a step",
-            )
+    def changed_objects(self, check: dict[str, Any], differences: list[str]) -> list[str]:
+        """Return the inputs without `differences` in which a library's object has another state."""
+        recorded = check.get("states", {})
+        labels = (recorded.keys() & self.states.keys()) - set(map(_root, differences))
+        return [label for label in sorted(labels) if recorded[label] != self._stored_state(label)]
 
-    def _is_same_repetition(self, label: str, check: dict[str, Any]) -> bool:
+    def _stored_state(self, label: str) -> str:
+        return self.run.salted(short_hash(self.states[label]))
+
+    def _is_same_repetition(self, label: str, check: dict[str, Any], rotated: Collection[str]) -> bool:
         """Return True if this call and the record are for the same item, although an input differs."""
         root, repetition = _root(label), self.repetition
         if "loop" not in check:  # version 0.4 recorded only the captured data that had to match
             return label not in check.get("captured", ()) and self.traits.get(label) not in repetition.items
-        if check["loop"] != self.item or (root in self.captured and check["callers"] != self._callers):
+        if check["loop"] != self.item and ITEMS not in rotated:
+            return False
+        if root in self.captured and check["callers"] != self._callers and CALLERS not in rotated:
             return False
         if not repetition.is_blind or (self._has_data_arguments and root not in self.captured):
             return True

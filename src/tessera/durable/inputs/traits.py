@@ -37,7 +37,16 @@ def traits_of(objects: dict[str, Any], lifetimes: Lifetimes) -> dict[str, Any]:
 
 def hash_of_trait(value: Any, lifetimes: Lifetimes) -> str:
     """Return a short hash of a trait."""
-    outline = value if is_simple(value) else Snapshot(value, lifetimes, is_explicit=False).outline
+    return short_hash(outline_of(value, lifetimes))
+
+
+def outline_of(value: Any, lifetimes: Lifetimes) -> Any:
+    """Return a copy of a trait for `short_hash`."""
+    return value if is_simple(value) else Snapshot(value, lifetimes, is_explicit=False).outline
+
+
+def short_hash(outline: Any) -> str:
+    """Return a short hash of a trait's outline."""
     return hash_of(outline, _view)[:TRAIT_CHARS]
 
 

@@ -19,7 +19,8 @@ from tessera.durable.errors import ContinueAsNew, Rerun, Skipped, Suspended
 from tessera.durable.history import legacy
 from tessera.durable.history.branches import THREAD, Branch, outline
 from tessera.durable.history.calls import Call
-from tessera.durable.history.entries import Entry, Patched, Returned, digest
+from tessera.durable.history.doubts import DoubtRecorder
+from tessera.durable.history.entries import Entry, Identity, Patched, Returned, digest
 from tessera.durable.history.replay import Replay
 from tessera.durable.inputs import InputReader
 from tessera.durable.running import unwinding
@@ -60,8 +61,10 @@ class Dispatcher:
     @cached_property
     def reader(self) -> InputReader:
         """Reads the inputs of steps. What exists when it is created counts as long-lived state."""
-        lease = self.execution.held.lease
-        return InputReader(self._function, f"{lease.task_id} ({lease.kind})")
+        execution = self.execution
+        task = f"{execution.held.lease.task_id} ({execution.held.lease.kind})"
+        doubts = DoubtRecorder(execution.policy.save_doubt or execution.journal.add, task)
+        return InputReader(self._function, doubts)
 
     @property
     def is_plain(self) -> bool:
@@ -135,6 +138,7 @@ class Dispatcher:
         if execution.stalls.error is None:  # or else a busy loop must reach its `await`, to be closed there
             execution.check()
         with execution.history.lock:
+            call.run_state = self.reader.run
             call.branch = branch = outer.branch if outer else self._branch()
             call.ordinal, branch.latest = branch.next_call(), call
             call.after = execution.replay.delivered if execution.is_open else -1
@@ -161,6 +165,7 @@ class Dispatcher:
     def set_key(self, call: Call, key: str | None) -> None:
         """Give a call the key that the program has chosen, if any."""
         if key is not None:
+            call.item = self.reader.current_item()
             with self.execution.history.lock:
                 call.explicit = digest(key) if running_step.get() else self._numbered(key, call)
 
@@ -261,8 +266,7 @@ class Dispatcher:
         execution.history.former_ids = self.reader.run.former_ids = await execution.journal.former_ids(
             entries
         )
-        checks = (each.identity.check or {} for each in execution.history.records.values())
-        salts = (each.get("salt", "") for each in checks if each.keys() - {"explicit", "classes"})
+        salts = _salts([each.identity for each in execution.history.records.values()])
         self.reader.run.salt = next(salts, digest("salt", execution.journal.scope)[:12])
         if execution.journal.is_legacy:
             await self.waits.family.load_legacy()
@@ -356,3 +360,10 @@ class Dispatcher:
             before = len(execution.history.entries) if cancellation is None else cancellation.index
             if replaced := replay.replaced_by(call, before):
                 execution.replace(replaced, call)
+
+
+def _salts(recorded: list[Identity]) -> Iterator[str]:
+    """Yield the salts of recorded calls. A rerun has a new scope, but must keep its history's salt."""
+    checks = (each.check or {} for each in recorded)
+    yield from (each.get("salt", "") for each in checks if each.keys() - {"explicit", "classes"})
+    yield from (each.salt for each in recorded if each.salt)

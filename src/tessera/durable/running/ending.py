@@ -68,7 +68,7 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     if isinstance(changed := execution.interruption, CodeChanged) and execution.mismatch:
         with suppress(TesseraError):  # a child may have been removed
             difference = await _describe_change(execution, *execution.mismatch, changed.difference)
-            execution.interruption = CodeChanged(execution.held.lease.task_id, difference)
+            execution.interruption = CodeChanged(execution.held.lease.task_id, difference, changed.remedies)
     if execution.policy.is_dry_run:
         return None, execution.interruption or _unexpected_error(execution) or EndOfHistory()
     if calls.assumed_patches or isinstance(execution.result, ContinueAsNew):

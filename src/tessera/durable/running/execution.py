@@ -51,6 +51,7 @@ class Policy:
         is_dry_run: Only replay. Nothing is written, and `EndOfHistory` is raised before any new work.
         budget: The declared `budget_usd` and `budget_tokens`, for a task that has no budget yet.
         records_inputs: Store the inputs of steps for people to read.
+        save_doubt: Receives the row of each doubt instead of the journal, which a dry run does not write.
     """
 
     on_change: OnChange = "fail"
@@ -61,6 +62,7 @@ class Policy:
     is_dry_run: bool = False
     budget: Mapping[str, Any] = field(default_factory=dict)
     records_inputs: bool = True
+    save_doubt: Callable[[events.Row], None] | None = None
 
 
 @dataclass
@@ -239,16 +241,19 @@ class Execution:
         self.interruption = self.interruption or error
         raise hide(error)
 
-    def changed(self, difference: str) -> NoReturn:
+    def changed(self, difference: str, *remedies: OnChange) -> NoReturn:
         """End this run with `CodeChanged`."""
-        self.interrupt(CodeChanged(self.held.lease.task_id, difference))
+        self.interrupt(CodeChanged(self.held.lease.task_id, difference, remedies))
 
     def replace(self, replaced: Record, call: Call) -> None:
         """Let a call run in place of a recorded one if the task allows that, or else raise `CodeChanged`."""
         if self.policy.on_change != "rerun":
             inputs = call.describe_inputs() if replaced.name == call.name else None
             self.mismatch = self.mismatch or (replaced, inputs)
-            self.changed(self.replay.describe_change(call, replaced))
+            difference = self.replay.describe_change(call, replaced)
+            if self.policy.on_change == "fail" and self.replay.reusable(call):
+                self.changed(difference, "rerun", "reuse")
+            self.changed(difference, "rerun")
         self.replay.diverge(replaced)
         self.emit(replaced.identity.key, replaced.name, None)
 

@@ -74,7 +74,7 @@ def is_unreached(context: TaskContext, label: str) -> bool:
 def reject_change(context: TaskContext, difference: str) -> None:
     """End the run with `CodeChanged`, unless the task is declared with `rerun_changed`."""
     if context._execution.policy.on_change != "rerun":
-        context._execution.changed(difference)
+        context._execution.changed(difference, "rerun")
 
 
 def _in_group(label: str) -> str:

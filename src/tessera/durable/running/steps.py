@@ -94,7 +94,7 @@ class StepCall(Call):
         )
         around = self.inputs.around if self._execution.policy.on_change != "reuse" else None
         if around and (doubtful := around.telling & around.accepted):
-            self._execution.changed(f"step {name!r} {MIX_UP.format(phrase(min(doubtful)))}")
+            self._execution.changed(f"step {name!r} {MIX_UP.format(phrase(min(doubtful)))}", "reuse")
         self._changes = Changes(name, self.inputs, state, calls.reader.run, self._execution.sharing)
         if outer is None:
             self._changes.join(self.branch, function.func)
@@ -204,11 +204,11 @@ class StepCall(Call):
     # Replaying
 
     def _redo_changes(self, entry: Entry) -> None:
-        execution, event, around = self._execution, entry.event, self.inputs.around
+        execution, event = self._execution, entry.event
         assert isinstance(event, events.End)
         check = None if event.call.exact == self.inputs.exact else event.call.check
-        if around and check and not self.explicit:
-            around.accept(self.name, check)
+        if check and not self.explicit and (around := self.inputs.around):
+            around.accepted.update(set(around.differences(check)) - self.rotated(event.call))
         if not event.changes:
             return
         is_alone = self.branch is execution.root and len(execution.labels) == 1

@@ -25,7 +25,7 @@ class _Gap:
         raise NotRecorded(
             f"{self._name} was not recorded with the step's exception, because it is not data or may hold "
             "credentials. Catch the exception inside the step and return what you need, or call "
-            "tessera.durable.register_codec for the attribute's class",
+            "tessera.durable.register_codec for the attribute's class. Then retry with --from-scratch",
             retry=False,
         )
 
@@ -43,7 +43,8 @@ def with_header_gaps(kind: Any, names: list[str]) -> Any:
         if name.lower() in names:
             raise NotRecorded(
                 f"the header {name} was not recorded with the step's exception, because it may hold "
-                "credentials. Catch the exception inside the step and return what you need",
+                "credentials. Catch the exception inside the step and return what you need. Then retry with "
+                "--from-scratch",
                 retry=False,
             )
         return kind.__getitem__(headers, name)

@@ -164,6 +164,31 @@ class Steps(Answer, frozen=True):
     more: bool
 
 
+class ListDoubts(Model, frozen=True):
+    """A request for the doubts about a task's steps."""
+
+    task_id: KnownId
+
+
+class Doubt(Answer, frozen=True):
+    """A reason to check a task's result. It names a step and one of its inputs, but has no values."""
+
+    step: str
+    """The name of the step or wait."""
+    text: str
+    """What has happened, and what to do about it."""
+    recorded_at: str
+
+
+class Doubts(Answer, frozen=True):
+    """A task's first 100 doubts, including those that it has inherited with its steps."""
+
+    doubts: list[Doubt]
+    """The doubts, oldest first."""
+    more: bool
+    """True if the task has further doubts, which `tessera steps` lists."""
+
+
 class PutStepBlob(Model, frozen=True):
     """A request by the lease holder to upload part of a step's output. The bytes are sent separately."""
 

@@ -64,3 +64,11 @@ class StepInput(Row, frozen=True):
 
     number: int
     input: str
+
+
+class DoubtRow(Row, frozen=True):
+    """An internal step that records a doubt."""
+
+    name: str
+    output: str
+    recorded_at: int

@@ -40,6 +40,12 @@ where step_blobs.is_used = 0;
 -- Get the step with the greatest key from `first` to `last`.
 select number, size from steps where serial = :serial and key >= :first and key <= :last order by key desc limit 1;
 
+-- name: doubts_of
+-- row: DoubtRow
+-- List a task's oldest internal steps with a key from `first` to `last`. The `+ 0` makes it use the index of keys.
+select name, output, recorded_at from steps
+where serial = :serial and key >= :first and key <= :last and kind = 'internal' order by number + 0 limit :limit;
+
 -- name: grouped_children
 -- row: GroupedChild
 -- List a page of a task's children in the groups `names` (a JSON array), oldest first.

@@ -42,6 +42,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "define_workspace": "ScopeDenied",
     "dismiss_alert": "NotFound ScopeDenied",
     "dismiss_tasks": "ScopeDenied",
+    "doubts": "Forbidden NotFound",
     "edit_tasks": "Forbidden NotFound ScopeDenied",
     "enqueue": "Forbidden IdempotencyConflict NotFound ScopeDenied",
     "enqueue_batch": "Forbidden IdempotencyConflict NotFound ScopeDenied",

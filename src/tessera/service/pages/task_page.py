@@ -65,6 +65,7 @@ class TaskPage(Handlers):
             result=result,
             review_path=await reviews.path_for_task(self._actions, request, task),
             history=history,
+            doubted=await self._doubts(request),
             total=await read(request, "workflow_cost", models.WorkflowRef(ref.task_id)),
             rerun_of=_rerun_of(story.events),
             is_rerunnable=task.kind not in (LITE, LANDING_KIND),
@@ -82,6 +83,15 @@ class TaskPage(Handlers):
             **await self._messages(request),
             **await self._relatives(request, ref),
         )
+
+    async def _doubts(self, request: PageRequest) -> models.Doubts | None:
+        try:
+            found: models.Doubts = await self._actions.read(
+                request, "doubts", models.ListDoubts(request.task_id())
+            )
+        except Forbidden:  # a tenant's key cannot read steps
+            return None
+        return found
 
     async def _messages(self, request: PageRequest) -> dict[str, Any]:
         """Return the template variables for a page of the task's messages, by default the newest."""

@@ -92,7 +92,7 @@ class AppWorkers:
             show(msgspec.json.encode(store.result(task.task_id, timeout=0)).decode())
         elif task.state != "cancelled":
             problem = f"failed: {task.last_error}" if task.state == "dead" else "has not finished."
-            has_changed = "reuse_changed=True" in problem  # that error has its own advice
+            has_changed = "restore the earlier code" in problem  # `CodeChanged` has its own advice
             again = "" if has_changed else "Run this command again to continue with its finished work. "
             return f"{task.kind} {problem}\n{again}To start afresh, first delete {self._file}" + (
                 "" if task.state == "dead" else f" and cancel {task.task_id}"

@@ -1,0 +1,25 @@
+"""List the doubts about a task's steps, which workers record as internal steps."""
+
+from __future__ import annotations
+
+import sys
+
+import msgspec
+
+from tessera.core.limits import PAGE_DEFAULT
+from tessera.core.names import DOUBT_PREFIX
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import rfc3339
+from tessera.features.access.grants import Caller
+from tessera.features.steps import access
+from tessera.features.steps.models import Doubt, Doubts, ListDoubts
+from tessera.storage.port import Transaction
+
+
+def doubts(tx: Transaction, runtime: Runtime, caller: Caller, request: ListDoubts) -> Doubts:
+    """List the steps that kept a result despite a difference, or whose changes a replay may lose."""
+    serial = access.readable_task(tx, caller, request.task_id).serial
+    last = DOUBT_PREFIX + chr(sys.maxunicode)
+    rows = tx.all("doubts_of", serial=serial, first=DOUBT_PREFIX, last=last, limit=PAGE_DEFAULT + 1)
+    found = [Doubt(row.name, str(msgspec.json.decode(row.output)), rfc3339(row.recorded_at)) for row in rows]
+    return Doubts(found[:PAGE_DEFAULT], more=len(found) > PAGE_DEFAULT)
