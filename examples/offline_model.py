@@ -12,6 +12,7 @@ import re
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
+from uuid import uuid4
 
 USAGE = {"prompt_tokens": 900, "completion_tokens": 100, "total_tokens": 1000}
 
@@ -51,7 +52,7 @@ class Completions(BaseHTTPRequestHandler):
         reason = "tool_calls" if "tool_calls" in message else "stop"
         choice = {"index": 0, "delta" if is_stream else "message": message, "finish_reason": reason}
         kind = "chat.completion.chunk" if is_stream else "chat.completion"
-        header = {"id": "offline", "object": kind, "created": 1, "model": request["model"]}
+        header = {"id": uuid4().hex, "object": kind, "created": 1, "model": request["model"]}
         body = json.dumps(header | {"choices": [choice], "usage": USAGE})
         self.send_response(200)
         self.send_header("Content-Type", "text/event-stream" if is_stream else "application/json")

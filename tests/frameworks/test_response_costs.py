@@ -27,7 +27,6 @@ from tessera import App, CodingAgent
 from tessera.durable import record_cost
 from tessera.durable.costs import prices
 from tessera.durable.costs.model_calls import ModelCall, calls_in
-from tessera.durable.costs.usage import warn_once
 from tessera.durable.pydantic_ai import TesseraDurability
 from tessera.testing import World, run_task, temporary_store
 from tessera.testing.fake_agents import FakeAgents
@@ -234,13 +233,6 @@ def test_a_wrapped_error_carries_its_response():
     error.__cause__ = LengthFinishReasonError(completion=ChatCompletion.construct(model="gpt-4o", usage=CHAT))
 
     assert calls_in(error) == calls_in(error.__cause__)
-
-
-def test_a_list_of_responses_causes_a_warning(caplog):
-    warn_once.cache_clear()
-
-    assert cost_of(lambda: [{"model": "gpt-4o", "usage": CHAT}]).usd == 0
-    assert "in a list" in caplog.text
 
 
 @pytest.mark.filterwarnings("ignore:The .exclude. attribute")

@@ -210,7 +210,7 @@ class BaseContext:
             ValueError: An amount is negative or not finite.
         """
         step, execution = usage.running_step.get(), self._execution
-        amounts = usage.Usage() if step is None else step.usage
+        amounts = usage.Usage(execution.charged) if step is None else step.usage
         amounts.add(usd, model, input_tokens, output_tokens, provider)
         if step is None:
             warn_of_unpriced(execution, rows := amounts.take_rows())

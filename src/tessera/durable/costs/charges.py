@@ -48,7 +48,7 @@ class Meter:
     _ended: Future[None] | None = None  # exists while `_follow` runs
 
     def __init__(self, execution: Execution, name: str) -> None:
-        self._execution, self._name, self.usage = execution, name, Usage()
+        self._execution, self._name, self.usage = execution, name, Usage(execution.charged)
         self._lock = threading.RLock()
 
     def follow(self) -> None:

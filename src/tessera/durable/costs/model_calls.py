@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
 from tessera.core.limits import MODEL_CHARS_MAX
-from tessera.durable.costs import prices
+from tessera.durable.costs import hosted_tools, prices
 from tessera.durable.costs.usage_formats import amount, counts_in, find
 
 # LangChain keeps the provider's own usage, which has more detail than its summary, in `response_metadata`.
@@ -27,6 +28,18 @@ _MODEL: Final = (
     "response_metadata.model_name",
     "response_metadata.model",
 )
+# Every response has one of these.
+RESPONSE_FIELDS: Final = frozenset(
+    {"object", "candidates", "raw_responses", *(path.partition(".")[0] for path in _USAGE)}
+)
+_TIER: Final = (
+    "service_tier",
+    "response_metadata.service_tier",
+    "usage_metadata.service_tier",
+    "usageMetadata.serviceTier",
+)
+_FINGERPRINT: Final = ("system_fingerprint", "response_metadata.system_fingerprint")
+_LOCAL_FINGERPRINT: Final = re.compile(r"fp_ollama|b\d+-\w+")  # the latter is a build of llama.cpp
 _IN_ERROR: Final = (
     "completion",
     "last_completion",
@@ -41,15 +54,26 @@ _XAI_TICKS_PER_USD: Final = 10**10
 
 
 class ModelCall(Struct, frozen=True):
-    """One request to a model. None means unknown, and `input_tokens` includes cached tokens."""
+    """One request to a model. None means unknown, and `input_tokens` includes cached tokens.
+
+    The fee for a hosted tool is a call of its own, with a `tool` and without tokens.
+    """
 
     model: str | None = None
     input_tokens: int | None = None
     output_tokens: int | None = None
     cost_usd: float | None = None
+    tool: str | None = None
+
+    @property
+    def tokens(self) -> tuple[int, int]:
+        """The input and output tokens, with 0 for an unknown count."""
+        return self.input_tokens or 0, self.output_tokens or 0
 
 
-def calls_in(value: object, model: str | None = None, provider: str | None = None) -> list[ModelCall]:
+def calls_in(
+    value: object, model: str | None = None, provider: str | None = None, *, is_batched: bool = False
+) -> list[ModelCall]:
     """Return the calls that a response describes, or an empty list for any other value. This never raises.
 
     A response without readable usage gives a call whose tokens and cost are None.
@@ -58,6 +82,7 @@ def calls_in(value: object, model: str | None = None, provider: str | None = Non
         value: An SDK's response or its JSON, an exception that carries one, or, with `model`, only its usage.
         model: The model's name. Default: the name in the response.
         provider: The provider whose prices apply. Default: the one that the response or the name identifies.
+        is_batched: The response comes from a batch job.
     """
     if isinstance(value, BaseException):
         value = find(value, *_IN_ERROR)
@@ -70,7 +95,7 @@ def calls_in(value: object, model: str | None = None, provider: str | None = Non
         if responses := _responses_of_run(value):
             return [call for response in responses for call in calls_in(response, model, provider)]
         for usage in [*usages, value] if model else usages:
-            if calls := _calls(value, usage, name, provider):
+            if calls := _calls(value, usage, name, provider, is_batched):
                 return calls
     return [ModelCall(name)] if name and _should_have_usage(value) else []
 
@@ -82,26 +107,59 @@ def _responses_of_run(value: object) -> list[object]:
     return find(value, "raw_responses", kind=list) or []
 
 
-def _calls(response: object, usage: object, model: str | None, provider: str | None) -> list[ModelCall]:
+def _calls(
+    response: object, usage: object, model: str | None, provider: str | None, is_batched: bool
+) -> list[ModelCall]:
     if requests := find(usage, "request_usage_entries", kind=list):
-        return [call for request in requests for call in _calls(None, request, model, provider)]
+        calls = [call for each in requests for call in _calls(None, each, model, provider, is_batched)]
+        return calls + _fees(response, usage, model, provider)
     counts = counts_in(usage, model)
     if not (any(counts.values()) or (counts and amount(usage, "cost"))):  # frameworks default to zeros
         return [ModelCall(model)] if counts else []
     provider = provider or _provider_of(response)
     tiers = {
-        "service_tier": find(response, "service_tier", "response_metadata.service_tier", kind=str),
+        "service_tier": find(response, *_TIER, kind=str),
         "speed": find(usage, "speed", kind=str),
     }
+    is_batched = is_batched or find(usage, "service_tier") == "batch"
     cost = reported = _reported_cost(response, usage)
+    if _is_from_pydantic_ai(response) and prices.is_local(
+        model or "", provider
+    ):  # it would use the same list
+        cost = None
     if cost is None and model and not find(usage, "unmeasured_requests"):
-        cost = prices.usd(model, provider=provider, tiers=tiers, **counts)
+        if is_batched:
+            cost = prices.batch_usd(model, provider=provider, **counts)
+        else:
+            cost = prices.usd(model, provider=provider, tiers=tiers, **counts)
     tokens = [int(amount(counts, name) or 0) for name in ("input_tokens", "output_tokens")]
     calls = [ModelCall(model, tokens[0], tokens[1], cost)]
     for part in find(usage, "iterations", kind=list) or ():
         if reported is None and find(part, "type") in _UNCOUNTED_ITERATIONS:
-            calls += _calls(None, part, find(part, "model") or model, provider)
+            calls += _calls(None, part, find(part, "model") or model, provider, is_batched)
+    if reported is None or _is_from_pydantic_ai(response):  # other reported costs include the tools
+        calls += _fees(response, usage, model, provider)
     return calls
+
+
+def _fees(response: object, usage: object, model: str | None, provider: str | None) -> list[ModelCall]:
+    """Return the fees for hosted tools that the price of `usage` leaves out."""
+    uses = hosted_tools.uses_in(response, model or "")
+    if amount(usage, "server_tool_use.web_search_requests", "web_searches") is not None:
+        del uses[hosted_tools.WEB_SEARCH]
+    fees = []
+    for tool, count in uses.items():
+        usd = None
+        if model and tool in hosted_tools.UNITS:
+            counts: dict[str, Any] = {hosted_tools.UNITS[tool]: count}
+            usd = prices.usd(model, provider=provider, **counts) or None  # 0 if the list lacks the fee
+        name = model if usd else f"{tool} ({model or 'unknown'})"[:MODEL_CHARS_MAX]
+        fees.append(ModelCall(name, 0, 0, usd, tool))
+    return fees
+
+
+def _is_from_pydantic_ai(response: object) -> bool:
+    return type(response).__module__ == "pydantic_ai.messages"
 
 
 def _reported_cost(response: object, usage: object) -> float | None:
@@ -112,7 +170,7 @@ def _reported_cost(response: object, usage: object) -> float | None:
         # With the customer's own key, OpenRouter's `cost` is only its fee.
         upstream = amount(usage, "cost_details.upstream_inference_cost") if find(usage, "is_byok") else 0
         return None if upstream is None else float(cost + upstream)
-    if type(response).__module__ == "pydantic_ai.messages":
+    if _is_from_pydantic_ai(response):
         with suppress(LookupError, ValueError):  # the model has no known price
             return float(find(response, "cost")().total_price)
     return amount(response, "_hidden_params.response_cost") or None  # LiteLLM reports an unknown price as 0
@@ -125,7 +183,11 @@ def _provider_of(response: object) -> str | None:
             return provider
     if find(response, "provider", kind=str) and str(find(response, "id")).startswith("gen-"):
         return "openrouter"
-    named = prices.provider_id(find(response, *_PROVIDER, kind=str) or "")
+    name = find(response, *_PROVIDER, kind=str) or ""
+    fingerprint = find(response, *_FINGERPRINT, kind=str) or ""
+    if name in prices.LOCAL_SERVERS or _LOCAL_FINGERPRINT.fullmatch(fingerprint):
+        return prices.LOCAL
+    named = prices.provider_id(name)
     return None if named == "openai" else named  # frameworks use this name for any compatible server
 
 

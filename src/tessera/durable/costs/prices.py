@@ -13,6 +13,11 @@ from tessera.worker import reports
 
 _SDKS: Final = ("openai", "anthropic", "google.genai", "litellm", "pydantic_ai")
 _BEDROCK_ID: Final = re.compile(r"^([a-z-]+\.)?(anthropic|deepseek|mistral|openai)\.|^arn:aws:bedrock:")
+LOCAL: Final = "local"  # in place of a provider: the user's own server, which has no list price
+LOCAL_SERVERS: Final = ("ollama", "ollama_chat", "vllm", "hosted_vllm", "lm_studio", "llamafile", LOCAL)
+_LOCAL_NAME: Final = re.compile(
+    r":(latest|e?[\d.x]+[bm])(-|$)|gguf", re.IGNORECASE
+)  # Ollama's tags, or a file
 
 
 def usd(
@@ -34,6 +39,8 @@ def usd(
     if provider is None and _BEDROCK_ID.match(model):  # the list would also match it to the maker's prices
         provider = "aws"
     prefix, *rest = re.split("[/:]", model, maxsplit=1)
+    if is_local(model, provider):
+        return None
     # Ways to read the name, most specific first. For the provider None, the list uses the model's maker.
     readings: list[list[tuple[str, str | None]]] = (
         [[(name, provider)] for name in (model, *rest)]
@@ -57,6 +64,19 @@ def usd(
         if found:
             return float(found.pop()) if len(found) == 1 else None
     return None
+
+
+def batch_usd(model: str, *, provider: str | None, **tokens: Any) -> float | None:
+    """Return the price of one call in a batch job, or None if the list has only the standard price."""
+    price = usd(model, provider=provider, tiers={"processing": "batch"}, **tokens)
+    return None if price and price == usd(model, provider=provider, **tokens) else price
+
+
+def is_local(model: str, provider: str | None) -> bool:
+    """Return True if the provider, or else the model's name, shows that the user runs the model."""
+    if provider:
+        return provider in LOCAL_SERVERS
+    return re.split("[/:]", model)[0] in LOCAL_SERVERS or bool(_LOCAL_NAME.search(model))
 
 
 def provider_id(name: str) -> str | None:

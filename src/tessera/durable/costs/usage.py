@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cache, cached_property
@@ -15,11 +15,18 @@ from msgspec.structs import replace
 from tessera.core.limits import MODEL_CHARS_MAX
 from tessera.durable.costs import prices
 from tessera.durable.costs.model_calls import ModelCall, calls_in
-from tessera.durable.costs.usage_formats import find
+from tessera.durable.costs.responses import (
+    ChargedResponses,
+    KnownCalls,
+    Response,
+    possible_responses,
+    responses_in,
+)
 from tessera.durable.history.branches import Branch
 from tessera.durable.history.entries import Row
 from tessera.durable.history.log import History
 from tessera.durable.history.replay import Replay
+from tessera.durable.inputs.snapshot import Snapshot
 from tessera.worker import reports
 
 _AMOUNTS: Final = ("cost_usd", "input_tokens", "output_tokens")
@@ -30,20 +37,23 @@ class Usage:
 
     Attributes:
         on_late_call: Set once the try has ended. It gets the amounts that a thread reports after that.
-        arguments: The step's arguments and their items. A response among them costs nothing to return.
+        inputs: What the step has received or captured. A response in there costs nothing to return.
+        responses: What the try is charged for, as in `Outcome.responses`.
     """
 
     on_late_call: Callable[[list[Row]], None] | None = None
+    inputs: Mapping[str, Snapshot] = {}
     _given = ModelCall()  # the last call that was reported as numbers
     _given_at: int | None = None  # its index in `_calls`, until it is charged
     _provider: str | None = None  # the provider that came with it
     _ended_inside = False  # True if the last step inside this one was interrupted
 
-    def __init__(self) -> None:
-        self.arguments: list[object] = []
+    def __init__(self, charged: ChargedResponses) -> None:
+        self.responses: dict[str, bool] = {}
+        self._charged = charged
         self._lock = threading.RLock()
         self._calls: list[ModelCall] = []  # not charged yet
-        self._counted: list[tuple[object, tuple[int, int]]] = []  # the id and tokens of each response
+        self._counted: list[Response] = []
 
     def add(
         self,
@@ -62,8 +72,10 @@ class Usage:
             model = model[:MODEL_CHARS_MAX] if model else self._given.model
             tokens = (None if each is None else int(each) for each in (input_tokens, output_tokens))
             self._add_numbers(ModelCall(model, next(tokens), next(tokens), usd), provider)
-        elif calls := calls_in(cost, model, provider) or calls_in({"usage": cost}):
-            self._add_response(cost, calls)
+        elif responses := responses_in(cost, model, provider):
+            self._add_responses(responses)
+        elif calls := calls_in({"usage": cost}):
+            self._add_responses([Response(cost, calls)])
         else:
             raise TypeError(
                 f"a cost must be dollars or a model's response with its usage, not {type(cost).__name__}"
@@ -80,52 +92,62 @@ class Usage:
             self._append([_priced(call, provider)])
 
     def add_outcome(self, outcome: object) -> None:
-        """Count the calls in the step's result or exception, except those that were counted already."""
-        known, calls = _amounts(self._given), self._new_calls(outcome)
-        if not calls:
-            # A list may hold responses that were paid for elsewhere, such as a conversation.
-            items = outcome[:2] if isinstance(outcome, list | tuple) else ()
-            if not known and any(map(self._new_calls, items)):
-                warn_once(
-                    "A step returned a model's response in a list or tuple, where it is not counted. "
-                    "If the step made the call, pass the response to tessera.durable.record_cost"
-                )
+        """Count the calls in the step's result or exception, except those that were paid for already."""
+        found = responses_in(outcome, self._given.model, self._provider)
+        if not (found and (responses := self._new(found))):
             return
-        is_other_call = self._given.output_tokens not in (None, calls[0].output_tokens)
+        is_other_call = self._given.output_tokens not in (None, responses[0].calls[0].output_tokens)
         with self._lock:
-            if not known or (is_other_call and isinstance(outcome, BaseException)):
-                self._add_response(outcome, calls)
-            elif (index := self._given_at) is not None:  # the response supplies only what the numbers lack
-                call = replace(calls[0], **known)
-                if _tokens(call) != _tokens(calls[0]):
-                    call = replace(call, cost_usd=self._given.cost_usd)
-                self._calls[index] = _priced(call, self._provider)
+            if not _amounts(self._given) or (is_other_call and isinstance(outcome, BaseException)):
+                self._add_responses(responses, is_returned=True)
+                return
+            for response in responses:  # the reported numbers stand for them
+                self._claim(response)
+            if len(responses) == 1:
+                self._complete_numbers(responses[0].calls[0])
+            if self._given.cost_usd is None:
+                self._append([call for response in responses for call in response.calls if call.tool])
 
-    def _new_calls(self, outcome: object) -> list[ModelCall]:
-        found = calls_in(outcome, self._given.model, self._provider)
-        if found and any(outcome is each for each in self.arguments):
-            return []
-        return [call for call in found if not self._was_counted(outcome, call)]
+    def _complete_numbers(self, returned: ModelCall) -> None:
+        """Take from a returned response what the reported numbers lack."""
+        if self._given_at is None:
+            return
+        call = replace(returned, **_amounts(self._given))
+        if call.tokens != returned.tokens:
+            call = _priced(replace(call, cost_usd=self._given.cost_usd), self._provider)
+        self._calls[self._given_at] = call
+
+    def _new(self, found: list[Response]) -> list[Response]:
+        """Return the responses with the calls that the step has neither received as input nor counted."""
+        inputs = possible_responses(self.inputs.values())
+        returned = {id(response.value) for response in found}
+        known = KnownCalls()
+        for response in self._counted:
+            known.add(response)
+        if found[0].is_nested:  # the result may hold copies of the inputs
+            for value in (inputs[each] for each in inputs.keys() - returned):
+                known.add(Response(value, calls_in(value, self._given.model)))
+        new = [response for response in found if id(response.value) not in inputs]
+        for response in new:
+            response.calls = [call for call in response.calls if not known.take(response, call)]
+        return [response for response in new if response.calls]
 
     def exclude(self, outcome: object) -> None:
         """Do not count the outcome of a step inside this one again, if this step passes it on."""
         self._ended_inside = isinstance(outcome, BaseException) and not isinstance(outcome, Exception)
-        self._counted += [(find(outcome, "id"), _tokens(call)) for call in calls_in(outcome)]
-
-    def _was_counted(self, response: object, call: ModelCall) -> bool:
-        ids = [each for each, tokens in self._counted if tokens == _tokens(call)]
-        return bool(ids) and (None in ids or find(response, "id") in (None, *ids))
+        self._counted += responses_in(outcome)
 
     def add_unknown(self) -> bool:
         """Count a call of unknown cost and return True, unless the step has reported some call."""
         if is_silent := not (_amounts(self._given) or self._counted or self._ended_inside):
-            self._add_response(None, [ModelCall()])
+            self._add_responses([Response(None, [ModelCall()])])
         return is_silent
 
     def take_rows(self) -> list[Row]:
         """Remove the calls, and return their sums for each model, with the unpriced calls apart."""
         with self._lock:
             calls, self._calls, self._given_at = self._calls, [], None
+        calls.sort(key=lambda call: call.tool is None)  # fees first, because the step shows the last row
         rows: dict[tuple[object, bool], Row] = {}
         for call in [*filter(_amounts, calls)] or calls:  # a model's name needs no row beside the amounts
             key = call.model, call.cost_usd is None
@@ -133,14 +155,44 @@ class Usage:
             row |= {name: row.get(name, 0) + amount for name, amount in _amounts(call).items()}
         return [*rows.values()]
 
-    def _add_response(self, response: object, calls: list[ModelCall]) -> None:
-        self._counted += [(find(response, "id"), _tokens(call)) for call in calls]
+    def _add_responses(self, responses: list[Response], *, is_returned: bool = False) -> None:
+        for response in responses:
+            if is_returned and response.in_conversation:
+                self._add_message(response)
+            elif self._claim(response):
+                self._add_calls(response.calls)
+        self._counted += responses
+
+    def _add_message(self, response: Response) -> None:
+        """Mark the total as incomplete for a reply that the step may have requested, or only loaded."""
+        if not self._counted and response.key not in self._charged:
+            warn_once(
+                "A step returned a conversation with replies that may have been paid for earlier, so the "
+                "cost is incomplete. Pass the new replies to tessera.durable.record_cost, or 0 for none"
+            )
+            self._append([ModelCall(response.calls[0].model, 0)])
+
+    def _claim(self, response: Response) -> bool:
+        """Return False if another step of the task has paid for a response. Otherwise, remember it."""
+        if response.key is None:
+            return True
+        may_recur = response.is_nested or response.is_retrievable
+        if response.key in self.responses:
+            return not response.is_retrievable
+        if is_new := self._charged.claim(response.key, may_recur=may_recur):
+            self.responses[response.key] = may_recur
+        return is_new
+
+    def _add_calls(self, calls: list[ModelCall]) -> None:
         if any(call.model and call.input_tokens is None for call in calls):
             warn_once(
                 "A model's response has no usage that Tessera can read, so costs, budgets and token limits "
                 'do not count it. For a streamed call, pass stream_options={"include_usage": True}. '
                 "Otherwise, pass its tokens or cost to tessera.durable.record_cost"
             )
+        for call in calls:
+            if call.tool and call.cost_usd is None:
+                warn_once(f"The fee for {call.model} is unknown, so costs and budgets do not count it")
         # The store ignores a row without any amount.
         self._append([replace(call, input_tokens=call.input_tokens or 0) for call in calls])
 
@@ -160,7 +212,7 @@ def warn_once(message: str) -> None:
 def _priced(call: ModelCall, provider: str | None = None) -> ModelCall:
     if call.cost_usd is not None or not (call.model and (call.input_tokens or call.output_tokens)):
         return call
-    sent, received = _tokens(call)
+    sent, received = call.tokens
     return replace(
         call, cost_usd=prices.usd(call.model, provider=provider, input_tokens=sent, output_tokens=received)
     )
@@ -168,10 +220,6 @@ def _priced(call: ModelCall, provider: str | None = None) -> ModelCall:
 
 def _amounts(call: ModelCall) -> Row:
     return {name: amount for name in _AMOUNTS if (amount := getattr(call, name)) is not None}
-
-
-def _tokens(call: ModelCall) -> tuple[int, int]:
-    return call.input_tokens or 0, call.output_tokens or 0
 
 
 @dataclass

@@ -78,11 +78,20 @@ class Started(CallEvent):
     unseen: list[str] = []
 
 
-class Retried(CallEvent):
+class Outcome(CallEvent, kw_only=True):
+    """The end of one try of a call.
+
+    `responses` identifies the model responses that a step was charged for, each with whether it may recur.
+    """
+
+    responses: dict[str, bool] | None = None
+
+
+class Retried(Outcome):
     """A step failed, and runs again without the function seeing the error."""
 
 
-class _OfChildren(CallEvent, kw_only=True):
+class _OfChildren(Outcome, kw_only=True):
     first_child: str = ""  # keyword-only, because the subclasses of `End` add positional fields
 
 

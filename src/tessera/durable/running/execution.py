@@ -15,6 +15,7 @@ from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
 from tessera.durable.costs.pauses import leaves
+from tessera.durable.costs.responses import ChargedResponses
 from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Skipped
 from tessera.durable.history import entries as events
@@ -132,6 +133,7 @@ class Execution:
         self.held.run_durably(policy.will_retry)
         self.journal = Journal(self.held, self.submit)
         self.history = History(self.journal.save)
+        self.charged = ChargedResponses(self.history)
         self.root = Branch()
         self.labels = {"": self.root}  # the unfinished branches
         self.interruption: BaseException | None = None

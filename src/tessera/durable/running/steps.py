@@ -460,8 +460,7 @@ class StepCall(Call):
         execution.has_run_step, self._activity.runner = True, runner
         meter = self._meter
         meter.is_open, self._activity.abandon = True, meter.abandon
-        for argument in (*self._function.args, *self._function.keywords.values()):
-            meter.usage.arguments += argument if type(argument) in (list, tuple) else [argument]
+        meter.usage.inputs = self.inputs.watched
         execution.worker.activity.steps.append(self._activity)
         emit = partial(self._emit, meter)
         step = RunningStep(
@@ -586,8 +585,9 @@ class StepCall(Call):
                     history.append(events.Abandoned(inner.identity), inner.name, stream_end=end)
             return [msgspec.json.decode(chunk) for _, chunk in reply.chunks]
 
-    def _append(self, event: events.Event, output: Any, error: BaseException | None = None) -> Entry:
+    def _append(self, event: events.Outcome, output: Any, error: BaseException | None = None) -> Entry:
         *others, own = self._meter.close() or [{}]  # a row has only one model
+        event.responses = self._meter.usage.responses.copy() or None
         columns = {"kind": "step", "duration_seconds": self._seconds, **own, **self._columns}
         self._columns, self._meter = {}, Meter(self._execution, self.name)
         if error is not None:

@@ -1,0 +1,234 @@
+"""Find the responses in a step's result and inputs, and recognise those that were paid for already.
+
+Why: docs/decisions/applications.md#charges
+"""
+
+from __future__ import annotations
+
+import gc
+import threading
+from collections import Counter, defaultdict, deque
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import chain
+from typing import Any, Final
+
+from tessera.core.plain_json import fields_of
+from tessera.durable.costs.model_calls import RESPONSE_FIELDS, ModelCall, calls_in
+from tessera.durable.costs.usage_formats import find
+from tessera.durable.history.entries import Outcome, digest
+from tessera.durable.history.log import History
+from tessera.durable.inputs.objects import SCALARS
+from tessera.durable.inputs.snapshot import Snapshot
+
+_GEMINI_ID: Final = ("response_id", "responseId")
+_ID: Final = ("id", *_GEMINI_ID, "provider_response_id")
+_SEQUENCES: Final = (list, tuple, deque)
+_PLAIN: Final = SCALARS | {dict, list, tuple}
+_SKIMMED_LEVELS_MAX: Final = 12
+_FINAL_STATUSES: Final = ("completed", "incomplete", "failed", "cancelled", "requires_action")
+
+
+@dataclass
+class Response:
+    """A model's response, and where it was found.
+
+    Attributes:
+        is_nested: True if it is only a part of a step's result.
+        is_batched: True if it is inside the result of a batch job.
+        in_conversation: True if it is one of a framework's messages, beside those of the user.
+    """
+
+    value: object
+    calls: list[ModelCall]
+    is_nested: bool = False
+    is_batched: bool = False
+    in_conversation: bool = False
+
+    @cached_property
+    def id(self) -> str | None:
+        """The id that its provider has given it, if any."""
+        return find(self.value, *_ID, kind=str) or None
+
+    @cached_property
+    def key(self) -> str | None:
+        """What identifies it and its copies. Some servers repeat their ids, so the id is not enough."""
+        created = find(self.value, "created", "created_at", kind=int | float) or 0
+        return self.id and digest(self.id, float(created), self.calls[0].tokens)[:16]
+
+    @property
+    def is_retrievable(self) -> bool:
+        """True if its provider returns it again on request, at no cost."""
+        return self.is_batched or find(self.value, "status", kind=str) in _FINAL_STATUSES
+
+
+def responses_in(result: object, model: str | None = None, provider: str | None = None) -> list[Response]:
+    """Return `result` if it is a response, or else the distinct responses inside it."""
+    if type(result) in SCALARS or (model is None and _is_ordinary_data(result)):
+        return []
+    if calls := calls_in(result, model, provider):
+        return [Response(result, calls)]
+    distinct: dict[object, Response] = {}
+    forms: dict[str, type] = {}
+    for response in _nested(result, model, provider):
+        value = response.value
+        if response.key and forms.setdefault(response.key, type(value)) is not type(value):
+            continue  # a response beside its own dump
+        # The chunks of a stream share an id, and the last one has the total.
+        is_chunk = (
+            find(value, *_GEMINI_ID, kind=str) or find(value, "object", kind=str) == "chat.completion.chunk"
+        )
+        is_unique = response.id and (is_chunk or response.is_retrievable)
+        distinct[response.id if is_unique else id(value)] = response
+    return list(distinct.values())
+
+
+def _is_ordinary_data(value: object) -> bool:
+    """Return True for lists and dicts that cannot hold a response, without a Python call for each item."""
+    level: list[Any] = [value]
+    for _ in range(_SKIMMED_LEVELS_MAX):
+        kinds = set(map(type, level))
+        if kinds <= SCALARS:
+            return True
+        if not kinds <= _PLAIN:
+            return False
+        containers = {id(each): each for each in level if type(each) not in SCALARS}.values()
+        keys = chain.from_iterable([each for each in containers if type(each) is dict])
+        if not RESPONSE_FIELDS.isdisjoint(keys):
+            return False
+        level = gc.get_referents(*containers)
+    return False
+
+
+def _nested(result: object, model: str | None, provider: str | None) -> Iterator[Response]:
+    pending = deque([(result, False)])
+    seen = {id(result): result}
+    while pending:
+        holder, is_batched = pending.popleft()
+        parts = _parts(holder)
+        if SCALARS.issuperset(map(type, parts)):
+            continue
+        is_batched = is_batched or _is_batch_result(holder)
+        found = []
+        for part in parts:
+            if type(part) in SCALARS or id(part) in seen:
+                continue
+            seen[id(part)] = part
+            if _may_be_response(part) and (calls := calls_in(part, model, provider, is_batched=is_batched)):
+                found.append((part, calls))
+            else:
+                pending.append((part, is_batched))
+        in_conversation = bool(found) and any(map(_is_user_message, parts))
+        for part, calls in found:
+            yield Response(part, calls, True, is_batched, in_conversation)
+
+
+def _parts(value: object) -> Collection[Any]:
+    """Return the items of a container, or the fields of a dataclass, struct or model."""
+    if isinstance(value, dict):
+        return list(value.values())
+    if isinstance(value, _SEQUENCES):
+        return value
+    try:
+        return (fields_of(value) or {}).values()
+    except Exception:  # a field can be unset, or a property that raises anything
+        return ()
+
+
+def _may_be_response(value: object) -> bool:
+    """Return False for most values that are not responses, far faster than `calls_in`."""
+    if type(value) in SCALARS or type(value) in _SEQUENCES:
+        return False
+    if isinstance(value, dict):
+        return not RESPONSE_FIELDS.isdisjoint(value)
+    if isinstance(value, BaseException) or hasattr(type(value), "usage"):
+        return True
+    names = getattr(type(value), "__slots__", ())
+    return not RESPONSE_FIELDS.isdisjoint(find(value, "__dict__") or names)
+
+
+def _is_batch_result(value: object) -> bool:
+    """Return True for the envelope in which OpenAI, Anthropic or Gemini returns a batch job's response."""
+    if not isinstance(value, dict):
+        return type(value).__name__.removeprefix("Beta") in (
+            "InlinedResponse",
+            "MessageBatchIndividualResponse",
+        )
+    if "custom_id" in value:
+        return find(value, "response.status_code", "result.type") is not None
+    if "key" in value:
+        return len(value) == 2 and find(value, "response.usageMetadata") is not None
+    return "inlined_responses" in value or "inlinedResponses" in value
+
+
+def _is_user_message(value: object) -> bool:
+    return find(value, "type", "kind", kind=str) in ("human", "request")  # LangChain, Pydantic AI
+
+
+def possible_responses(inputs: Iterable[Snapshot]) -> dict[int, object]:
+    """Return what may be a response among a step's inputs as they were before it ran, by `id`."""
+    values: list[object] = []
+    for snapshot in inputs:
+        values.append(snapshot.value)
+        for copy in snapshot.before.values():
+            values += _parts(copy)
+        for containers, _ in snapshot.plain.values():
+            values += containers
+    return {id(value): value for value in values if _may_be_response(value)}
+
+
+class KnownCalls:
+    """The calls that one try of a step must not be charged for if it returns them."""
+
+    def __init__(self) -> None:
+        self._ids: defaultdict[tuple[int, int], Counter[str | None]] = defaultdict(Counter)  # by tokens
+
+    def add(self, response: Response) -> None:
+        """Remember the calls of a response."""
+        for call in response.calls:
+            self._ids[call.tokens][response.id] += 1
+
+    def take(self, response: Response, call: ModelCall) -> bool:
+        """Return True if a call is known. Unless both have an id, a known call matches only once."""
+        ids = self._ids[call.tokens]
+        if response.id and response.id in ids:
+            return True
+        match = None if response.id or None in ids else next(iter(ids), None)
+        if match not in ids:
+            return False
+        ids[match] -= 1
+        if not ids[match]:
+            del ids[match]
+        return True
+
+
+class ChargedResponses:
+    """The responses that a task's steps have been charged for, in this run and in earlier ones."""
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+        self._entries_read = 0
+        self._keys: dict[str, bool] = {}  # as in `Outcome.responses`
+        self._lock = threading.RLock()
+
+    def __contains__(self, key: str | None) -> bool:
+        with self._lock:
+            entries = self._history.entries[self._entries_read :]
+            self._entries_read += len(entries)
+            for entry in entries:
+                if isinstance(entry.event, Outcome):
+                    self._keys.update(entry.event.responses or {})
+            return key in self._keys
+
+    def claim(self, key: str, *, may_recur: bool) -> bool:
+        """Note that a response is being charged. Return False if it has been, and must not be again.
+
+        A repeated key means a repeated response only if either one `may_recur`. Otherwise, a mock or a local
+        server has given the same response to two requests.
+        """
+        with self._lock:
+            if key in self and (may_recur or self._keys[key]):
+                return False
+            self._keys[key] = may_recur
+            return True
