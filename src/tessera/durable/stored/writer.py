@@ -315,6 +315,12 @@ def _advice(value: Any) -> str:
         )
     if hasattr(value, "get_secret_value"):
         return f"cannot store a secret ({name}). Load it where it is used, for example from the environment"
+    if name.endswith("APIResponse") and hasattr(value, "parse"):
+        return (
+            f"{name} is a raw HTTP response and cannot be stored. Call `with_raw_response` in a function "
+            'that returns `raw.parse()` and the headers that you need. See "Read response headers" in '
+            "docs/guides/steps.md"
+        )
     if isinstance(value, Iterator | AsyncIterable) or "Stream" in name:
         return f"{name} is a stream and cannot be stored. Read it inside the function, and return its content"
     if inspect.isroutine(value) or isinstance(value, type | partial):
