@@ -34,11 +34,12 @@ if TYPE_CHECKING:
         InvalidMessage,
         MessageTimeout,
         StepStopped,
+        TaskCrashed,
     )
 else:
 
     def __getattr__(name: str) -> type[Exception]:
-        if name not in ("ApprovalTimeout", "CodeChanged", "InvalidMessage", "MessageTimeout", "StepStopped"):
+        if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from tessera.durable import errors  # imported lazily: it loads the worker
 
@@ -69,6 +70,7 @@ __all__ = [
     "StaleLease",
     "StepStopped",
     "TargetTooLong",
+    "TaskCrashed",
     "TaskFailed",
     "TesseraError",
     "Unauthorized",

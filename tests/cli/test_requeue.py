@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 
 import pytest
+
+from tests.system.durable.invoices import Invoices
 
 
 @pytest.fixture(autouse=True)
@@ -57,3 +60,32 @@ def test_resume_names_the_successor(cli, store) -> None:
     successor = store.requeue("part")
 
     assert f"tessera answer {successor} ANSWER" in cli("resume", "part", "true", code=1).stderr
+
+
+@pytest.mark.parametrize("way", ["id", "prefix", "queue"])
+def test_steps_after_a_failure_are_listed_first(cli, store, tmp_path, way):
+    invoices = Invoices(store, tmp_path)
+    handle = invoices.fail()
+    target = {"id": handle.task_id, "prefix": handle.task_id[:-1], "queue": "invoices"}[way]
+
+    warning = cli("retry", target, "--dry-run").stderr
+    assert "will replay the failure of 'page'" in warning
+    assert "Steps after the failure: status, delete" in warning
+    cli("retry", target, "--from-failure", "--from-scratch", code=2)
+    assert handle.state() == "dead"
+
+    assert "status, delete" in cli("retry", target, "--from-failure").stderr
+    invoices.work()
+    assert (handle.state(), invoices.take_effects()) == ("done", ["read 1", "parse", "delete"])
+
+
+@pytest.mark.parametrize("command", ["retry", "requeue"])
+def test_only_discarding_needs_a_confirmation(cli, store, tmp_path, monkeypatch, command):
+    handle = Invoices(store, tmp_path).fail()
+    terminal = SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
+    monkeypatch.setattr("tessera.cli.tasks.handled_failures.sys", terminal)
+
+    cli("retry", handle.task_id, "--from-failure", input="n\n", code=1)
+    assert handle.state() == "dead"
+    assert "will replay the failure" in cli(command, handle.task_id).stderr
+    assert handle.state() == "ready"

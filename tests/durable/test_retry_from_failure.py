@@ -426,3 +426,22 @@ def test_without_handlers_it_is_a_plain_retry(pipeline, flow):
     with pytest.raises(InvalidRequest, match="choose one"):
         pipeline.store.requeue(pipeline.task.task_id, from_failure=True, from_scratch=True)
     assert resume(pipeline) == ["upload", "read", "save", "close"]
+
+
+def test_undoing_a_plain_retry_adds_no_failure(pipeline, flow):
+    fail(pipeline, flow, "read")
+    pipeline.store.undo_change(pipeline.store.requeue_tasks([pipeline.task.task_id]).change_id)
+    pipeline.run(60)
+    assert len(pipeline.store.tasks(state="dead").tasks) == 1
+    assert resume(pipeline) == ["read", "save", "close"]
+
+
+def test_retention_may_remove_the_failed_task_during_its_retry(pipeline, flow):
+    fail(pipeline, flow, "read")
+    store = pipeline.store
+    successor = store.requeue(pipeline.task.task_id, from_failure=True)
+    store.set_retention("tasks", "*", 0)
+    pipeline.world.pass_seconds(86_400)
+    store.remove_expired()
+    pipeline.app.worker().run_once()
+    assert (store.task(successor).state, pipeline.effects) == ("done", ["read", "save", "close"])

@@ -20,7 +20,14 @@ from tessera.durable.coding_agents import Check, CodingAgent, Work
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, emit, record_cost
 from tessera.durable.costs.pauses import Limit, is_rate_limit
 from tessera.durable.costs.usage import idempotency_key
-from tessera.durable.errors import ApprovalTimeout, CodeChanged, InvalidMessage, MessageTimeout, StepStopped
+from tessera.durable.errors import (
+    ApprovalTimeout,
+    CodeChanged,
+    InvalidMessage,
+    MessageTimeout,
+    StepStopped,
+    TaskCrashed,
+)
 from tessera.durable.handle import Handle
 from tessera.durable.stored.custom import register_codec
 from tessera.durable.streams.reader import Stream
@@ -41,6 +48,7 @@ __all__ = [
     "SyncTaskContext",
     "Task",
     "TaskContext",
+    "TaskCrashed",
     "TaskFailed",
     "Work",
     "current_context",

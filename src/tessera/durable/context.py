@@ -133,7 +133,7 @@ class BaseContext:
 
     @property
     def task_id(self) -> str:
-        """The id of the running task, or of the cancelled one during a clean-up. A requeue changes it."""
+        """The id of the running task, or of the original one during a clean-up. A requeue changes it."""
         cancellation = self._execution.history.cancellation
         return self.lease.task_id if cancellation is None else cancellation.output["task_id"]
 

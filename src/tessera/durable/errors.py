@@ -66,6 +66,14 @@ class StepStopped(Failed):
         self.chunks, self.text = chunks, "".join(chunk for chunk in chunks if isinstance(chunk, str))
 
 
+class TaskCrashed(Exception):
+    """The task has failed because its worker kept crashing.
+
+    A clean-up task raises this in place of the step that never finished, so that the steps in `except`,
+    `finally` and `with` blocks run. Catching it does not let the task continue.
+    """
+
+
 class Suspended(BaseException):
     """Raised to exit a synchronous task function that has to wait. The function is replayed later."""
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import tessera
 from tests.service.pages.test_admin import fail, submit
 from tests.service.running import BackgroundCall
+from tests.system.durable.invoices import Invoices
 
 
 def test_requeue_with_downstream_tasks(service, ui_client):
@@ -64,3 +66,16 @@ def test_warnings_are_shown(service, ui_client):
 
     assert "not fully repaired" in ui.get(response.headers["location"]).text
     assert f"Task {total} is already failed" in ui.get(many.headers["location"]).text
+
+
+def test_a_plain_retry_follows_the_warning(service, ui_client, tmp_path):
+    with tessera.open(service.store) as store:
+        invoices = Invoices(store, tmp_path)
+        handle, ui = invoices.fail(), ui_client(service.admin, "/admin")
+        path, token = f"/admin/tasks/{handle.task_id}/requeue", ui.get("/admin").form("/admin/sign-out")
+
+        assert "will replay the failure" in ui.post(path, token, 409).text
+        ui.post(path, {**token, "start": "plain"})
+        assert handle.state() == "ready"
+        invoices.work()
+        assert handle.state() == "dead"

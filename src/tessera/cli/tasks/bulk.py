@@ -12,7 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
-from tessera.cli.tasks import landing_hints
+from tessera.cli.tasks import handled_failures, landing_hints
 from tessera.cli.tasks.child_hints import hint_at_children
 from tessera.cli.tasks.search import filter_options
 from tessera.core.errors import NotFound
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 SAMPLE: Final = 5  # tasks shown before a bulk change
 UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, or they would start meanwhile
+
+Preview = Callable[[Sequence[str], bool], None]  # describes a change to tasks, and may ask for confirmation
 
 _selection = options.combined(
     click.argument("task_ids", metavar="[TASK]...", nargs=-1, type=options.TASK_ID),
@@ -42,6 +44,11 @@ requeue_options = options.combined(
         "--from-scratch",
         is_flag=True,
         help="Do not inherit children, resume inputs, steps or the checkpoint.",
+    ),
+    click.option(
+        "--from-failure",
+        is_flag=True,
+        help="Discard the steps that `except`, `finally` and `with` blocks ran after the failure.",
     ),
 )
 
@@ -68,6 +75,10 @@ def requeue_many(
     Each retry is a new task with a new id, which replaces the failed task. In a terminal, the command asks
     for confirmation unless you name tasks.
 
+    If a durable task ran steps after its failure, such as one that marks a job as failed, a plain retry
+    replays the failure. The command lists those steps first, also with --dry-run. --from-failure discards
+    them and keeps the earlier work; in a terminal, it asks for confirmation.
+
     `tessera retry` exits 1 if a task that you named was skipped.
 
     Three options also run a finished task again, and take exactly one task. --message gives a coding task
@@ -80,6 +91,7 @@ def requeue_many(
     Example:
       tessera retry t_0198c2 t_0198c3
       tessera retry builds
+      tessera retry t_0198c2 --from-failure
       tessera retry fix-parser -m "Keep the public API."
       tessera retry t_0198c2 --from-step summarize
       tessera retry --error timeout --dry-run
@@ -98,8 +110,17 @@ def requeue_many(
             _redo(store, emit, task_ids[0], message)
         return
     downstream, from_scratch = selection.pop("downstream"), selection.pop("from_scratch")
+    from_failure = selection.pop("from_failure")
+    if from_scratch and from_failure:
+        raise click.UsageError("specify --from-failure or --from-scratch, not both")
     if selection["state"] not in (None, "dead", "cancelled"):
         raise click.UsageError("only failed and cancelled tasks can be requeued")
+
+    def preview(task_ids: Sequence[str], asks: bool) -> None:
+        if not from_scratch:
+            handled_failures.announce(
+                store, task_ids, downstream=downstream, from_failure=from_failure, asks=asks
+            )
 
     def requeue(task_ids: Sequence[str], change_id: str | None) -> Any:
         replaced = landing_hints.replaced(store, task_ids)
@@ -108,6 +129,7 @@ def requeue_many(
             change_id=change_id,
             downstream=downstream,
             from_scratch=from_scratch,
+            from_failure=from_failure,
             progress=partial(_report_progress, len(task_ids)),
         )
         result.passed_over.update(replaced)
@@ -117,7 +139,7 @@ def requeue_many(
             blocked.resume(store)  # workers do this too, but only if they have an admin key
         return result
 
-    _change(store, emit, "requeue", requeue, ("dead",), **selection)
+    _change(store, emit, "requeue", requeue, ("dead",), preview=preview, **selection)
 
 
 def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
@@ -237,10 +259,13 @@ def _change(
     state: str | None,
     dry_run: bool,
     yes: bool,
+    preview: Preview | None = None,
     **filters: Any,
 ) -> None:
     """Run a bulk command such as cancel on the tasks selected by id or filter, and print the result."""
     filters = options.given(**filters)
+    if preview and not (filters or dry_run):
+        preview(task_ids, not yes)
     result = _apply(action, apply, task_ids) if task_ids and not (filters or dry_run) else None
     may_be_queue = action == "requeue" and len(task_ids) == 1 and (result is None or result.passed_over)
     if may_be_queue and "queue" not in filters and _is_queue(store, task_ids[0]):
@@ -249,15 +274,21 @@ def _change(
         if action in ("requeue", "dismiss"):
             filters["unresolved"] = True
         searches = [{**filters, "state": each} for each in ((state,) if state else default_states)]
-        matches = _confirmed_matches(store, searches, action, dry_run=dry_run, yes=yes)
+        matches = _confirmed_matches(store, searches, action, preview, dry_run=dry_run, yes=yes)
         if not dry_run:
             _report(emit, _apply(action, apply, matches))
     elif filters:
         raise click.UsageError("specify task ids or filters, not both")
     elif result is None:
         _announce(len(task_ids), action)
+        if preview:
+            exact = dict.fromkeys(task_ids, "")
+            preview([*_take_prefixes(store, exact), *exact], False)
     else:
-        result = _apply(action, apply, _take_prefixes(store, result.passed_over), result)
+        expanded = _take_prefixes(store, result.passed_over)
+        if preview:
+            preview(expanded, not yes)
+        result = _apply(action, apply, expanded, result)
         _report(emit, result)
         for task_id in list(result.passed_over)[:SAMPLE]:
             if action == "requeue":
@@ -319,7 +350,13 @@ def _is_queue(store: Tessera, name: str) -> bool:
 
 
 def _confirmed_matches(
-    store: Tessera, searches: list[dict[str, Any]], action: str, *, dry_run: bool, yes: bool
+    store: Tessera,
+    searches: list[dict[str, Any]],
+    action: str,
+    preview: Preview | None,
+    *,
+    dry_run: bool,
+    yes: bool,
 ) -> list[str]:
     """Preview the matching tasks, ask for confirmation in a terminal, and return their ids."""
     from tessera.features.triage.full_pages import full_page
@@ -335,15 +372,17 @@ def _confirmed_matches(
         click.echo(f"  {task.task_id}  {task.queue}  {visible(task.title or task.kind)}", err=True)
     if count > len(sample):
         click.echo(f"  and {count - len(sample)} more", err=True)
-    if dry_run or not count:
+    if not count or (dry_run and not preview):
         return []
-    if not yes and sys.stdin.isatty():
-        click.confirm(f"{action.capitalize()} {count}?", abort=True, err=True)
     # Collect all ids first: ending one task may start others, which the filters would then miss.
     pages = (page for search in searches for page in all_pages(store.find_tasks, limit=PAGE_MAX, **search))
     task_ids = [task.task_id for page in pages for task in page.tasks]
     if action == "requeue":
         task_ids.reverse()  # oldest first, so that successors keep their order in the queue
+    if preview:
+        preview(task_ids, False)
+    if not (yes or dry_run) and sys.stdin.isatty():
+        click.confirm(f"{action.capitalize()} {count}?", abort=True, err=True)
     return task_ids
 
 

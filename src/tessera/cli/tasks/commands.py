@@ -11,7 +11,7 @@ import click
 
 from tessera import models
 from tessera.cli.common import answers, options
-from tessera.cli.tasks import bulk, landing_hints, logs, search
+from tessera.cli.tasks import bulk, handled_failures, landing_hints, logs, search
 from tessera.cli.tasks.waiting_hints import hint_at_agents
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
@@ -373,7 +373,9 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
 @bulk.requeue_options
 @options.prints
 @options.takes_store
-def requeue(store: Tessera, emit: Any, task_id: str, downstream: bool, from_scratch: bool) -> None:
+def requeue(
+    store: Tessera, emit: Any, task_id: str, downstream: bool, from_scratch: bool, from_failure: bool
+) -> None:
     """Run one failed task again, and print the new task's id.
 
     This is a lower-level form of `tessera retry`, meant for scripts that need the new id.
@@ -387,7 +389,14 @@ def requeue(store: Tessera, emit: Any, task_id: str, downstream: bool, from_scra
       tessera requeue t_0198c2
       tessera requeue t_0198c2 --downstream
     """
-    emit(models.Enqueued(store.requeue(task_id, downstream=downstream, from_scratch=from_scratch)))
+    if not from_scratch:
+        handled_failures.announce(
+            store, [task_id], downstream=downstream, from_failure=from_failure, asks=False
+        )
+    new_id = store.requeue(
+        task_id, downstream=downstream, from_scratch=from_scratch, from_failure=from_failure
+    )
+    emit(models.Enqueued(new_id))
 
 
 for _command in (

@@ -25,7 +25,7 @@ class Call:
         explicit: The key that the program chose, with its occurrence.
         item: For a call with such a key, a hash of the items of the enclosing loops.
         legacy_key: The call's key in the first journal format, if the task began in that format.
-        is_cleanup: True if the caller is handling a cancellation.
+        is_cleanup: True if the caller is handling a cancellation, or `TaskCrashed`.
         handling: The exception whose handler makes the call, or has started its branch.
         set_aside: The set of failures after which a loop has only moved on to its next items.
         passing: The exception that the caller is cleaning up after, and will raise again.
@@ -74,6 +74,11 @@ class Call:
         if self._concealed is None:
             self._concealed = self.run_state.concealed(self.inputs.outlines) if self.kind == "step" else {}
         return self._concealed
+
+    @property
+    def code(self) -> object:
+        """The code that a step runs, which tells two lambdas with the same inputs apart."""
+        return None
 
     def is_at(self, record: Record) -> bool:
         """Return True if a record has the call's name and place."""

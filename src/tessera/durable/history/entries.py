@@ -192,7 +192,7 @@ class Patched(Event):
 
 
 class Cancelled(Event):
-    """The task was cancelled. The store appends this to the history of the task that cleans up."""
+    """The task was cancelled, or died of crashes. The store appends this to its clean-up task's history."""
 
 
 class Continued(Event):

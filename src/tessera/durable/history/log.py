@@ -157,8 +157,8 @@ class History:
             case events.Withdrawn(keys, discarded):
                 for withdrawn in self.members(self.bits(keys)):
                     self._remove(withdrawn)
-                for record in filter(None, map(self.records.get, discarded)):
-                    self._discard(record, entry.index)
+                for key in discarded:  # a clean-up task's calls have no record here
+                    self._discard(self.records.get(key) or self.record_of(Identity(key), ""), entry.index)
             case events.AttemptFailed():
                 self.fruitless_attempts = 0 if self.has_progressed else self.fruitless_attempts + 1
                 self.has_progressed = False

@@ -60,6 +60,19 @@ class Code:
         names = [self._names(handler)[0] for handler in self._handlers(offset)]
         return names.count("COPY") > names.count("PUSH_EXC_INFO")
 
+    def is_in_finally(self, offset: int) -> bool:
+        """Return True inside a `finally` block. It is compiled once for each way in, and one is a handler."""
+        own = self._instructions[self._index(offset)]
+        copies = (
+            each
+            for each in self._instructions
+            if (each.opname, each.positions) == (own.opname, own.positions)
+        )
+        return any(
+            each is not own and self.is_handling(each.offset) and not self.is_leaving_with(each.offset)
+            for each in copies
+        )
+
     def is_leaving_with(self, offset: int) -> bool:
         """Return True at the call that passes an exception to a context manager."""
         earlier = reversed(self._instructions[: self._index(offset) + 1])

@@ -25,6 +25,7 @@ from tessera.durable.history.replay import Replay
 from tessera.durable.inputs import InputReader
 from tessera.durable.running import unwinding
 from tessera.durable.running.bytecode import Ending
+from tessera.durable.running.crashes import Crash
 from tessera.durable.running.execution import EFFECTS, Execution
 from tessera.durable.scheduling.scheduler import Scheduler
 from tessera.durable.waits.kinds import Wait
@@ -150,6 +151,8 @@ class Dispatcher:
                 call.is_cleanup |= unwinding.is_cancelling()
                 for entry in execution.entries_of(causes(error)):
                     call.seen |= entry.bit
+            if execution.crash:
+                call.is_cleanup = execution.crash.is_handler(call)
             if execution.collected and call.kind in EFFECTS and outer is None:
                 failures = list(execution.collected.items())[:COLLECTED_FAILURES_MAX]
                 execution.collected = {
@@ -273,6 +276,10 @@ class Dispatcher:
         if execution.history.cancellation is None:
             await self.waits.family.withdraw_requeued()
             await self._set_budget()
+        else:
+            execution.crash = Crash.of(
+                execution.history, execution.journal, execution.held.lease, execution.note_refusal
+            )
         for key, (_, name) in list(execution.history.streamed.items()):  # of steps that were interrupted
             if (record := execution.history.records.get(key)) is None or record.end is None:
                 execution.emit(key, name, None)
@@ -327,6 +334,8 @@ class Dispatcher:
         if call.end is not None:
             return
         if outer is None:
+            if execution.crash and (refusal := execution.crash.refusal(call)):
+                raise refusal
             if execution.history.cancellation and not call.is_cleanup:
                 execution.note_refusal()
                 raise asyncio.CancelledError
@@ -351,13 +360,15 @@ class Dispatcher:
 
     def _match_changed(self, call: Call) -> None:
         execution, replay = self.execution, self.execution.replay
-        cancellation = None if call.is_cleanup else execution.history.cancellation
+        is_cleanup = execution.crash.may_run(call) if execution.crash else call.is_cleanup
+        cancellation = None if is_cleanup else execution.history.cancellation
         with execution.history.lock:
-            if call.record or replay.search(call):
+            before = len(execution.history.entries) if cancellation is None else cancellation.index
+            # What follows a cancellation was recorded by handlers, even if it looks like this call.
+            if call.record or replay.search(call, lambda record: record.index > before):
                 return
             if execution.policy.on_change == "reuse" and replay.reuse(call):
                 return
-            before = len(execution.history.entries) if cancellation is None else cancellation.index
             if replaced := replay.replaced_by(call, before):
                 execution.replace(replaced, call)
 

@@ -18,6 +18,7 @@ from tessera.durable.errors import (
     OverBudget,
     Rerun,
     Suspended,
+    TaskCrashed,
 )
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import CONTINUED, digest
@@ -25,6 +26,7 @@ from tessera.durable.history.log import Record
 from tessera.durable.inputs.display import both_values
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
+from tessera.durable.running.reactions import unrecovered
 from tessera.durable.running.retry_planner import RetryPlanner
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait, describe_brief
@@ -34,7 +36,7 @@ from tessera.worker.guarded_tasks import as_failure
 from tessera.worker.outcomes import Failed, Suspend
 
 AGAIN: Final = object()  # in place of a result: run the function again under the same lease
-CLEANED_UP: Final = object()  # in place of the result of a task that cleans up after a cancelled one
+CLEANED_UP: Final = object()  # in place of the result of a task that cleans up after another
 _REPLAY_NOTE: Final = (
     "This attempt ran no step: it reused recorded results. If one of them causes the error, such as a "
     "model's invalid answer, every retry fails too. To discard them: tessera retry {} --from-scratch"
@@ -43,7 +45,7 @@ _REPLAY_NOTE: Final = (
 
 def note_error(execution: Execution, error: BaseException) -> None:
     """Keep the exception with which the task function has ended, unless it stands for a result."""
-    if execution.is_over:
+    if execution.is_over or (execution.crash and _is_crash(execution, error)):
         return
     if all(isinstance(each, ContinueAsNew) for each in leaves(error)):
         execution.result = next(leaves(error))
@@ -51,6 +53,12 @@ def note_error(execution: Execution, error: BaseException) -> None:
         execution.error = as_failure(error) if isinstance(error, SystemExit) else error
     elif execution.history.cancellation is None:
         execution.error = RuntimeError("the task function raised CancelledError")
+
+
+def _is_crash(execution: Execution, error: BaseException) -> bool:
+    """Return True if a clean-up has only passed `TaskCrashed` on, perhaps as another exception."""
+    chains = (unrecovered(each, execution.errors) for each in leaves(error))
+    return all(any(isinstance(each, TaskCrashed) for each in chain) for chain in chains)
 
 
 async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
@@ -135,10 +143,12 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
 
 def _precedes_cancellation(execution: Execution) -> bool:
     """Return True if a clean-up task has only replayed the error that the cancelled task had failed with."""
-    error = execution.error
-    if execution.history.cancellation is None or error is None or _entries_behind(execution, error):
+    error, cancellation = execution.error, execution.history.cancellation
+    if cancellation is None or error is None:
         return False
-    while error is not None and not isinstance(error, asyncio.CancelledError):
+    if entries := _entries_behind(execution, error):
+        return all(entry.index < cancellation.index for entry in entries)
+    while error is not None and not isinstance(error, asyncio.CancelledError | TaskCrashed):
         error = error.__context__
     return error is None
 

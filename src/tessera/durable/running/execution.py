@@ -26,6 +26,7 @@ from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History, Record
 from tessera.durable.history.replay import OnChange, Replay
 from tessera.durable.inputs.sharing import Sharing
+from tessera.durable.running.crashes import Crash
 from tessera.durable.running.hidden import hide
 from tessera.durable.running.reactions import Reaction
 from tessera.durable.running.stalls import StallGuard
@@ -117,6 +118,7 @@ class Execution:
         collected: The failures after which a loop has only moved on to its next items.
         errors: The exceptions that the function has received from its calls, by id.
         escaped: The exceptions that have ended branches, by id, with what the first such branch had seen.
+        crash: Set if this run cleans up after a task that has died of crashes.
         reactions: What led to each call since the first setback or exception, in order.
     """
 
@@ -124,6 +126,7 @@ class Execution:
     probe: Probe | None = None
     mismatch: tuple[Record, str | None] | None = None
     awaits_limit = False
+    crash: Crash | None = None
     result: Any = None
     error: BaseException | None = None
 

@@ -99,6 +99,12 @@ class StepCall(Call):
         if outer is None:
             self._changes.join(self.branch, function.func)
 
+    @property
+    def code(self) -> object:
+        """The instructions and constants of the step's function, if it has any."""
+        code = getattr(self._function.func, "__code__", None)
+        return code and (code.co_code, code.co_names, code.co_consts)
+
     def describe_inputs(self) -> str | None:
         """Return the inputs for people to read."""
         around = self.inputs.around

@@ -57,6 +57,13 @@ def is_guarded(frame: FrameType) -> bool:
     return not is_library and bool(read(frame.f_code).guards(frame.f_lasti))
 
 
+def is_closing(frame: FrameType) -> bool:
+    """Return True if a frame is in `finally` or leaves a `with` block, however it got there."""
+    return frame.f_code.co_name in ("__exit__", "__aexit__") or read(frame.f_code).is_in_finally(
+        frame.f_lasti
+    )
+
+
 def is_next_item(error: BaseException) -> bool:
     """Return True if the code that caught `error` has entered the same `try` block again, as in a loop."""
     if (caught := error.__traceback__) is None or sys.exception() is not None:

@@ -14,6 +14,7 @@ from tessera.durable.errors import Rerun, Suspended
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
+from tessera.durable.running.crashes import Crash
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.hidden import hide
 from tessera.durable.running.unwinding import is_cancelling
@@ -54,6 +55,7 @@ class Scheduler:
         self._playback: Playback | None = None
         self._early: deque[Timer] = deque(maxlen=RECORDED_TICKS_MAX)  # fired before the history was open
         self._is_winding_down = False  # only clean-up may start
+        self._crash: Crash | None = None  # once the replay has reached it
         self._cancelled: set[Task] = set()
         self._postponed_since: float | None = None
         self.branches, self.scheduled, self.wake = turns.branches, turns.scheduled, turns.wake
@@ -74,6 +76,8 @@ class Scheduler:
         if playback is not None and call.record is None:
             with execution.history.lock:
                 execution.replay.match(call)
+        if self._crash and (refusal := self._crash.refusal(call)):
+            raise refusal
         if self._is_unwanted(call):
             execution.note_refusal()
         # A setback in this turn may be about to end the function, and then nothing more should start.
@@ -235,6 +239,12 @@ class Scheduler:
         return self._playback
 
     def _cancel(self) -> None:
+        self._crash = self._execution.crash
+        if self._crash:
+            for call, (future, _) in self._turns.blocked.items():
+                if not future.done() and (refusal := self._crash.refusal(call)):
+                    future.set_exception(refusal)
+            return
         self._is_winding_down = True
         if self.main is not None:
             self.main.cancel()

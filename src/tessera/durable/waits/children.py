@@ -83,8 +83,11 @@ class Family:
 
     def _ids(self, name: str, spec: dict[str, Any]) -> Iterator[str]:
         brief = values.fingerprint(spec["brief"])[0]
+        scope, ending = self._execution.journal.scope, self._execution.history.cancellation
+        if ending and not self._execution.journal.is_legacy:  # a retry may later start the same child
+            scope = digest(scope, ending.output["task_id"])
         while True:
-            yield f"t_{digest(self._execution.journal.scope, self._keys.next('child', name, brief))}"
+            yield f"t_{digest(scope, self._keys.next('child', name, brief))}"
 
     @cached_property
     def _taken(self) -> set[str]:

@@ -9,11 +9,16 @@ from collections import defaultdict
 from collections.abc import Container, Sequence
 from typing import Final
 
+from msgspec import json
+
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import ENDED, FAILED
+from tessera.features.lineage.discards import Plan
 from tessera.features.lineage.links import Links
+from tessera.features.lineage.retry_plan import Item
+from tessera.features.lineage.rows import RecordedCall
 from tessera.features.queue import removed_tasks, tasks
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.waits.cleanup import id_for
@@ -29,7 +34,7 @@ class Cleanups:
         self._tx, self._links = tx, links
         self._current: dict[int, TaskRow] = {}  # by the serial of the cancelled or crashed task
         self._begun: set[int] = set()  # the tasks whose clean-up may have had an effect
-        self._calls: defaultdict[int, dict[str, None]] = defaultdict(dict)  # the names of those effects
+        self._calls: defaultdict[int, dict[Item, None]] = defaultdict(dict)  # those effects
         self._are_cleanups: set[int] = set()
         self.superseded: dict[int, TaskRow] = {}  # the clean-up tasks that must no longer run, by serial
 
@@ -57,7 +62,7 @@ class Cleanups:
         if cleaning:
             owners = {row.serial: serial for serial, row in current.items()}
             for call in tx.all("cleanup_calls", serials=json_text(sorted(cleaning)), started='%"started"%'):
-                self._calls[owners[call.serial]][call.name] = None
+                self._calls[owners[call.serial]][_discarded(call)] = None
 
     def check(
         self, source: TaskRow, selected: Container[int], *, from_scratch: bool, from_failure: bool
@@ -84,9 +89,9 @@ class Cleanups:
         """Return True if the task's clean-up may have had an effect."""
         return source.serial in self._begun
 
-    def steps(self, source: TaskRow) -> list[str] | None:
-        """Return the names of the calls that a task's clean-up has made, or None if they are unknown."""
-        return [*self._calls[source.serial]] or None
+    def plan(self, source: TaskRow) -> Plan:
+        """Return the plan that discards the calls of a task's clean-up, unless retention has removed them."""
+        return Plan([*self._calls[source.serial]])
 
     def supersede(self, source: TaskRow) -> None:
         """Record that `source` continues, so that its clean-up task must not run."""
@@ -96,3 +101,10 @@ class Cleanups:
     def _with_step(self, key: str, serials: list[int]) -> set[int]:
         rows = self._tx.all("with_step", serials=json_text(serials), key=key) if serials else []
         return {row.value for row in rows}
+
+
+def _discarded(call: RecordedCall) -> Item:
+    match json.decode(call.detail):
+        case {"call": {"key": str(key)}}:
+            return Item(call.name, discarded=key)
+    return Item(call.name, discarded="unknown")  # a large detail is stored with the output

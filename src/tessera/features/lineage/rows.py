@@ -38,8 +38,9 @@ class LastOutput(Row, frozen=True):
     output: str
 
 
-class CallName(Row, frozen=True):
-    """The name of a step or wait that a task has recorded."""
+class RecordedCall(Row, frozen=True):
+    """A step or wait that a task has recorded."""
 
     serial: int
     name: str
+    detail: str

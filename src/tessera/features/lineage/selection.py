@@ -245,12 +245,12 @@ class Selection:
             return plan
         if predates_plans(source):
             raise InvalidState(_NO_PLAN)
-        return Plan() if self.cleanups.has_begun(source) else None  # its clean-up has a separate history
+        return self.cleanups.plan(source) if self.cleanups.has_begun(source) else None
 
     def _note_handlers(self, source: TaskRow, brief: briefs.Brief) -> None:
         plan = self._plans.get(self.links.with_history(source).serial)
         if self.cleanups.has_begun(source):
-            steps = self.cleanups.steps(source)
+            steps = self.cleanups.plan(source).steps or None
             warning = "A plain retry is refused, because the task's clean-up may have undone its steps."
         elif plan and plan.failed_step:
             steps = plan.steps

@@ -178,10 +178,10 @@ select t.serial as value from json_each(:serials) j
   cross join steps s on s.serial = t.serial and s.key = 'discarded:1:' || t.task_id;
 
 -- name: cleanup_calls
--- row: CallName
+-- row: RecordedCall
 -- List the steps, children and questions that the clean-up tasks in `serials` (a JSON array) have added, in order.
 -- The pattern `started` matches the `detail` of a call's start.
-select s.serial, s.name from json_each(:serials) j
+select s.serial, s.name, s.detail from json_each(:serials) j
   cross join steps c on c.serial = j.value and c.key = 'cleaning'
   cross join steps s on s.serial = c.serial and s.number > c.number
 where s.kind = 'step' or s.detail like :started order by s.serial, s.number;

@@ -192,10 +192,10 @@ select t.serial as value from unnest(array(select json_array_elements_text(cast(
   join lateral (select * from steps s where s.serial = t.serial and s.key = 'discarded:1:' || t.task_id offset 0) s on true;
 
 -- name: cleanup_calls
--- row: CallName
+-- row: RecordedCall
 -- List the steps, children and questions that the clean-up tasks in `serials` (a JSON array) have added, in order.
 -- The pattern `started` matches the `detail` of a call's start.
-select s.serial, s.name from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+select s.serial, s.name, s.detail from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
   join lateral (select * from steps c where c.serial = j.value and c.key = 'cleaning' offset 0) c on true
   join lateral (select * from steps s where s.serial = c.serial and s.number > c.number offset 0) s on true
 where s.kind = 'step' or s.detail like :started order by s.serial, s.number;

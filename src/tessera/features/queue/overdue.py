@@ -13,6 +13,7 @@ from functools import partial
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import NEVER_US, OVERDUE_BATCH_MAX
+from tessera.core.names import LAPSED
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, LEASED, READY, WAITING
 from tessera.features.queue import (
@@ -27,7 +28,7 @@ from tessera.features.queue import (
 )
 from tessera.features.queue.limits import queue_limits, task_groups
 from tessera.features.queue.rows import QueueRow, TaskRow
-from tessera.features.queue.waits import suspensions
+from tessera.features.queue.waits import cleanup, suspensions
 from tessera.storage.port import Overdue, Transaction
 
 EXPIRED = "expired: the task did not finish before its deadline"
@@ -120,6 +121,7 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         return _reprieve(tx, runtime, reprieved)
     lapsed = [lapses.plan(tx, runtime, task) for task in held]
     ended = endings.plan(tx, [item.after for item in lapsed], stops_jobs=True)
+    cleanups = cleanup.after_crashes(tx, [item.after for item in lapsed])
     running = cancelled_jobs.running(tx, [item.before.serial for item in lapsed])
     # The rows of these relatives are about to change, so their timers fire in the next pass.
     relatives = {*(item.task.serial for item in ended.waiters), *ended.orphans}
@@ -148,5 +150,6 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         tx.write("insert_input", input=TIMED_OUT, **answer)
         tasks.move(tx, task, transitions.started(task, tx.now), "park_expired", None, park=task.parks)
     endings.write(tx, ended)
+    cleanup.write(tx, cleanups, LAPSED, None)
     runtime.reach("settle.written")
     return len(held) + len(startable) + len(parked)

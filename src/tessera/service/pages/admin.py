@@ -16,14 +16,14 @@ from tessera.core.models import ListNames
 from tessera.features.access.models import KeyRef
 from tessera.features.queue.models import Cancel, QueueRef
 from tessera.library.user_tasks.steering import is_coding_task
-from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.page_store import with_store
+from tessera.service.pages.retry_choice import RetryHandlers, chosen_start
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
 
 
-class Admin(Handlers):
+class Admin(RetryHandlers):
     """Handlers that list and revoke API keys, pause and resume queues, and act on a single task."""
 
     async def note(self, request: PageRequest) -> Response:
@@ -70,15 +70,18 @@ class Admin(Handlers):
         """
         task_id, downstream = request.task_id(), bool(request.form_value("downstream"))
         task: models.TaskView = await self._actions.read(request, "task", models.AskTask(task_id=task_id))
+        if choice := await self._retry_choice(request, [task_id], downstream=downstream):
+            return choice
+        start = chosen_start(request)
         if task.state == "cancelled" or downstream:
-            params = models.RequeueTasks(task_ids=[task_id], downstream=downstream)
+            params = models.RequeueTasks(task_ids=[task_id], downstream=downstream, **start)
             result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
             if not result.requeued:
                 raise InvalidState(result.passed_over[task_id])
             new_id, warnings = next(iter(result.requeued.values())), result.warnings
         else:
             new: models.Successor = await self._actions.write(
-                request, "requeue", models.Requeue(task_id=task_id)
+                request, "requeue", models.Requeue(task_id=task_id, **start)
             )
             new_id, warnings = new.task_id, new.warnings
         self._attention.invalidate(request)

@@ -88,19 +88,24 @@ class Changes:
         ]
         return own[::-1]
 
-    async def requeue(self, request: PageRequest, *selections: models.TaskFilter | Sequence[str]) -> Progress:
-        """Requeue the selected dead or cancelled tasks as one bulk change.
+    async def unresolved(
+        self, request: PageRequest, *selections: models.TaskFilter | Sequence[str]
+    ) -> list[str]:
+        """Return the ids of the selected dead or cancelled tasks. A selection lists ids, or is a filter."""
+        return [task_id async for batch in self._unresolved(request, selections) for task_id in batch]
 
-        Each selection is a list of task ids or a filter.
-        """
+    async def requeue(self, request: PageRequest, task_ids: list[str], **options: bool) -> Progress:
+        """Requeue dead or cancelled tasks as one bulk change. `options` are those of `BulkRequeue`."""
 
         async def everything() -> AsyncIterator[list[str]]:
-            yield [task_id async for batch in self._unresolved(request, selections) for task_id in batch]
+            yield task_ids
 
-        return await self._start(request, "requeue", everything(), partial(self._requeue, request))
+        return await self._start(request, "requeue", everything(), partial(self._requeue, request, **options))
 
-    async def _requeue(self, request: PageRequest, progress: Progress, task_ids: list[str]) -> None:
-        bulk = BulkRequeue(task_ids, progress.change_id)
+    async def _requeue(
+        self, request: PageRequest, progress: Progress, task_ids: list[str], **options: bool
+    ) -> None:
+        bulk = BulkRequeue(task_ids, progress.change_id, **options)
         while (fields := bulk.next_request()) is not None:
             params = models.RequeueTasks(**fields)
             bulk.record(await self._write(request, progress, "requeue_tasks", params))

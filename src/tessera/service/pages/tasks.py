@@ -28,9 +28,9 @@ from tessera.features.triage.search import find_top_level
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.service.pages.attention import totals_by_state
 from tessera.service.pages.changes import UNFINISHED, Progress
-from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.periods import SPANS, since
+from tessera.service.pages.retry_choice import RetryHandlers, chosen_start
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
 
@@ -54,7 +54,7 @@ _TIMES: Final = ("within", "since", "before")
 _FIELDS: Final = (*_FILTERS, *_TIMES, "sort", "after", "change", "children")
 
 
-class Tasks(Handlers):
+class Tasks(RetryHandlers):
     """Handlers for the task list and its bulk actions."""
 
     async def show(self, request: PageRequest) -> Response:
@@ -225,7 +225,10 @@ class Tasks(Handlers):
         elif not selection:
             raise InvalidRequest("select at least one task")
         if action == "requeue":
-            progress = await self._changes.requeue(request, selection, *consequences)
+            task_ids = await self._changes.unresolved(request, selection, *consequences)
+            if choice := await self._retry_choice(request, task_ids):
+                return choice
+            progress = await self._changes.requeue(request, task_ids, **chosen_start(request))
         elif action == "dismiss":
             progress = await self._changes.dismiss(request, selection, *consequences)
         elif action == "cancel":

@@ -18,8 +18,8 @@ from tessera.features.workflows.details import AskDetails, Details, details
 from tessera.features.workflows.folding import Node, fold
 from tessera.features.workflows.members import URGENCY, Member, Workflow, by_urgency, counts, workflow
 from tessera.service.pages import timeline
-from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, query_number, redirect
+from tessera.service.pages.retry_choice import RetryHandlers, chosen_start
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.workflow_graph import draw
 from tessera.service.responses import Response
@@ -30,7 +30,7 @@ LISTED_MAX: Final = 50
 URGENT_MAX: Final = 5  # failed tasks in the summary, and as many questions
 
 
-class WorkflowPage(Handlers):
+class WorkflowPage(RetryHandlers):
     """The handlers for a workflow's graph, timeline and lists, and for retrying its failures."""
 
     async def show(self, request: PageRequest) -> Response:
@@ -54,7 +54,9 @@ class WorkflowPage(Handlers):
     async def retry(self, request: PageRequest) -> Response:
         """Requeue the tasks selected in the form, and the downstream tasks that failed because of them."""
         fields: dict[str, Any] = {"task_ids": request.form.get("task", []), "downstream": True}
-        params = models.convert(fields, models.RequeueTasks)
+        params = models.convert(fields | chosen_start(request), models.RequeueTasks)
+        if choice := await self._retry_choice(request, params.task_ids, downstream=True):
+            return choice
         result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
         if result.passed_over and not result.requeued:
             raise InvalidState(next(iter(result.passed_over.values())))

@@ -1,7 +1,7 @@
-"""Enqueue the clean-up tasks of cancelled durable tasks.
+"""Enqueue the clean-up tasks of durable tasks that are cancelled, or die of crashes.
 
-A cancelled task ends immediately, so its `finally` blocks run in a separate task. That task gets a copy of
-the recorded steps, followed by a step that tells the worker about the cancellation.
+Such a task ends immediately, so its `finally` blocks run in a separate task. That task gets a copy of
+the recorded steps, followed by a step that tells the worker how the task has ended.
 
 Why: docs/decisions/waits.md#clean-up-is-a-separate-task
 """
@@ -13,10 +13,12 @@ from collections.abc import Collection, Sequence
 from types import SimpleNamespace
 from typing import Final
 
+from msgspec.structs import replace
+
 from tessera.core.canonical_json import json_text, step_hash
 from tessera.core.limits import SECOND_US, STEP_OVERHEAD_BYTES, TITLE_CHARS_MAX
 from tessera.core.names import CLEANUP_PREFIX
-from tessera.core.states import LEASED
+from tessera.core.states import DEAD, LEASED
 from tessera.features.queue import briefs, removed_tasks, tasks
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.transitions import NewTask
@@ -24,7 +26,7 @@ from tessera.storage.port import Transaction
 
 _DETAIL: Final = json_text({"type": "cancelled"})
 
-Cleanup = tuple[TaskRow, NewTask]  # a task that is being cancelled, and its clean-up task
+Cleanup = tuple[TaskRow, NewTask]  # a task that is ending, and its clean-up task
 
 
 def id_for(task_id: str) -> str:
@@ -46,6 +48,12 @@ def plan(tx: Transaction, serials: Collection[int]) -> dict[int, Cleanup]:
         for task_id, row in rows.items()
         if task_id not in taken and row.serial in inputs
     }
+
+
+def after_crashes(tx: Transaction, lapsed: Sequence[TaskRow]) -> list[Cleanup]:
+    """Build the clean-up tasks for those that an expired lease makes dead. `lapsed` has their new rows."""
+    dead = {row.serial: row for row in lapsed if row.state == DEAD}
+    return [(dead[serial], replace(new, not_before=None)) for serial, (_, new) in plan(tx, dead).items()]
 
 
 def write(tx: Transaction, planned: Sequence[Cleanup], reason: str, key_id: str | None) -> None:
@@ -82,7 +90,8 @@ def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, 
 
 
 def _last_step(row: TaskRow, new: NewTask, reason: str) -> SimpleNamespace:
-    output = json_text({"task_id": row.task_id, "reason": reason})
+    ending = {"reason": row.last_error, "crashed": True} if row.state == DEAD else {"reason": reason}
+    output = json_text({"task_id": row.task_id, **ending})
     documents = b"[]", _DETAIL.encode(), output.encode()
     return SimpleNamespace(
         task_id=new.task_id,

@@ -1,0 +1,199 @@
+"""Retries from the failure and clean-up after crashes, with each engine, real kills and releases."""
+
+import multiprocessing
+import os
+import signal
+import sys
+from functools import partial
+from subprocess import PIPE, Popen
+
+import pytest
+
+import tessera
+from tessera.errors import InvalidState
+from tessera.testing import World, temporary_store
+from tests.support.last_release import released_source
+from tests.system.durable import invoices as program
+from tests.system.durable.conftest import EVERYWHERE
+from tests.system.durable.invoices import Invoices
+
+RELEASES = {"0.4": "ce57eb98", "0.5": "0781d31c"}
+CONTINUATION = ["read 1", "parse", "delete"]
+D1 = pytest.param("d1", marks=[pytest.mark.external, pytest.mark.slow])
+
+
+class Workers:
+    """Runs the application in processes, each one simulated hour after the last."""
+
+    def __init__(self, directory, store, world, released):
+        self.invoices, self.store, self.world = Invoices(store, directory), store, world
+        self._directory, self._hours, self._released = directory, 0, released
+
+    def run(self, is_released=False):
+        """Run the ready tasks, and return True if that killed the process."""
+        if is_released:
+            self._released.communicate(str(self._hours + 1))
+            code = self._released.returncode
+        else:
+            forks = multiprocessing.get_context("forkserver")
+            forks.set_forkserver_preload(["tests.system.durable.preload"])
+            process = forks.Process(
+                target=program.work_at, args=(self._directory, partial(int, self._hours + 1))
+            )
+            process.start()
+            process.join()
+            code = process.exitcode
+            process.close()
+        assert code in (0, -signal.SIGKILL)
+        for _ in ("the worker's hour", "its lease expires", "and so does any extension"):
+            self._hours += 1
+            self.world.pass_seconds(3_600)
+            self.store.reap()
+        return code != 0
+
+    def crash(self, *names):
+        """Let an invoice die of crashes at `names`, and return its handle."""
+        for name in names:
+            (self._directory / f"kill {name}").touch()
+        handle = self.invoices.invoice.enqueue()
+        while handle.state() != "dead":
+            assert self.run()
+        self.invoices.take_effects()
+        return handle
+
+
+@pytest.fixture
+def released(request, tmp_path):
+    """A worker of the release that the test names. It opens the store before that is upgraded."""
+    if not getattr(request, "param", None):
+        yield None
+        return
+    environment = os.environ | {"PYTHONPATH": str(released_source(tmp_path, RELEASES[request.param]))}
+    command = [sys.executable, "-P", program.__file__, tmp_path]
+    with Popen(command, env=environment, stdin=PIPE, stdout=PIPE, text=True) as process:
+        assert process.stdout.readline() == "open\n"
+        yield process
+        process.kill()
+
+
+@pytest.fixture
+def workers(tmp_path, released):
+    world = World()
+    with tessera.open(tmp_path / "store.db", runtime=world.runtime()) as store:
+        yield Workers(tmp_path, store, world, released)
+        assert store.verify().ok
+
+
+@pytest.mark.parametrize("deployment", [*EVERYWHERE, D1], indirect=True)
+def test_a_retry_from_the_failure(deployment, tmp_path):
+    key = deployment.key and deployment.owner.issue_key(scopes=["admin"]).key
+    with tessera.open(deployment.url, key=key) as store:
+        invoices = Invoices(store, tmp_path)
+        handle = invoices.fail()
+        assert [group.count for group in store.failures()] == [1, 1]
+        store.undo_change(store.requeue_tasks([handle.task_id], from_failure=True).change_id)
+        assert [each.steps for each in store.preview_requeue([handle.task_id])] == [["status", "delete"]]
+
+        handle.retry(from_failure=True)
+        invoices.work()
+
+        assert (handle.state(), invoices.take_effects()) == ("done", CONTINUATION)
+    assert deployment.owner.verify().ok
+
+
+@pytest.mark.parametrize("retried", ["before", "after"])
+def test_export_and_import(tmp_path, retried):
+    with temporary_store() as source, temporary_store() as target:
+        handle = Invoices(source, tmp_path).fail()
+        if retried == "before":
+            handle.retry(from_failure=True)
+        target.import_lines(source.export())
+
+        invoices = Invoices(target, tmp_path)
+        invoices.invoice.handle(handle.task_id).retry(from_failure=True)
+        invoices.work()
+        assert invoices.take_effects() == CONTINUATION
+
+
+@pytest.mark.parametrize("released", RELEASES, indirect=True)
+def test_a_run_that_failed_under_a_release(request, released):
+    released.communicate("0")
+    workers = request.getfixturevalue("workers")
+    invoices = workers.invoices
+    handle = invoices.invoice.handle(workers.store.tasks().tasks[0].task_id)
+    assert "will replay the failure" in workers.store.preview_requeue([handle.task_id])[0].warning
+    with pytest.raises(InvalidState, match="Retry it once without"):
+        handle.retry(from_failure=True)
+
+    for from_failure in (False, True):
+        handle.retry(from_failure=from_failure)
+        invoices.work()
+    assert (handle.state(), invoices.take_effects()) == ("done", CONTINUATION)
+
+
+@pytest.mark.parametrize("released", ["0.5"], indirect=True)
+def test_a_released_worker_continues_from_the_failure(workers):
+    handle = workers.invoices.fail()
+    handle.retry(from_failure=True)
+    workers.run(is_released=True)
+    assert (handle.state(), workers.invoices.take_effects()) == ("done", CONTINUATION)
+
+
+@pytest.mark.parametrize(
+    ("released", "effects"), [(None, ["mark", "delete"]), ("0.5", ["delete"])], indirect=["released"]
+)
+def test_a_step_that_kills_its_process(workers, tmp_path, released, effects):
+    handle = workers.crash("parse")
+    assert not workers.run(is_released=released is not None)
+    assert workers.invoices.take_effects() == effects
+
+    (tmp_path / "kill parse").unlink()
+    with pytest.raises(InvalidState, match="--from-failure"):
+        handle.retry()
+    handle.retry(from_failure=True)
+    workers.invoices.work()
+    assert (handle.state(), workers.invoices.take_effects()) == ("done", ["parse", "delete"])
+
+
+@pytest.mark.parametrize("released", ["0.5"], indirect=True)
+def test_a_cleanup_that_a_released_worker_has_begun(workers, tmp_path):
+    workers.crash("parse", "delete")
+    assert workers.run(is_released=True)
+    (tmp_path / "kill delete").unlink()
+    assert not workers.run()
+    assert workers.invoices.take_effects() == ["delete"] * 2
+
+
+def test_a_crash_outside_any_step(workers):
+    workers.crash("between")
+    assert [workers.run() for _ in range(3)] == [True, True, False]
+    assert workers.invoices.take_effects() == ["mark", "delete"]
+
+
+def test_a_cleanup_that_crashes_gets_no_cleanup(workers):
+    workers.crash("parse", "delete")
+    assert [workers.run() for _ in range(5)] == [True] * 4 + [False]
+    assert workers.invoices.take_effects() == ["mark"] + ["delete"] * 4
+    assert len(workers.store.tasks(state="dead").tasks) == 2
+
+
+@pytest.mark.parametrize("deployment", [EVERYWHERE[-1], D1], indirect=True)
+def test_a_cleanup_on_a_remote_engine(deployment, tmp_path):
+    world = World()
+    with tessera.open(deployment.url, runtime=world.runtime()) as store:
+        invoices = Invoices(store, tmp_path)
+        handle = invoices.invoice.enqueue()
+        worker = invoices.app.worker()
+        for _ in ("the invoice", *range(3)):
+            worker.run_once()
+        while handle.state() != "dead":
+            store.claim("invoices", "crashing")
+            world.pass_seconds(3_600)
+            store.reap()
+        invoices.work()
+        assert invoices.take_effects()[3:] == ["mark", "delete"]
+
+        assert store.preview_requeue([handle.task_id])[0].steps == ["status", "delete"]
+        handle.retry(from_failure=True)
+        invoices.work()
+        assert (handle.state(), invoices.take_effects()) == ("done", ["parse", "delete"])
