@@ -140,3 +140,11 @@ def test_the_credential_of_another_account_is_a_change(pipeline, monkeypatch, is
     account = "OTHER_KEY"
 
     assert "might get the result of another call" in pipeline.run(1).last_error
+
+
+def test_a_credential_in_a_very_deep_input_does_not_fail_its_step(pipeline):
+    nested = os.environ["SERVICE_KEY"]
+    for _ in range(600):
+        nested = [nested]
+
+    assert pipeline.start(lambda context: context.step("count", len, nested)).state == "done"

@@ -1,6 +1,6 @@
 """Represent secrets from the environment by their variables' names, so that they can rotate.
 
-This also keeps them out of a step's recorded changes.
+This also keeps them out of a step's recorded changes, and out of the attributes of its exception.
 """
 
 from __future__ import annotations

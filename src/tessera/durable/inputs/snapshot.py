@@ -330,6 +330,8 @@ def without_defaults(node: Node) -> Any:
 
 def with_text_replaced(outline: Any, old: str, new: str, *, only_whole: bool = False) -> Any:
     """Return a copy of an outline in which `new` replaces `old`, by default also within longer strings."""
+    if isinstance(outline, Raw) and old.encode() not in bytes(outline):
+        return outline
     replaced = partial(with_text_replaced, old=old, new=new, only_whole=only_whole)
     match msgpack.decode(outline) if isinstance(outline, Raw) else outline:
         case str(text):

@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.moved_modules import current_name
+from tessera.durable.inputs import environment
 from tessera.durable.stored import classes, codec, gaps, http_messages, validation_errors
 from tessera.durable.stored.credentials import (
     is_credential,
@@ -97,6 +98,9 @@ def _describe(
         if is_own and name not in _RESPONSE_BODIES:
             output, types, _ = codec.dump(value, scope=Scope.OWN)
             if not shows_credential(msgspec.json.encode([output, types]).decode()):
+                concealed, variables = environment.conceal([output, types])
+                if name and variables:
+                    return {"concealed": concealed, "variables": variables}
                 return {"value": output, "types": types}
         if name and is_credential(name, value):
             return None
@@ -116,6 +120,8 @@ def _restore(part: Any) -> Any:
             return rebuild_error(part["error"])
         if "http" in part:
             return http_messages.rebuild(codec.load(part["http"], part["types"]))
+        if "concealed" in part:
+            return codec.load(*environment.reveal(part["concealed"], part["variables"]))
         return codec.load(part["value"], part["types"])
     return msgspec.UNSET
 
