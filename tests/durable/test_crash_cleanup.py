@@ -1,7 +1,7 @@
 """The clean-up of a task that has died of crashes. `tests/system/durable` kills real processes."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
@@ -193,3 +193,26 @@ def test_a_parent_continues_with_its_crashed_child(pipeline, step, flow):
 
     pipeline.handle.retry(from_failure=True)
     assert (pipeline.finish().state, pipeline.effects[4:]) == ("done", ["parse", "delete"])
+
+
+@pytest.mark.parametrize("suppressed", [KeyError, Exception])
+def test_a_context_manager_around_a_task_group(pipeline, step, suppressed):
+    @asynccontextmanager
+    async def uploaded(context):
+        await step(context, "upload")
+        try:
+            yield
+        finally:
+            await step(context, "delete")
+
+    async def flow(context):
+        async with uploaded(context):
+            with suppress(suppressed):
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(step(context, "parse"))
+                    group.create_task(context.sleep(10))
+        async with uploaded(context):
+            await step(context, "finish")
+
+    crash(pipeline, flow)
+    assert clean_up(pipeline) == ["delete"]

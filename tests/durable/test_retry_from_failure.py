@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 
 import pytest
@@ -445,3 +446,69 @@ def test_retention_may_remove_the_failed_task_during_its_retry(pipeline, flow):
     store.remove_expired()
     pipeline.app.worker().run_once()
     assert (store.task(successor).state, pipeline.effects) == ("done", ["read", "save", "close"])
+
+
+def test_a_timeout_starts_again(pipeline, step, marked):
+    async def flow(context):
+        await step(context, "upload")
+        async with marked(context), asyncio.timeout(600):
+            try:
+                await context.approval("Publish?")
+            finally:
+                await step(context, "close")
+
+    fail(pipeline, flow, retries=0)
+    assert listed(pipeline) == [["close", "mark"]]
+    pipeline.handle.retry(from_failure=True)
+    pipeline.run()
+    assert (pipeline.answer("Publish?").state, pipeline.effects) == ("done", ["close"])
+
+
+def test_steps_in_a_thread_pool_are_paid_once(pipeline, step):
+    def flow(context):
+        try:
+            with ThreadPoolExecutor(3) as pool:
+                futures = [pool.submit(step, context, name) for name in "abcdef"]
+            return [future.result() for future in futures]
+        finally:
+            step(context, "close")
+
+    fail(pipeline, flow, "b", "e", retries=0)
+    assert sorted(resume(pipeline)) == ["b", "close", "e"]
+
+
+@pytest.mark.parametrize("return_exceptions", [False, True])
+def test_gathered_children_are_paid_once(pipeline, step, marked, return_exceptions):
+    @pipeline.child
+    async def page(context, name: str):
+        await context.sleep(600 if name in "cd" else 0)
+        await step(context, name)
+
+    async def flow(context, is_first: bool = True):
+        if is_first:
+            context.continue_as_new(False)
+        async with marked(context):
+            calls = (context.call(page, name) for name in "abcd")
+            for error in filter(None, await asyncio.gather(*calls, return_exceptions=return_exceptions)):
+                raise error
+
+    fail(pipeline, flow, "b", "d")
+    assert sorted(resume(pipeline)) == ["b", "d"]
+
+
+def test_a_worker_inside_an_except_block_handles_nothing(pipeline, flow):
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        fail(pipeline, flow, "save")
+    assert resume(pipeline) == ["save", "close"]
+
+
+def test_a_bulk_retry_of_several_batches(pipeline, flow, monkeypatch):
+    monkeypatch.setattr("tessera.features.triage.bulk_requeue.TASKS_PER_CHANGE_MAX", 2)
+    for _ in range(3):
+        fail(pipeline, flow, "read", retries=0)
+    dead = [task.task_id for task in pipeline.store.tasks(state="dead").tasks]
+    assert len(pipeline.store.preview_requeue(dead)) == 3
+    pipeline.store.requeue_tasks(dead, from_failure=True)
+    assert resume(pipeline) == ["read", "save", "close"] * 3

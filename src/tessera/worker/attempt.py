@@ -6,7 +6,7 @@ import asyncio
 import contextvars
 import inspect
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
@@ -16,6 +16,7 @@ from tessera.core import errors
 from tessera.core.canonical_json import canonical, receipt_hash
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.model_documents import encode_with_models
+from tessera.core.names import ERROR_CAUSE
 from tessera.core.states import state_word
 from tessera.features.queue.models import Lease, Receipt
 from tessera.features.triage.causes import truncate_error
@@ -352,19 +353,18 @@ class Attempt:
             why, retry, traced = str(error), error.retry, error.__cause__
         else:
             why, retry, traced = f"{type(error).__name__}: {error}", True, error
-        text = ""
+        text, cause = "", None
         if traced is not None:
-            from tessera.worker import tracebacks  # imported lazily: only failures need it
+            from tessera.worker import error_causes, tracebacks  # imported lazily: only failures need them
 
             text = tracebacks.formatted(traced)
             why += tracebacks.advice(text)
             await self._ending.store_traceback(text)
-        output = (
-            children.blame(self.context._handled_children)
-            if children.caused(error, self.held.lease)
-            else None
-        )
-        return replace(await self._submit_failure(why, retry=retry, output=output), traceback=text)
+            cause = await error_causes.identify(traced, self.held.link.store)
+        output: Mapping[str, object] = {ERROR_CAUSE: cause} if cause else {}
+        if children.caused(error, self.held.lease):
+            output = children.blame(output, self.context._handled_children)
+        return replace(await self._submit_failure(why, retry=retry, output=output or None), traceback=text)
 
     async def _submit_failure(self, why: str, *, retry: bool = True, output: Any = None) -> Report:
         error = truncate_error(why)

@@ -54,10 +54,11 @@ def caused(error: BaseException, lease: Lease) -> bool:
     return any(isinstance(each, TaskFailed) for each in causes(error))  # it may have ended during this lease
 
 
-def blame(handled: Sequence[str]) -> Mapping[str, object]:
-    """Return the output of a failure after which a requeue runs the failed children, except `handled`."""
-    output = {**FAILED_CHILDREN, "handled": list(handled)}
-    return output if handled and len(msgspec.json.encode(output)) <= OUTPUT_BYTES_MAX else FAILED_CHILDREN
+def blame(output: Mapping[str, object], handled: Sequence[str]) -> Mapping[str, object]:
+    """Extend the output of a failure so that a requeue runs the failed children, except `handled`."""
+    short = {**FAILED_CHILDREN, **output}
+    full = {**short, "handled": list(handled)}
+    return full if handled and len(msgspec.json.encode(full)) <= OUTPUT_BYTES_MAX else short
 
 
 def causes(error: BaseException) -> Iterator[BaseException]:

@@ -18,7 +18,7 @@ from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
 from tessera.core.names import API_KEY_PATTERN
 from tessera.features.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
 from tessera.features.queue.input_schema import template
-from tessera.features.triage.causes import error_summary
+from tessera.features.triage.causes import headline
 from tessera.features.user_tasks.reviews import questions as review_questions
 
 _SECRET: Final = re.compile(API_KEY_PATTERN)
@@ -138,7 +138,7 @@ def with_deaths(details: Dead | None, cause: str, rows: list[TaskDied], title: s
     first task's title as `title`.
     """
     if details is None:
-        details = Dead(cause, without_secrets(error_summary(rows[0].error)), {}, [], rows[0].at, title=title)
+        details = Dead(cause, without_secrets(headline(rows[0].error)), {}, [], rows[0].at, title=title)
     return replace(
         details,
         in_queues=dict(Counter(details.in_queues) + Counter(row.queue for row in rows)),

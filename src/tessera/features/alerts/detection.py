@@ -40,7 +40,7 @@ from tessera.features.queue.handover import titles_of
 from tessera.features.queue.limits import stalled
 from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.rows import HealthRow
-from tessera.features.triage.causes import cause_of
+from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
 
 # Events that may resolve an alert about dead tasks.
@@ -191,10 +191,11 @@ def _new_deaths(
     """
     dead_lettered = EVENT_NUMBER["dead_lettered"]
     rows: list[TaskDied] = tx.all("tasks_died", after=after, until=until, dead_lettered=dead_lettered)
+    causes = causes_of(tx, {row.serial: row.error for row in rows})
     by_cause: defaultdict[str, list[TaskDied]] = defaultdict(list)
     for row in rows:
         if rules.covers(DEAD, row.queue):
-            by_cause[cause_of(row.error)].append(row)
+            by_cause[causes[row.serial]].append(row)
     open_alerts = {alert.subject: alert for alert in alerts}
     titles = titles_of(tx, [died[0].serial for died in by_cause.values()]) if by_cause else {}
     changes = []

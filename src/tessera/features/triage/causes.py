@@ -1,4 +1,4 @@
-"""The one definition of "the same error": two errors are the same if `cause_of` returns the same id.
+"""The one definition of "the same error text": two errors are the same if `cause_of` returns the same id.
 
 The id is computed in three steps. `error_lines` picks the lines that say what went wrong, `error_signature`
 removes their variable parts, and the result is hashed.
@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 NO_ERROR: Final = "no error was given"
 ANALYZED_BYTES_MAX: Final = 256 << 10  # of an error before it is truncated
 _TRUNCATED: Final = re.compile(r"([^\n]*+)\n\[truncated; cause ([0-9a-f]{12})\]\n")
+HEADLINE_CHARS_MAX: Final = 200
+# Pydantic's quotation of the input, and Tessera's advice for one task.
+_DETAILS: Final = re.compile(r" \[type=\w+, input_value=|\. A later step has run in response")
 _CACHED_MAX: Final = 20_000
 # Causes by the error's hash. The web UI groups the same errors every few seconds.
 _cached: Final[dict[bytes, str]] = {}
@@ -35,6 +38,15 @@ def error_summary(error: str | None) -> str:
     first, *others = key_lines(error or "") or [NO_ERROR]
     more = f" (and {len(others):,} more)" if others and first.startswith(("FAILED ", "ERROR ")) else ""
     return first[: ERROR_SHOWN_CHARS_MAX - len(more)] + more
+
+
+def headline(error: str | None) -> str:
+    """Summarize an error briefly, as the title of all failures with its cause."""
+    summary = _DETAILS.split(error_summary(error), maxsplit=1)[0]
+    if len(summary) <= HEADLINE_CHARS_MAX:
+        return summary
+    start = summary[: HEADLINE_CHARS_MAX - 1]
+    return (start.rpartition(" ")[0] or start) + "…"  # part of a secret could not be recognized and redacted
 
 
 def cause_of(error: str | None) -> str:

@@ -74,8 +74,7 @@ def signature(line: str) -> str:
     The following are kept even if they contain digits: status codes, exit codes, test names, and the names of
     missing keys or modules.
     """
-    kept = [code for found in _STATUS.findall(line) for code in found if code in _STATUSES]
-    kept += _CODE.findall(line) + _DIAGNOSTIC.findall(line)
+    kept = codes(line)
     names = _NAME.findall(line)
     if test := PYTEST_RESULT.match(line):
         names.append(test[2])
@@ -83,6 +82,12 @@ def signature(line: str) -> str:
         names.append(test[0])
     kept += [name for name in map(_without_ids, names) if _general(name) != name and not name.isdigit()]
     return " ".join([*_general(line).split(), *kept])
+
+
+def codes(line: str) -> list[str]:
+    """Return the HTTP statuses, exit codes and diagnostic codes in a line."""
+    statuses = [code for found in _STATUS.findall(line) for code in found if code in _STATUSES]
+    return statuses + _CODE.findall(line) + _DIAGNOSTIC.findall(line)
 
 
 def _general(text: str) -> str:

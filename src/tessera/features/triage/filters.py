@@ -22,6 +22,7 @@ from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.waits.reasons import wait_reasons
 from tessera.features.triage.causes import cause_of
 from tessera.features.triage.models import TaskFilter
+from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
 
 _FIRST_CHUNK, _CHUNK = 200, 2_000  # rows per read; the first is small because it often fills the page
@@ -197,13 +198,14 @@ class TaskScan:
         )
 
     def _with_cause(self, rows: list[TaskRow], cause: str) -> list[TaskRow]:
-        """Return the dead tasks in `rows` whose error has the fingerprint `cause`.
+        """Return the dead tasks in `rows` whose error has the fingerprint `cause`, by its text or its place.
 
         Tasks that an open alert lists under `cause` also match. This keeps alerts working after an upgrade
         changes how fingerprints are computed.
         """
         dead = [row for row in rows if row.state == DEAD]
-        others = {row.serial for row in dead if cause_of(row.last_error) != cause}
+        errors = {row.serial: row.last_error for row in dead if cause_of(row.last_error) != cause}
+        others = {serial for serial, reported in causes_of(self._tx, errors).items() if reported != cause}
         if others:
             named = self._tx.all("alerted_with_cause", cause=cause, serials=json_text(sorted(others)))
             others -= {row.value for row in named}

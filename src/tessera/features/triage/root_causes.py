@@ -9,10 +9,10 @@ from msgspec import Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
-from tessera.features.queue import handover
-from tessera.features.triage.causes import cause_of
+from tessera.features.queue import handover, tasks
 from tessera.features.triage.models import FailureGroup
 from tessera.features.triage.rows import FailedInput
+from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
 
 GROUPS_MAX: Final = 200  # smaller groups are not examined, and count as root causes
@@ -57,13 +57,15 @@ def root_causes(
     may_read_titles = rows and caller.workspace_id is None
     titles = handover.titles_of(tx, [row.serial for row in rows]) if may_read_titles else {}
     failures = {group.cause: Failure(group) for group in groups}
+    inputs = tasks.numbered(tx, {row.failed_input for row in rows if row.failed_input})
+    causes = causes_of(tx, {serial: row.last_error for serial, row in inputs.items()})
     follows: dict[str, str] = {}
     for row in rows:
         group = by_task[row.task_id]
         failures[group.cause] = Failure(group, titles.get(row.serial) or row.kind, row.links > 0)
         # Only the latest task is examined. It stands for the others if their common error blames a task.
         is_typical = group.count == 1 or "TaskFailed: task " in group.error
-        if row.input_error is not None and is_typical and (cause := cause_of(row.input_error)) in failures:
+        if row.failed_input and is_typical and (cause := causes[row.failed_input]) in failures:
             follows[group.cause] = cause
 
     chains = {cause: _chain(cause, follows) for cause in failures}

@@ -140,10 +140,10 @@ class RunCost(Row, frozen=True):
 
 
 class FailedInput(Row, frozen=True):
-    """A dead task, with the error of a child or dependency that may have caused its failure.
+    """A dead task, with a child or dependency that may have caused its failure.
 
     Attributes:
-        input_error: The error message of one dead child or dependency, or None if there is none.
+        failed_input: The serial of one dead child or dependency, or None if there is none.
         links: Nonzero if the task has a parent, children, dependencies or dependents.
     """
 
@@ -151,7 +151,7 @@ class FailedInput(Row, frozen=True):
     task_id: str
     kind: str
     links: int
-    input_error: str | None
+    failed_input: int | None
 
 
 class Announcement(Row, frozen=True):

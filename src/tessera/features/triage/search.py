@@ -23,7 +23,7 @@ from tessera.features.queue import handover, tasks
 from tessera.features.queue.lineages import Lineages, successors
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.waits.reasons import wait_reasons
-from tessera.features.triage.causes import cause_of, error_excerpt, error_summary
+from tessera.features.triage.causes import error_excerpt, headline
 from tessera.features.triage.filters import TaskScan, workers
 from tessera.features.triage.models import (
     AskFailures,
@@ -36,6 +36,7 @@ from tessera.features.triage.models import (
     TaskCount,
 )
 from tessera.features.triage.rows import DeadTask
+from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
 
 OUTPUT_BYTES_MAX: Final = 16 << 10  # of each output in a page
@@ -146,23 +147,23 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
     """Group the dead tasks that still need attention by their error.
 
     Tasks that were requeued, or marked as needing no attention, are left out. Errors that differ only in
-    numbers, ids, paths, addresses and times form one group. One call scans up to 5,000 dead tasks, newest
-    first.
+    numbers, ids, paths, addresses and times form one group. A Python worker's exceptions are grouped by their
+    type and place instead. One call scans up to 5,000 dead tasks, newest first.
     """
     queues = tasks.covered(tx, caller, request.queue)
     before = _serial(tx, caller, request.beyond) or INTEGER_MAX
     rows: list[DeadTask] = tx.all("latest_dead", queues=queues, before=before, limit=FAILURES_SCANNED_MAX)
     lineages = Lineages(tx, (row.serial for row in rows if row.related is not None))
-    causes = {error: cause_of(error) for error in {row.last_error for row in rows}}
+    causes = causes_of(tx, {row.serial: row.last_error for row in rows})
     groups: defaultdict[str, list[DeadTask]] = defaultdict(list)
     for row in rows:
         if row.cancel_reason is None and (row.related is None or not lineages.successor(row.serial)):
-            groups[causes[row.last_error]].append(row)
+            groups[causes[row.serial]].append(row)
     names = {queue.queue: queue.name for queue in tx.all("all_queues")} if groups else {}
     found = [
         FailureGroup(
             cause=cause,
-            error=error_summary(dead[0].last_error),
+            error=headline(dead[0].last_error),
             count=len(dead),
             queues={names[queue]: count for queue, count in Counter(row.queue for row in dead).most_common()},
             first_at=rfc3339(min(row.updated_at for row in dead)),
@@ -206,6 +207,7 @@ def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list
     current = {serial: entry for serial, entry in overview.items() if entry.fencing_token == held[serial]}
     reasons = wait_reasons(tx, rows)
     lineages = Lineages(tx, (row.serial for row in rows if row.requeued_from))
+    causes = causes_of(tx, {row.serial: row.last_error for row in rows if row.last_error is not None})
     return [
         FoundTask(
             task_id=row.task_id,
@@ -223,7 +225,7 @@ def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list
             created_at=rfc3339(row.created_at),
             updated_at=rfc3339(row.updated_at),
             last_error=None if row.last_error is None else error_excerpt(row.last_error),
-            cause=None if row.last_error is None else cause_of(row.last_error),
+            cause=causes.get(row.serial),
             requeued_as=successor_of.get(row.serial),
             progress=current[row.serial].line if row.serial in current else None,
             fraction=current[row.serial].fraction if row.serial in current else None,

@@ -231,18 +231,18 @@ from json_each(:task_ids) j cross join tasks t on t.task_id = j.value left join 
 
 -- name: failed_inputs
 -- row: FailedInput
--- For each task whose id is in the JSON array `task_ids`, the error of a dead child or dependency that was neither
+-- For each task whose id is in the JSON array `task_ids`, the serial of a dead child or dependency that was neither
 -- requeued nor dismissed.
 select t.serial, t.task_id, l.kind, t.depth + t.children + t.dependencies + t.dependents as links,
   coalesce(
-    (select coalesce(c.last_error, '') from tasks c
+    (select c.serial from tasks c
      where c.parent = t.serial and c.parent is not null and c.state = 4 and c.cancel_reason is null
        and not exists (select 1 from tasks r where r.requeued_from = c.serial and r.requeued_from is not null)
      order by c.serial limit 1),
-    (select coalesce(c.last_error, '') from task_deps d cross join tasks c on c.serial = d.dependency
+    (select c.serial from task_deps d cross join tasks c on c.serial = d.dependency
      where t.dependencies > 0 and d.dependent = t.serial and c.state = 4 and c.cancel_reason is null
        and not exists (select 1 from tasks r where r.requeued_from = c.serial and r.requeued_from is not null)
-     order by d.dependency limit 1)) as input_error
+     order by d.dependency limit 1)) as failed_input
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join lanes l on l.lane = t.lane;
 
 -- name: announce_worker
@@ -341,3 +341,11 @@ with recursive spent (serial, cost_usd, unpriced) as (
 select origin, coalesce(sum(cost_usd), 0) as cost_usd, cast(sum(unpriced) as bigint) as unpriced
 from (select min(serial) as origin, cost_usd, unpriced from line group by spender, cost_usd, unpriced) runs
 group by origin order by 2 desc, 3 desc, 1 limit :limit;
+
+-- name: failure_outputs
+-- row: TextOfTask
+-- The start of the output that came with the last error of each task in the JSON array `serials`.
+select r.serial, substr(cast(r.output as blob), 1, 100) as text
+from json_each(:serials) j cross join tasks t on t.serial = j.value
+  cross join results r on r.result = (select max(result) from results where serial = j.value)
+where r.error = t.last_error and substr(r.output, 1, 1) = '{';

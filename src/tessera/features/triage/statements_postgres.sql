@@ -175,18 +175,18 @@ from json_array_elements_text(cast(:task_ids as json)) j (value)
 
 -- name: failed_inputs
 -- row: FailedInput
--- For each task whose id is in the JSON array `task_ids`, the error of a dead child or dependency that was neither
+-- For each task whose id is in the JSON array `task_ids`, the serial of a dead child or dependency that was neither
 -- requeued nor dismissed.
 select t.serial, t.task_id, l.kind, t.depth + t.children + t.dependencies + t.dependents as links,
   coalesce(
-    (select coalesce(c.last_error, '') from tasks c
+    (select c.serial from tasks c
      where c.parent = t.serial and c.parent is not null and c.state = 4 and c.cancel_reason is null
        and not exists (select 1 from tasks r where r.requeued_from = c.serial and r.requeued_from is not null)
      order by c.serial limit 1),
-    (select coalesce(c.last_error, '') from task_deps d join tasks c on c.serial = d.dependency
+    (select c.serial from task_deps d join tasks c on c.serial = d.dependency
      where t.dependencies > 0 and d.dependent = t.serial and c.state = 4 and c.cancel_reason is null
        and not exists (select 1 from tasks r where r.requeued_from = c.serial and r.requeued_from is not null)
-     order by d.dependency limit 1)) as input_error
+     order by d.dependency limit 1)) as failed_input
 from json_array_elements_text(cast(:task_ids as json)) j (value)
   join tasks t on t.task_id = j.value join lanes l on l.lane = t.lane;
 
@@ -276,3 +276,12 @@ with recursive spent (serial, cost_usd, unpriced) as (
 select origin, coalesce(sum(cost_usd), 0) as cost_usd, cast(sum(unpriced) as bigint) as unpriced
 from (select min(serial) as origin, cost_usd, unpriced from line group by spender, cost_usd, unpriced) runs
 group by origin order by 2 desc, 3 desc, 1 limit :limit;
+
+-- name: failure_outputs
+-- row: TextOfTask
+-- The start of the output that came with the last error of each task in the JSON array `serials`.
+select r.serial, convert_to(substr(r.output, 1, 100), 'UTF8') as text
+from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join lateral (select last_error from tasks where serial = j.value offset 0) t on true
+  join lateral (select * from results where serial = j.value order by result + 0 desc limit 1) r on true
+where r.error = t.last_error and substr(r.output, 1, 1) = '{';

@@ -10,7 +10,7 @@ from msgspec.json import decode
 from tessera import models
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
-from tessera.core.names import DEFAULT_MAILBOX, LITE, STOP_MAILBOX
+from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LITE, STOP_MAILBOX
 from tessera.features.access.guard import Guarded
 from tessera.features.queue import dashboard_queries
 from tessera.features.queue.models import TaskRef
@@ -51,6 +51,8 @@ class TaskPage(Handlers):
         task, results = story.view, [entry.result for entry in story.results]
         error = task.last_error if task.state not in ("done", "cancelled") else None
         result = results[-1] if results and (results[-1].ok or results[-1].error == error) else None
+        if result and not result.ok and ERROR_CAUSE.encode() in bytes(result.output):
+            result = None  # the worker wrote this output, not the handler
         traceback = _traceback(recent, task) if error else None
         errors = {each.fencing_token: each.error for each in results if each.error and each.error != error}
         parks = {question.park for question in asked.questions}
