@@ -20,7 +20,7 @@ from tessera.core.names import ERROR_CAUSE
 from tessera.features.triage.causes import cause_of
 from tessera.features.triage.error_signature import codes
 from tessera.worker.children import causes
-from tessera.worker.lease_ending import QUERY_SECONDS
+from tessera.worker.held_lease import QUERY_SECONDS
 from tessera.worker.outcomes import Failed
 
 _RUNTIME: Final = {"tessera", *sys.stdlib_module_names}

@@ -372,17 +372,21 @@ def _confirmed_matches(
         click.echo(f"  {task.task_id}  {task.queue}  {visible(task.title or task.kind)}", err=True)
     if count > len(sample):
         click.echo(f"  and {count - len(sample)} more", err=True)
-    if not count or (dry_run and not preview):
+    if preview and count:
+        preview(_matching_ids(store, searches, action), False)
+    if dry_run or not count:
         return []
+    if not yes and sys.stdin.isatty():
+        click.confirm(f"{action.capitalize()} {count}?", abort=True, err=True)
+    return _matching_ids(store, searches, action)
+
+
+def _matching_ids(store: Tessera, searches: list[dict[str, Any]], action: str) -> list[str]:
     # Collect all ids first: ending one task may start others, which the filters would then miss.
     pages = (page for search in searches for page in all_pages(store.find_tasks, limit=PAGE_MAX, **search))
     task_ids = [task.task_id for page in pages for task in page.tasks]
     if action == "requeue":
         task_ids.reverse()  # oldest first, so that successors keep their order in the queue
-    if preview:
-        preview(task_ids, False)
-    if not (yes or dry_run) and sys.stdin.isatty():
-        click.confirm(f"{action.capitalize()} {count}?", abort=True, err=True)
     return task_ids
 
 

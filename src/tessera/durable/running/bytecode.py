@@ -61,7 +61,7 @@ class Code:
         return names.count("COPY") > names.count("PUSH_EXC_INFO")
 
     def is_in_finally(self, offset: int) -> bool:
-        """Return True inside a `finally` block. It is compiled once for each way in, and one is a handler."""
+        """Return True inside a `finally` block. It is compiled several times, once as a handler."""
         own = self._instructions[self._index(offset)]
         copies = (
             each

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
-from functools import partial
 from typing import Any, Final
 
 from msgspec import Struct
@@ -100,7 +99,10 @@ class Changes:
         async def everything() -> AsyncIterator[list[str]]:
             yield task_ids
 
-        return await self._start(request, "requeue", everything(), partial(self._requeue, request, **options))
+        async def apply_batch(progress: Progress, batch: list[str]) -> None:
+            await self._requeue(request, progress, batch, **options)
+
+        return await self._start(request, "requeue", everything(), apply_batch)
 
     async def _requeue(
         self, request: PageRequest, progress: Progress, task_ids: list[str], **options: bool
