@@ -1,7 +1,9 @@
 """A task records it if a result is reused despite a difference, or a change may be lost."""
 
 import io
+import json
 from concurrent.futures import ThreadPoolExecutor
+from functools import cached_property
 from uuid import uuid4
 
 import pytest
@@ -95,6 +97,18 @@ def test_a_step_that_runs_again_has_no_doubt(pipeline):
     pipeline.start(flow)
 
     assert (pipeline.finish().state, pipeline.doubts) == ("done", [])
+
+
+def test_a_part_that_a_client_creates_on_first_use_has_no_doubt(pipeline):
+    class Client:
+        @cached_property
+        def encoder(self):
+            return json.JSONEncoder()
+
+    client = Client()
+    task = pipeline.deploy(lambda context: context.step("encode", client.encoder.encode, "a"))
+
+    assert run_task(task).doubts == []
 
 
 def test_a_rare_change_in_a_pool_is_recorded_before_any_replay(pipeline):

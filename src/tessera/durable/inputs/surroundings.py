@@ -181,10 +181,13 @@ class Surroundings:
         """Return the inputs without `differences` in which a library's object has another state."""
         recorded = check.get("states", {})
         labels = (recorded.keys() & self.states.keys()) - set(map(_root, differences))
-        return [label for label in sorted(labels) if recorded[label] != self._stored_state(label)]
+        # An object that a global client has created on first use is long-lived, and left out, in later runs.
+        comparable = (label for label in sorted(labels) if recorded[label][0] == len(self.states[label]))
+        return [label for label in comparable if recorded[label] != self._stored_state(label)]
 
-    def _stored_state(self, label: str) -> str:
-        return self.run.salted(short_hash(self.states[label]))
+    def _stored_state(self, label: str) -> list[int | str]:
+        """Return the number of libraries' objects in an input, and one hash of their states."""
+        return [len(self.states[label]), self.run.salted(short_hash(self.states[label]))]
 
     def _is_same_repetition(self, label: str, check: dict[str, Any], rotated: Collection[str]) -> bool:
         """Return True if this call and the record are for the same item, although an input differs."""

@@ -24,7 +24,7 @@ def fault(program: Program, run: DurableRun) -> str | None:
         return str(error)
     if run.log.violations:
         return run.log.violations[0]
-    if "Either the code has changed" in run.error:
+    if "restore the earlier code" in run.error:
         if run.log.has_lost_shared_failure and not program.is_sequential:
             return None  # a known limit: Tessera cannot see what branches pass through shared variables
         return None if run.is_changed and program.change != "rerun" else "needless CodeChanged"
