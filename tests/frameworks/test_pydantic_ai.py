@@ -234,6 +234,22 @@ def test_concurrent_runs_keep_their_results_in_any_order(task):
     assert set(task.calls.values()) == {2}
 
 
+@pytest.mark.parametrize("edited", ["Be brief.", "Be kind."])
+@pytest.mark.parametrize("is_dynamic", [False, True])
+def test_edited_instructions_leave_a_doubt(task, is_dynamic, edited):
+    agent = support_agent(task.log, instructions=(lambda: text) if is_dynamic else None)
+
+    async def flow():
+        await agent.run("help", instructions=None if is_dynamic else text)
+
+    text = "Be brief."
+    task.start(flow)
+    text = edited
+    doubts = task.store.doubts(task.answer().task_id).doubts
+
+    assert [each.step for each in doubts] == ["support: model"] * (edited == "Be kind.")
+
+
 def test_concurrent_runs_that_differ_only_in_instructions_are_not_swapped(task):
     agent = support_agent(task.log)
 

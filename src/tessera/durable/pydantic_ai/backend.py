@@ -27,8 +27,9 @@ from tessera.durable.costs.usage import passed_on
 from tessera.durable.costs.usage_formats import find
 from tessera.durable.declaring.step_options import StepOptions
 from tessera.durable.errors import CodeChanged
+from tessera.durable.history.doubts import REUSED, UNCHECKED
 from tessera.durable.pydantic_ai import tool_calls
-from tessera.durable.pydantic_ai.identity import identify, options_digest
+from tessera.durable.pydantic_ai.identity import identify, instructions_digest, options_digest
 from tessera.durable.running import groups
 from tessera.durable.running.steps import StepCall
 
@@ -86,13 +87,15 @@ class StepBackend(JournalCallableOperationBackend[None]):
     ) -> object:
         """Run an operation and record its result, or return the result that is already recorded."""
         context, parameters, executed = task_context(), cache_key[0], False
-        options = options_digest(parameters) if isinstance(parameters, ModelRequestParams) else None
+        digests: dict[str, str | None] = {"options": None}
+        if isinstance(parameters, ModelRequestParams):
+            digests = {"options": options_digest(parameters), "instructions": instructions_digest(parameters)}
 
         async def run() -> object:
             nonlocal executed
             executed = True
             with groups.labelled():  # a tool's own steps are not part of the call
-                return {"result": await body(), "options": options}
+                return {"result": await body(), **digests}
 
         name = self._step_name(operation_id, name, parameters)
         operation = partial(_operation, identify(parameters, cache_key[1:]))
@@ -107,7 +110,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
         finally:
             _body.reset(token)
         if (
-            recorded["options"] != options
+            recorded["options"] != digests["options"]
             and has_twin.get()
             and context._execution.policy.on_change != "reuse"
         ):
@@ -117,6 +120,9 @@ class StepBackend(JournalCallableOperationBackend[None]):
                 "attempt. Either the code changed, or the replay confused two concurrent runs of this agent. "
                 "To be told apart, such runs must differ in their prompt or deps",
             )
+        if any(recorded.get(key, now) != now for key, now in digests.items()):
+            problem = REUSED.format("an instruction or setting of the agent", UNCHECKED)
+            context._calls.reader.run.doubts.add(name, problem)
         record_durable_unit(executed=executed)
         passed_on(find(recorded, "result.response", "result"))
         return recorded["result"]

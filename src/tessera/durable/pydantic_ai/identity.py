@@ -76,3 +76,9 @@ def options_digest(request: ModelRequestParams) -> str:
         parameters.output_object,
     ]
     return fingerprint(options)[0]
+
+
+def instructions_digest(request: ModelRequestParams) -> str:
+    """Return a digest of a model request's dynamic instructions, which need not match on a replay."""
+    parts = request.model_request_parameters.instruction_parts or ()
+    return fingerprint([part.content for part in parts if part.dynamic])[0]
