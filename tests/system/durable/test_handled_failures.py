@@ -197,3 +197,10 @@ def test_a_cleanup_on_a_remote_engine(deployment, tmp_path):
         handle.retry(from_failure=True)
         invoices.work()
         assert (handle.state(), invoices.take_effects()) == ("done", ["parse", "delete"])
+
+
+def test_a_crashing_handler_is_not_taken_for_a_crash_between_steps(workers):
+    workers.crash("parse", "mark")
+    assert [workers.run() for _ in range(3)] == [True] * 3
+    (cleanup,) = workers.store.tasks(state="ready").tasks
+    assert "withdrawn" not in [step.name for step in workers.store.steps(cleanup.task_id).steps]

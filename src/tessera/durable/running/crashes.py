@@ -53,7 +53,8 @@ class Crash:
         if CLEANING in journal.stored and _RAISING not in journal.stored:  # version 0.5 has begun it
             return None
         journal.add({"key": _RAISING, "name": _RAISING, "kind": "internal"})
-        if marker is history.entries[-1] and lease.attempts - lease.failures > LOST_REPLAYS_MAX:
+        has_begun = CLEANING in journal.stored or marker is not history.entries[-1]
+        if not has_begun and lease.attempts - lease.failures > LOST_REPLAYS_MAX:
             _step_back(history, lease)
         return cls(marker.output["reason"], on_cancel)
 
