@@ -42,7 +42,10 @@ def research(lease: Lease, context: Context) -> str:
 
     with suppress(Unavailable):  # keep the answer; the sweeper records the cost later
         record(store, response)
-    if response.status != "completed":
+    if response.status == "incomplete":  # another attempt would reach the same limit
+        if not response.output_text:
+            raise Failed(f"the response {response.id} was cut off before its answer", retry=False)
+    elif response.status != "completed":
         raise Failed(f"the response {response.id} ended as {response.status}")
     return response.output_text
 

@@ -89,6 +89,16 @@ def attempt(store, lease, wait):
     return research(lease, SimpleNamespace(store=store, lease=lease, wait=wait, progress=lambda: None))
 
 
+def test_a_truncated_answer_is_kept(store, provider):
+    def truncate(seconds):
+        (response,) = provider.responses.values()
+        provider.finish(response["id"])
+        response["status"] = "incomplete"
+
+    assert attempt(store, claim(store), truncate) == "Because."
+    assert recorded(store) == [("incomplete", PRICE)]
+
+
 def test_a_killed_workers_response_is_cancelled_and_charged(tmp_path, provider, openai, monkeypatch):
     """The worker has its own API key, and no process survives to expire its lease."""
     with serving(tmp_path) as service:

@@ -11,6 +11,7 @@ from msgspec import Struct
 from tessera.core.limits import MODEL_CHARS_MAX
 from tessera.durable.costs import hosted_tools, prices
 from tessera.durable.costs.usage_formats import amount, counts_in, find
+from tessera.durable.stored.http_messages import is_raw_response
 
 # LangChain keeps the provider's own usage, which has more detail than its summary, in `response_metadata`.
 _USAGE: Final = (
@@ -88,6 +89,8 @@ def calls_in(
         value = find(value, *_IN_ERROR)
     if value is None or isinstance(value, str | bytes | int | float | list):
         return []
+    if is_raw_response(value) and find(value, "http_request.method") == "POST":
+        return [ModelCall()]  # reading its usage could consume a stream
     usages = [usage for path in _USAGE if (usage := find(value, path)) is not None]
     name = model or find(value, *_MODEL, kind=str)
     name = name[:MODEL_CHARS_MAX] if name else None

@@ -21,6 +21,11 @@ _FORMS: Final = {
 }
 
 
+def is_raw_response(value: object) -> bool:
+    """Return True for what `with_raw_response` returns in the SDKs of OpenAI and Anthropic."""
+    return type(value).__name__.endswith("APIResponse") and hasattr(value, "http_response")
+
+
 def describe(value: Any) -> dict[str, Any] | None:
     """Describe a request, a response or headers as JSON. Return None for any other value."""
     package, form = type(value).__module__.partition(".")[0], _FORMS.get(type(value).__name__)

@@ -23,6 +23,7 @@ import msgspec
 from tessera.core.plain_json import InvalidValue
 from tessera.durable.stored import classes, custom, objects
 from tessera.durable.stored.credentials import is_credential, is_from_library, without_url_credentials
+from tessera.durable.stored.http_messages import is_raw_response
 from tessera.durable.validation import values
 from tessera.durable.validation.shape_builder import shape_of
 
@@ -315,7 +316,7 @@ def _advice(value: Any) -> str:
         )
     if hasattr(value, "get_secret_value"):
         return f"cannot store a secret ({name}). Load it where it is used, for example from the environment"
-    if name.endswith("APIResponse") and hasattr(value, "parse"):
+    if is_raw_response(value):
         return (
             f"{name} is a raw HTTP response and cannot be stored. Call `with_raw_response` in a function "
             'that returns `raw.parse()` and the headers that you need. See "Read response headers" in '
