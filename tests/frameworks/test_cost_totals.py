@@ -172,6 +172,8 @@ def test_a_response_of_another_task_is_passed_on_for_free():
         state = {"replies": [chat(1)]}
         context.step("pick", lambda: state["replies"][0])
         context.step("dump", lambda: [each.model_dump() for each in state["replies"]])
+        context.step("copy", deepcopy, state["replies"][0])
+        context.step("dump one", state["replies"][0].model_dump)
         context.step("cache", lambda: record_cost(0) or [chat(3), chat(4)])
         context.step("extend", extend, state)
 

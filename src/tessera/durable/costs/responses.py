@@ -9,6 +9,7 @@ import gc
 import threading
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import chain
@@ -61,6 +62,14 @@ class Response:
     def is_retrievable(self) -> bool:
         """True if its provider returns it again on request, at no cost."""
         return self.is_batched or find(self.value, "status", kind=str) in _FINAL_STATUSES
+
+    def is_copy_of(self, other: object) -> bool:
+        """Return True if `other` has the same id, and is equal or in another form, such as a dump."""
+        if self.id is None or self.id != find(other, *_ID, kind=str):
+            return False
+        with suppress(ValueError):  # arrays compare item by item
+            return type(other) is not type(self.value) or other == self.value
+        return False
 
 
 def responses_in(result: object, model: str | None = None, provider: str | None = None) -> list[Response]:

@@ -124,8 +124,8 @@ class Usage:
         known = KnownCalls()
         for response in self._counted:
             known.add(response)
-        if found[0].is_nested:  # the result may hold copies of the inputs
-            for value in (inputs[each] for each in inputs.keys() - returned):
+        for value in (inputs[each] for each in inputs.keys() - returned):
+            if found[0].is_nested or found[0].is_copy_of(value):
                 known.add(Response(value, calls_in(value, self._given.model)))
         new = [response for response in found if id(response.value) not in inputs]
         for response in new:
