@@ -57,7 +57,7 @@ _XAI_TICKS_PER_USD: Final = 10**10
 class ModelCall(Struct, frozen=True):
     """One request to a model. None means unknown, and `input_tokens` includes cached tokens.
 
-    The fee for a hosted tool is a call of its own, with a `tool` and without tokens.
+    The fee for a hosted tool is a separate call, with a `tool` and without tokens.
     """
 
     model: str | None = None
