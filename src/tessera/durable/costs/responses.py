@@ -8,7 +8,7 @@ from __future__ import annotations
 import gc
 import threading
 from collections import Counter, defaultdict, deque
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -18,8 +18,7 @@ from typing import Any, Final
 from tessera.core.plain_json import fields_of
 from tessera.durable.costs.model_calls import RESPONSE_FIELDS, ModelCall, calls_in
 from tessera.durable.costs.usage_formats import find
-from tessera.durable.history.entries import Outcome, digest
-from tessera.durable.history.log import History
+from tessera.durable.history.entries import Entry, Outcome, digest
 from tessera.durable.inputs.objects import SCALARS
 from tessera.durable.inputs.snapshot import Snapshot
 
@@ -215,15 +214,15 @@ class KnownCalls:
 class ChargedResponses:
     """The responses that a task's steps have been charged for, in this run and in earlier ones."""
 
-    def __init__(self, history: History) -> None:
-        self._history = history
+    def __init__(self, entries: Sequence[Entry] = ()) -> None:
+        self._entries = entries  # the history's own list, which grows
         self._entries_read = 0
         self._keys: dict[str, bool] = {}  # as in `Outcome.responses`
         self._lock = threading.RLock()
 
     def __contains__(self, key: str | None) -> bool:
         with self._lock:
-            entries = self._history.entries[self._entries_read :]
+            entries = self._entries[self._entries_read :]
             self._entries_read += len(entries)
             for entry in entries:
                 if isinstance(entry.event, Outcome):

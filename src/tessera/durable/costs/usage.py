@@ -48,9 +48,10 @@ class Usage:
     _provider: str | None = None  # the provider that came with it
     _ended_inside = False  # True if the last step inside this one was interrupted
 
-    def __init__(self, charged: ChargedResponses) -> None:
+    def __init__(self, charged: ChargedResponses | None = None) -> None:
+        """`charged` has the responses that the task's other steps have paid for. Default: none."""
         self.responses: dict[str, bool] = {}
-        self._charged = charged
+        self._charged = charged or ChargedResponses()
         self._lock = threading.RLock()
         self._calls: list[ModelCall] = []  # not charged yet
         self._counted: list[Response] = []

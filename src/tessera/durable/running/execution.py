@@ -136,7 +136,7 @@ class Execution:
         self.held.run_durably(policy.will_retry)
         self.journal = Journal(self.held, self.submit)
         self.history = History(self.journal.save)
-        self.charged = ChargedResponses(self.history)
+        self.charged = ChargedResponses(self.history.entries)
         self.root = Branch()
         self.labels = {"": self.root}  # the unfinished branches
         self.interruption: BaseException | None = None
