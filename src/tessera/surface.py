@@ -382,6 +382,10 @@ _ROWS: tuple[Row, ...] = (
         "steps", "GET",
     ),
     Row(
+        "triage.workflow_waits.workflow_waits", "ListWorkflowWaits", "WorkflowWaits",
+        "/v1/tasks/{task_id}/waits", _QUEUE, "tasks waits", "GET",
+    ),
+    Row(
         "steps.operations.record_steps", "RecordSteps", "StepsRecorded", "/v1/steps", _HOLDER, "work",
         idempotent=True, many="steps.operations.record_many",
     ),

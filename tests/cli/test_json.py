@@ -124,6 +124,7 @@ SCRIPT: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("put_record", ("reflex", "learn", "turn", "turn keys", '{"run": 1}')),
     ("match_reflex", ("reflex", "match", "turn keys")),
     ("issue_key", ("keys", "issue", "--name", "n")),
+    ("workflow_waits", ("tasks", "waits", "c")),
     ("keys", ("keys", "list")),
     ("issue_approval", ("approvals", "issue", "--effect", "public")),
     ("define_queue", ("queues", "define", "drafts")),

@@ -69,6 +69,7 @@ REQUESTS: dict[str, dict[str, Any]] = {name: {} for name in SURFACE} | {
     "task_messages": {"task_id": "t"},
     "workflow_cost": {"task_id": "t"},
     "doubts": {"task_id": "t"},
+    "workflow_waits": {"task_id": "t"},
     "reclaim": LEASE,
     "claimable": {"queue": "q"},
     "announce_worker": {"worker": "w", "queues": ["q"], "slots": 1},

@@ -98,6 +98,7 @@ REFUSALS: dict[str, set[str]] = {
     "task_messages": {"invalid_request", "not_found", "forbidden"},
     "workflow_cost": {"invalid_request", "not_found", "forbidden"},
     "doubts": {"invalid_request", "not_found", "forbidden"},
+    "workflow_waits": {"invalid_request", "not_found", "forbidden"},
     "reclaim": _LEASE,
     "claimable": {"scope_denied", "invalid_request", "not_found", "forbidden"},
     "announce_worker": {"invalid_request", "not_found", "forbidden"},

@@ -2198,6 +2198,24 @@ class AsyncVerbs:
         """
         return await self._call("check_budget", scope=scope, name=name, period=period, usd=usd, tokens=tokens)
 
+    async def workflow_waits(
+        self, task_id: str, *, limit: int = 100, after: str | None = None
+    ) -> models.WorkflowWaits:
+        """List what a task, its retries and all their children wait for.
+
+        Args:
+            task_id: The task's id.
+            limit: The maximum number of unfinished tasks to cover. Each can have several waits, or none.
+            after: The `next` of the previous page.
+
+        Returns:
+            A page of waits, oldest task first.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        return await self._call("workflow_waits", task_id=task_id, limit=limit, after=after)
+
     async def workflow_cost(self, task_id: str) -> models.WorkflowCost:
         """Add up the cost of a task, its retries and all their children.
 

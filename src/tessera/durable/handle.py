@@ -13,8 +13,9 @@ import msgspec
 
 from tessera import models
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
-from tessera.core.limits import SECOND_US
+from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.names import DEFAULT_MAILBOX, STOP_MAILBOX
+from tessera.core.paging import all_pages
 from tessera.core.plain_json import plain_json
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.durable.base_app import BaseApp
@@ -157,10 +158,34 @@ class Handle(Generic[R]):
         with suppress(InvalidState):
             self.send(None, mailbox=STOP_MAILBOX)
 
-    def questions(self) -> list[models.Question]:
+    def waits(self) -> list[models.WorkflowWait]:
+        """List what the task and its children, at any depth, wait for.
+
+        Returns:
+            The waits, oldest task first. Each has a `reason`, such as "question", "budget", "limit" or
+            "timer". The list is empty if all unfinished tasks are running or wait for their children.
+
+        Raises:
+            NotFound: The task does not exist, or the service is version 0.5 or older.
+        """
+        pages = all_pages(self._app.store.workflow_waits, self._view().task_id, limit=PAGE_MAX)
+        return [wait for page in pages for wait in page.waits]
+
+    async def waits_async(self) -> list[models.WorkflowWait]:
+        """List what the task and its children wait for, without blocking the event loop.
+
+        Returns:
+            The waits, as from `waits`.
+        """
+        return await asyncio.to_thread(self.waits)
+
+    def questions(self, *, children: bool = False) -> list[models.Question]:
         """List the task's own open questions, such as those of `context.approval`.
 
         Tessera's questions about budgets and permissions are left out, because they are for an operator.
+
+        Args:
+            children: Include the questions of the task's children and of their descendants.
 
         Returns:
             The questions, oldest first.
@@ -168,30 +193,74 @@ class Handle(Generic[R]):
         Raises:
             NotFound: The task does not exist.
         """
-        store, task_id = self._app.store, self._view().task_id
-        pages = [store.questions(task_id, open=True)]
-        while pages[-1].next:
-            pages.append(store.questions(task_id, open=True, after=pages[-1].next))
-        return [each for page in pages for each in page.questions if each.purpose == "general"]
+        if children:
+            asked = [wait.question for wait in self.waits() if wait.question]
+            asked.sort(key=lambda each: each.asked_at)
+        else:
+            pages = all_pages(self._app.store.questions, self._view().task_id, open=True)
+            asked = [each for page in pages for each in page.questions]
+        return [each for each in asked if each.purpose == "general"]
 
-    def answer(self, question_id: str, value: Any, *, by: str | None = None) -> None:
+    def answer(self, question_id: str, value: Any, *, by: str | None = None, children: bool = False) -> None:
         """Answer one of the task's own questions. Repeating an answer has no effect.
 
         Args:
             question_id: The id of a question from `questions`. It may come from an untrusted client.
             value: A JSON value, a dataclass or a model.
             by: The name of the person who answers.
+            children: Also accept a question of the task's children or of their descendants.
 
         Raises:
-            NotFound: The question is not one of this task's own.
+            NotFound: The question is not one of this task's own, or with `children`, of its workflow.
             InvalidState: The question has another answer, or the task no longer waits for one.
             InvalidRequest: The value has the wrong type.
         """
         refuse_in_task("answer a question inside a step: each replay would answer it again")
         asked = self._app.store.question(question_id)
-        if (asked.task_id, asked.purpose) != (self._view().task_id, "general"):
+        is_own = self._includes(asked.task_id) if children else asked.task_id == self._view().task_id
+        if not is_own or asked.purpose != "general":
             raise NotFound("the question does not exist")
         self._app.store.answer(question_id, plain_json(value), worker=by)
+
+    async def answer_async(
+        self, question_id: str, value: Any, *, by: str | None = None, children: bool = False
+    ) -> None:
+        """Answer a question as `answer` does, without blocking the event loop.
+
+        Args:
+            question_id: The question's id.
+            value: A JSON value, a dataclass or a model.
+            by: The name of the person who answers.
+            children: Also accept a question of the task's children or of their descendants.
+        """
+        await asyncio.to_thread(self.answer, question_id, value, by=by, children=children)
+
+    def allow_budget(self, question_id: str, *, by: str | None = None) -> None:
+        """Allow a spent budget's amount again. Repeating this for the same question has no effect.
+
+        Args:
+            question_id: The id of the question of a "budget" wait from `waits`.
+            by: The name of the person who allows it.
+
+        Raises:
+            NotFound: The question is not about a budget that this workflow waits for.
+            InvalidState: The question was withdrawn.
+        """
+        refuse_in_task("allow a budget inside a step: each replay would allow it again")
+        awaited = {wait.question.question_id for wait in self.waits() if wait.question}
+        asked = self._app.store.question(question_id)
+        if asked.purpose != "budget" or not (asked.answered_at or question_id in awaited):
+            raise NotFound("the question does not exist")
+        self._app.store.answer(question_id, "allow", worker=by)
+
+    async def allow_budget_async(self, question_id: str, *, by: str | None = None) -> None:
+        """Allow more budget as `allow_budget` does, without blocking the event loop.
+
+        Args:
+            question_id: The id of the question of a "budget" wait from `waits`.
+            by: The name of the person who allows it.
+        """
+        await asyncio.to_thread(self.allow_budget, question_id, by=by)
 
     def stream(self, after: str | None = None, *, children: bool = False, compact: bool = False) -> Stream:
         """Follow what the task's steps emit, until the task has ended. The wait continues during an outage.
@@ -374,6 +443,14 @@ class Handle(Generic[R]):
                 "was passed to .handle(...) or .options(task_id=...)"
             )
         return view
+
+    def _includes(self, task_id: str) -> bool:
+        """Return True for the id of this task or of one of its descendants."""
+        store, own_id = self._app.store, self._view().task_id
+        view = store.task(task_id)
+        while view.task_id != own_id and view.parent_id:
+            view = store.task(view.parent_id, follow=True)
+        return view.task_id == own_id
 
     def _first_page(self, **place: Any) -> models.StreamPage:
         try:

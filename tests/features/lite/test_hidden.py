@@ -84,6 +84,7 @@ CALLS: dict[str, Call] = {
     "task_messages": lambda key, queue, task: key.task_messages(task),
     "workflow_cost": lambda key, queue, task: key.workflow_cost(task),
     "doubts": lambda key, queue, task: key.doubts(task),
+    "workflow_waits": lambda key, queue, task: key.workflow_waits(task),
     "reclaim": lambda key, queue, task: key.reclaim(task, 1),
     "claimable": lambda key, queue, task: key.claimable(queue),
     "announce_worker": lambda key, queue, task: key.announce_worker("w", [queue], 1),

@@ -205,6 +205,21 @@ def handover(store: Tessera, emit: Any, task_id: str) -> None:
     emit(store.handover(task_id))
 
 
+@tasks.command()
+@click.argument("task_id", metavar="TASK", type=options.TASK_ID)
+@options.paged("task", "ID")
+@options.prints
+@options.takes_store
+def waits(store: Tessera, emit: Any, task_id: str, limit: int, after: str | None) -> None:
+    """List what a task and its children wait for.
+
+    \b
+    Example:
+      tessera tasks waits t_0198c2
+    """
+    emit(store.workflow_waits(task_id, limit=limit, after=after))
+
+
 @tasks.command("show")
 @options.task
 @_follow

@@ -139,7 +139,7 @@ class StepCall(Call):
         self._execution.begun.discard(self)
         self._changes.leave()
         passed_on(sys.exception())
-        if self._meter.is_open:
+        if self._meter.is_open or (self._meter.permit and not self._execution.is_refusing):
             charge(self._execution, self._meter.close())
 
     async def _run(self) -> Any:

@@ -25,7 +25,7 @@ from tessera.core.models import (
     State,
 )
 from tessera.features.queue.limits.models import Budget
-from tessera.features.queue.models import Title
+from tessera.features.queue.models import Question, Title
 
 Words = Annotated[str, Meta(max_length=limits.FILTER_CHARS_MAX)]
 Instant = Annotated[str, Meta(max_length=40)]
@@ -500,3 +500,32 @@ class WorkflowCost(Answer, frozen=True):
     """The models of calls without a price, which `usd` leaves out."""
     budget: Budget | None
     """The budget that the task counts against."""
+
+
+class ListWorkflowWaits(WorkflowRef, frozen=True):
+    """A request for the waits of up to `limit` of a workflow's unfinished tasks."""
+
+    limit: Limit = limits.PAGE_DEFAULT
+    after: AfterId | None = None
+
+
+class WorkflowWait(Answer, frozen=True):
+    """Something that one task of a workflow waits for."""
+
+    task_id: str
+    kind: str
+    reason: str
+    """One of `question`, `budget`, `limit`, `message`, `timer`, `retry`, `dependencies` and `queue`."""
+    name: str | None = None
+    """The limit's resource, the message's mailbox, the budget's label or the queue."""
+    until: str | None = None
+    """When a timer ends or a retry is due."""
+    question: Question | None = None
+    """The question to answer. That of a label's budget may belong to another workflow."""
+
+
+class WorkflowWaits(Answer, frozen=True):
+    """A page of waits. `next` is the cursor of the next page, or null on the last page."""
+
+    waits: list[WorkflowWait]
+    next: str | None

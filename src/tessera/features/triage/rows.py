@@ -170,3 +170,10 @@ class ModelUsage(Row, frozen=True):
     cost_usd: float
     usages: str
     unpriced: int
+
+
+class WorkflowMember(Row, frozen=True):
+    """An unfinished task, and the resource for which it is in line."""
+
+    serial: int
+    resource: str | None

@@ -349,3 +349,23 @@ select r.serial, substr(cast(r.output as blob), 1, 100) as text
 from json_each(:serials) j cross join tasks t on t.serial = j.value
   cross join results r on r.result = (select max(result) from results where serial = j.value)
 where r.error = t.last_error and substr(r.output, 1, 1) = '{';
+
+-- name: unfinished_in_workflow
+-- row: WorkflowMember
+-- List the unfinished tasks among a task, its requeues and their descendants, oldest first.
+with recursive found (serial) as (
+  select :serial
+  union select t.serial from found f cross join tasks t on t.parent = f.serial or t.requeued_from = f.serial
+)
+select t.serial, (select min(w.resource) from places w where w.serial = t.serial and w.is_waiting = 1 and w.due_at > :overdue) as resource
+from found f cross join tasks t on t.serial = f.serial
+where t.state < 3 and t.serial > :after and (:queues is null or t.queue in (select value from json_each(:queues)))
+order by t.serial limit :limit;
+
+-- name: open_question_numbers_of_tasks
+-- row: Scalar
+-- List the numbers of the open questions of the unfinished tasks in `serials` (a JSON array), oldest first.
+select q.question as value from questions q left join task_inputs i on i.serial = q.serial and i.park = q.park
+where q.serial in (select value from json_each(:serials)) and coalesce(q.answered_at, 0) = 0 and q.is_withdrawn = 0
+  and (i.input is null or i.input = :timed_out) and (q.expires_at is null or q.expires_at > :now)
+order by q.question;

@@ -285,3 +285,26 @@ from unnest(array(select json_array_elements_text(cast(:serials as json))::bigin
   join lateral (select last_error from tasks where serial = j.value offset 0) t on true
   join lateral (select * from results where serial = j.value order by result + 0 desc limit 1) r on true
 where r.error = t.last_error and substr(r.output, 1, 1) = '{';
+
+-- name: unfinished_in_workflow
+-- row: WorkflowMember
+-- List the unfinished tasks among a task, its requeues and their descendants, oldest first.
+with recursive found (serial) as (
+  select :serial::bigint
+  union select n.serial from found f join lateral (
+    select serial from tasks where parent = f.serial union all select serial from tasks where requeued_from = f.serial
+  ) n on true
+)
+select t.serial, (select min(w.resource) from places w where w.serial = t.serial and w.is_waiting = 1 and w.due_at > :overdue) as resource
+from found f join lateral (select serial, state, queue from tasks where serial = f.serial offset 0) t on true
+where t.state < 3 and t.serial > :after
+  and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
+order by t.serial limit :limit;
+
+-- name: open_question_numbers_of_tasks
+-- row: Scalar
+-- List the numbers of the open questions of the unfinished tasks in `serials` (a JSON array), oldest first.
+select q.question as value from questions q left join task_inputs i on i.serial = q.serial and i.park = q.park
+where q.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and coalesce(q.answered_at, 0) = 0 and q.is_withdrawn = 0
+  and (i.input is null or i.input = :timed_out) and (q.expires_at is null or q.expires_at > :now)
+order by q.question;

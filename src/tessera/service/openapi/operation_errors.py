@@ -133,6 +133,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "update_statistics": "ScopeDenied",
     "update_waits": "Forbidden NotFound ScopeDenied StaleLease",
     "workflow_cost": "Forbidden NotFound",
+    "workflow_waits": "Forbidden NotFound",
     "workspace": "NotFound",
     "workspace_secret": "NotFound ScopeDenied",
 }

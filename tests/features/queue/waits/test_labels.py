@@ -204,3 +204,22 @@ def test_tenants_take_turns_at_a_limit(family: Family) -> None:
     assert sum(map(ask, leases)) == 1
     family.store.define_shared_limit(family.queue, at_once=4)
     assert [ask(lease) for lease in leases[3:]] == [False, False, True]
+
+
+def test_a_budgets_question_outlasts_the_task_that_asked(family: Family) -> None:
+    store = family.store
+    store.define_budget(family.queue, usd=1)
+    leases = [lease_for(family, "a") for _ in range(3)]
+    store.record_costs(leases[0].task_id, leases[0].fencing_token, [{"key": "call", "cost_usd": 2}])
+    assert not any(starts(family, each) for each in leases)
+    question_id = store.budget(family.queue, "a").question_id
+
+    for _ in range(2):
+        store.cancel(store.question(question_id).task_id, "no longer needed")
+        (asked,) = store.questions(queue=family.queue, open=True).questions
+        assert asked.question_id == question_id
+
+    (wait,) = family.worker.workflow_waits(asked.task_id).waits
+    assert (wait.reason, wait.name, wait.question) == ("budget", f"{family.queue}=a", asked)
+    store.answer(question_id, "allow")
+    assert starts(family, family.claim("run"))

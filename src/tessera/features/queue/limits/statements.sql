@@ -829,3 +829,20 @@ select t.serial as value from budgets b cross join lanes a on true
 where b.name >= :first and b.name <= :last and b.scope = 'label' and b.question_id is not null
   and t.due + 0 is not null and w.suspended_attempt = t.attempts and w.awaited = :awaited
 group by t.serial order by t.serial;
+
+-- name: pass_budget_questions
+-- Move the open questions about labels' budgets from the tasks in `serials` (a JSON array) to other tasks that wait for them.
+update questions set serial = h.serial, queue = h.queue, fencing_token = h.fencing_token
+from (
+  select a.question, t.serial, t.queue, t.fencing_token from (
+    select q.question, (
+      select x.serial from task_labels own cross join budgets b on b.name = own.label and b.scope = 'label' cross join lanes l on true
+        cross join task_labels x on x.label = b.name and x.lane = l.lane and x.state = 0
+        cross join task_waits w on w.serial = x.serial
+      where own.serial = q.serial and b.question_id = q.question_id and w.awaited = :awaited
+        and w.suspended_attempt = (select attempts from tasks where serial = x.serial)
+        and x.serial not in (select value from json_each(:serials)) limit 1) as heir
+    from questions q
+    where q.serial in (select value from json_each(:serials)) and q.purpose = 'budget' and coalesce(q.answered_at, 0) = 0) a
+  cross join tasks t on t.serial = a.heir) h
+where questions.question = h.question;

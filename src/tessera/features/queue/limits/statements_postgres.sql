@@ -492,3 +492,20 @@ delete from permits where ctid = any (array(
 -- Delete a task's place in a line, and the places that were due before `due_at`, unless they are locked.
 delete from places where ctid = any (array(select ctid from places where serial = :serial and resource = :resource)
   || array(select ctid from places where due_at < :due_at for update skip locked));
+
+-- name: pass_budget_questions
+-- Move the open questions about labels' budgets from the tasks in `serials` (a JSON array) to other tasks that wait for them.
+update questions set serial = h.serial, queue = h.queue, fencing_token = h.fencing_token
+from (
+  select a.question, t.serial, t.queue, t.fencing_token from (
+    select q.question, (
+      select x.serial from task_labels own join budgets b on b.name = own.label and b.scope = 'label' join lanes l on true
+        join task_labels x on x.label = b.name and x.lane = l.lane and x.state = 0
+        join task_waits w on w.serial = x.serial
+      where own.serial = q.serial and b.question_id = q.question_id and w.awaited = :awaited
+        and w.suspended_attempt = (select attempts from tasks where serial = x.serial)
+        and x.serial <> all (array(select json_array_elements_text(cast(:serials as json))::bigint)) limit 1) as heir
+    from questions q
+    where q.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and q.purpose = 'budget' and coalesce(q.answered_at, 0) = 0) a
+  join tasks t on t.serial = a.heir) h
+where questions.question = h.question;
