@@ -24,7 +24,7 @@ quick: lint  ## lint, types and the fast tests; needs no Node, Chromium or Postg
 
 test: user-namespaces  ## what CI runs: all checks, and every test that is not marked `slow`
 	$(MAKE) --no-print-directory --jobs 8 .venv/dev $(PROGRAMS)
-	$(MAKE) --no-print-directory --jobs 8 check wheels test-packages test-frameworks test-backends
+	$(MAKE) --no-print-directory --jobs 8 check wheels test-packages test-frameworks test-backends test-newest-python
 
 test-slow: user-namespaces test-tools  ## the tests that are marked `slow`
 	$(PYTEST) tests -m slow $(IN_PARALLEL) --ignore tests/frameworks
@@ -75,7 +75,7 @@ pictures: browser  ## retake the web UI screenshots for the guide
 test-upgrade: .venv/dev postgres  ## upgrade a fleet of version 0.5 under load
 	$(BIN)/python -m pytest tests/system/released/rolling -m 'not slow'
 
-release: .venv/dev pgbouncer test-upgrade  ## build HEAD into dist/ and test it as installed; URL=https://… is the repository's web address
+release: .venv/dev pgbouncer test-upgrade test-slow  ## run the slow tests, build HEAD into dist/ and test it as installed; URL=https://… is the repository's web address
 	$(BIN)/python -m release.build --url '$(URL)'
 	$(BIN)/python -m pytest release -p no:schemathesis --numprocesses $(PROCESSES) --exitfirst
 	rm -rf dist && mv build/release dist && ls dist/*

@@ -59,6 +59,13 @@ test-parallel: test-tools
 test-frameworks: .venv/dev
 	$(PYTEST) tests/frameworks -p no:schemathesis
 
+# Replay reads bytecode, frames and asyncio's internals, which change in every version of Python.
+REPLAY := $(foreach name,concurrency control_flow missed_calls replay self_check similar_calls unwinding,tests/durable/test_$(name).py) \
+	tests/system/durable/differential
+
+test-newest-python: .venv/newest/installed
+	$(IN_MEMORY) .venv/newest/bin/python -m pytest $(REPLAY) -m 'not slow and not external' -o tmp_path_retention_policy=failed
+
 # These need only Python, so they run while the other tools download.
 test-sqlite: .venv/dev
 	$(MAKE) --no-print-directory suite
@@ -106,4 +113,4 @@ mcp-conformance: .venv/dev .venv/mcp  ## the official MCP conformance suite and 
 	$(BIN)/python -m pytest interop/mcp
 
 .PHONY: test-conventions test-packages test-serial test-parallel test-frameworks test-sqlite test-backends suite edge
-.PHONY: $(SERIAL_TARGETS) test-large-workloads suite-stub lock-suite agents mcp-conformance
+.PHONY: $(SERIAL_TARGETS) test-large-workloads test-newest-python suite-stub lock-suite agents mcp-conformance

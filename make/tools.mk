@@ -75,13 +75,19 @@ $(BIN)/uv:
 	$(call install,-e '.[dev$(COMMA)docs]')
 	touch .venv/docs $@
 
+# A second environment on the newest supported Python, with only what the replay tests import.
+.venv/newest/installed: pyproject.toml constraints.txt make/programs/catalog.py $(wildcard make/programs/*.lock) | newest-python .venv/dev
+	$(BIN)/uv venv --quiet --clear --python .venv/newest-python/bin/python $(@D)
+	$(BIN)/uv pip install --quiet --python $(@D) -c constraints.txt -e '.[postgres]' hypothesis pytest pytest-timeout
+	touch $@
+
 # Programs from conda-forge and Debian
 
 .venv/rattler: constraints.txt | $(BIN)/uv
 	$(call install,py-rattler)
 	touch $@
 
-$(PROGRAMS) redis wrk: .venv/rattler
+$(PROGRAMS) newest-python redis wrk: .venv/rattler
 	@$(BIN)/python -m make.programs $@
 
 pgbouncer: postgres
@@ -122,4 +128,4 @@ unpack = rm -rf $(@D) && mkdir $(@D) && cd $(@D) && $(NPM) pack $(1)@$(@F) > /de
 .venv/github/$(GITHUB_API_VERSION): | node
 	$(call unpack,@octokit/openapi,--strip-components 2 package/generated/api.github.com.json)
 
-.PHONY: test-tools user-namespaces browser typescript agent-programs sandbox-runtime cloudflare forges lock-tools uplot $(PROGRAMS) redis wrk
+.PHONY: test-tools user-namespaces browser typescript agent-programs sandbox-runtime cloudflare forges lock-tools uplot $(PROGRAMS) newest-python redis wrk

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from release.build import ROOT, UV, git
-from release.pythons import NEWEST, OLDEST, find_python
+from release.pythons import NEWEST, OLDEST, TUTORIAL, find_python
 from release.test_artifacts import WHEEL
 
 TOOLS = ("hypothesis", "pytest", "pytest-timeout", "trustme")
@@ -21,6 +21,7 @@ TESTS = {
         "cli/test_completion.py",  # click
         "client/test_proxies.py",  # httpx
         "durable/test_budgets.py",  # genai-prices
+        "durable/test_self_check.py",
         "durable/test_unwinding.py",  # Python's bytecode
         "swarm/plans/test_markdown.py",  # markdown-it-py
         "features/queue/test_input_schema.py",  # jsonschema-rs
@@ -40,7 +41,9 @@ TESTS = {
 
 
 @pytest.mark.parametrize("extras", TESTS)
-@pytest.mark.parametrize(("resolution", "version"), [("lowest-direct", OLDEST), ("highest", NEWEST)])
+@pytest.mark.parametrize(
+    ("resolution", "version"), [("lowest-direct", OLDEST), ("highest", TUTORIAL), ("highest", NEWEST)]
+)
 def test_both_ends_of_the_ranges_work(resolution: str, version: str, extras: str, tmp_path: Path) -> None:
     def uv(*args: str | Path) -> None:
         subprocess.run([UV, "--quiet", *args], cwd=tmp_path, env=env, check=True)

@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 
 from release.build import ROOT, UV, git
-from release.pythons import NEWEST, OLDEST, find_python
+from release.pythons import NEWEST, OLDEST, TUTORIAL, find_python
 from release.test_artifacts import WHEEL
 from tessera.core.names import VERSION
 from tests.system.repository.test_doc_examples import AGENT, BLOCK, OFFLINE_MODEL, PROLOGUE, free_port
@@ -36,7 +36,7 @@ wait $!
 """
 
 
-@pytest.fixture(params=[OLDEST, NEWEST])
+@pytest.fixture(params=sorted({OLDEST, TUTORIAL, NEWEST}))
 def python(request: pytest.FixtureRequest) -> str:
     return find_python(request.param)
 

@@ -38,6 +38,7 @@ PROGRAMS = {
     "less": Program("less", conda="less"),
     "lsof": Program("lsof", conda="lsof"),
     "nano": Program("nano", conda="nano"),
+    "newest-python": Program("python3.15", None, conda="python 3.15.*"),
     "node": Program("node npm npx", "22.19", conda="nodejs 24.*"),
     "openssh": Program("ssh ssh-keygen", "8.8", "-V", conda="openssh"),
     "pgbouncer": Program("pgbouncer", "1.18", debian="pgbouncer"),

@@ -28,6 +28,7 @@ from tessera.durable.deploying.connection import Connection
 from tessera.durable.deploying.notices import NoticeLog
 from tessera.durable.deploying.targets import BUDGET, SettingName
 from tessera.durable.running.handler import TaskHandler
+from tessera.durable.running.self_check import check_python
 from tessera.durable.stored.credentials import task_packages
 from tessera.library import Tessera
 from tessera.library.typed_arguments import QueueSettings
@@ -348,7 +349,9 @@ class App(BaseApp):
             NotFound: A queue, limit or schedule is missing, and the API key lacks permission to create it.
             TypeError: A task's annotations cannot be evaluated.
             ValueError: The app has no task.
+            Unfit: Tessera cannot read this Python's bytecode, which a replay needs.
         """
+        check_python()
         if not self._declarations:
             raise ValueError("the app has no task; import the modules that use @app.task first")
         for task in self._declarations.values():

@@ -15,6 +15,7 @@ from tessera.core.runtime import Runtime
 from tessera.durable.app import PARALLEL_DEFAULT
 from tessera.worker import monitoring, outages, shutdown
 from tessera.worker.command_handler import run_worker
+from tessera.worker.outcomes import Unfit
 from tessera.worker.reports import log
 
 _CLAIM_OPTIONS: Final = {"queue", "app_queues", "worker", "effect_classes", "parallel", "poll_seconds"}
@@ -64,7 +65,7 @@ def work_on_app(address: str, queues: tuple[str, ...], runtime: Runtime) -> None
                 **options.given(grace_seconds=params["grace"]),
             ),
         )
-    except TypeError as error:
+    except (TypeError, Unfit) as error:
         raise click.ClickException(str(error)) from error
     if not params["quiet"]:
         log.info(

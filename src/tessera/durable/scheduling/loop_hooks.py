@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 # The run whose task function is executing. None inside a step.
 current_run: ContextVar[object] = ContextVar("tessera_run", default=None)
 _METHODS: Final = ("call_soon", "call_at", "call_later", "run_in_executor")
-_LOCK_RELEASES: Final = ("_wake_up_first", "_wake_up_next")  # in `asyncio.locks`
+LOCK_RELEASES: Final = ("_wake_up_first", "_wake_up_next")  # in `asyncio.locks`
 
 
 class Observer(Protocol):
@@ -45,7 +45,7 @@ class _Hooks:
     def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> Any:
         if observer := self.observers.get(current_run.get() if context is None else context.get(current_run)):
             caller = sys._getframe().f_back
-            by_lock = caller is not None and caller.f_code.co_name in _LOCK_RELEASES
+            by_lock = caller is not None and caller.f_code.co_name in LOCK_RELEASES
             return observer.scheduled(self._soon, partial(callback, *args), context, by_lock=by_lock)
         return self._soon(callback, *args, context=context)
 

@@ -1,0 +1,194 @@
+"""Functions whose control flow is known. Each `check_` function returns True if it is read correctly.
+
+`self_check` runs this file under another name, because the readers skip Tessera's own frames.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import closing, contextmanager, suppress
+from typing import Any, Literal
+
+from tessera.durable.history.branches import outline
+from tessera.durable.running import bytecode, unwinding
+from tessera.durable.running.bytecode import Ending
+from tessera.durable.scheduling.loop_hooks import LOCK_RELEASES
+from tessera.worker.activity import frames_of
+
+
+def check_handlers() -> bool:
+    """Tell handlers that recover from those that raise the same or another exception."""
+    found = []
+    try:
+        try:
+            try:
+                _fail()
+            finally:
+                found.append(unwinding.handler_endings())
+        except KeyError as error:
+            found.append(unwinding.handler_endings())
+            raise error
+    except KeyError:
+        found.append(unwinding.handler_endings())
+    with suppress(ValueError):
+        try:
+            _fail()
+        except KeyError:
+            found.append(unwinding.handler_endings())
+            if not found:
+                raise
+            raise ValueError from None
+    return found == [
+        {Ending.RERAISES},
+        {Ending.RERAISES},
+        {Ending.RECOVERS},
+        {Ending.RERAISES, Ending.UNKNOWN},
+    ]
+
+
+def check_context_managers() -> bool:
+    """Tell whether a context manager may suppress an exception."""
+    found = []
+
+    class Manager:
+        def __enter__(self) -> None: ...
+
+        def __exit__(self, *details: object) -> bool:
+            found.append(unwinding.handler_endings())
+            return True
+
+        async def __aenter__(self) -> None: ...
+
+        async def __aexit__(self, *details: object) -> Literal[False]:
+            found.append(unwinding.handler_endings())
+            return False
+
+    @contextmanager
+    def generated() -> Iterator[None]:
+        try:
+            yield
+        finally:
+            found.append(unwinding.handler_endings())
+
+    async def use() -> None:
+        with Manager(), generated():
+            async with Manager():
+                _fail()
+
+    _run(use())
+    return found == [{Ending.RERAISES}, {Ending.RERAISES}, {Ending.UNKNOWN}]
+
+
+def check_try_blocks() -> bool:
+    """Find the `except` block around a running call, and around one that has failed."""
+    frame = sys._getframe()
+    code = bytecode.read(frame.f_code)
+    try:
+        guards = code.guards(frame.f_lasti)
+        is_handling = code.is_handling(frame.f_lasti)
+        _fail()
+    except KeyError as error:
+        failed = error.__traceback__ and code.guards(error.__traceback__.tb_lasti)
+    return len(guards) == 1 and failed == guards and not (is_handling or unwinding.is_guarded(frame))
+
+
+def check_unused_results() -> bool:
+    """Tell whether a call's result is used, also through `await` and `return`."""
+    found = []
+
+    def call() -> Coroutine[Any, Any, int]:
+        caller = sys._getframe(1)
+        found.append(bytecode.read(caller.f_code).discards_result(caller.f_lasti))
+        return asyncio.sleep(0, 1)
+
+    async def use() -> int:
+        await call()
+        abs(await call())
+        return await call()
+
+    _run(use())
+    return found == [True, False, None]
+
+
+def check_loops() -> bool:
+    """Find the loops around a call, with their current items and the variables that they assign."""
+    found: list[object] = []
+
+    async def call(*_: object) -> None:
+        caller = sys._getframe(1)
+        loops = bytecode.read(caller.f_code).loops(caller.f_lasti)
+        found.append([([caller.f_locals[name] for name in names], assigned) for names, assigned in loops])
+
+    async def pages() -> AsyncIterator[str]:
+        yield "first"
+
+    async def use(left: int) -> None:
+        for number, letter in enumerate("a"):
+            while left:
+                left -= 1
+                await call(number, letter)
+        async for page in pages():
+            await call(page)
+        [await call(item) for item in "b"]
+        await call()
+
+    _run(use(1))
+    nested = [([0, "a"], {"number", "letter", "left"}), ([], {"left"})]
+    return found == [nested, [(["first"], {"page"})], [(["b"], {"item"})], []]
+
+
+def check_variables() -> bool:
+    """Find a function's parameters, and the variables that it and its nested functions assign."""
+
+    def counter(total: int, *, step: int) -> Callable[[], None]:
+        def add() -> None:
+            nonlocal total
+            total += step
+
+        return add
+
+    code = bytecode.read(counter.__code__)
+    return (code.parameters, code.assigned) == (["total", "step"], {"total", "add"})
+
+
+def check_coroutines() -> bool:
+    """Read the arguments of a new coroutine, and the chain of awaits of a suspended one."""
+
+    async def pages() -> AsyncIterator[None]:
+        yield await asyncio.sleep(0)
+
+    async def branch(item: str) -> None:
+        async for _ in pages():
+            pass
+
+    coroutine = branch("a")
+    with closing(coroutine):
+        arguments = [outline(frame) for frame in frames_of(coroutine)]
+        coroutine.send(None)
+        names = [frame.f_code.co_name for frame in frames_of(coroutine)]
+        _run(coroutine)
+    return arguments == [["branch", "a"]] and names[:3] == ["branch", "pages", "sleep"]
+
+
+def check_asyncio_internals() -> bool:
+    """Find the private attributes and functions by which the scheduler observes branches."""
+    private = vars(asyncio.tasks)
+    return (
+        {"_fut_waiter", "_exception", "_log_traceback"} <= {*dir(asyncio.Task)}
+        and "_children" in private["_GatheringFuture"].__init__.__code__.co_names
+        and {*LOCK_RELEASES} <= {*dir(asyncio.Lock), *dir(asyncio.Semaphore)}
+        and (sys.version_info < (3, 13) or "_AsCompletedIterator" in private)
+    )
+
+
+def _fail() -> None:
+    raise KeyError
+
+
+def _run(coroutine: Coroutine[Any, Any, object]) -> None:
+    """Run a coroutine without an event loop, because the caller may be running one."""
+    with suppress(StopIteration):
+        while True:
+            coroutine.send(None)
