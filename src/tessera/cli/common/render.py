@@ -38,7 +38,7 @@ _PAGES: Final = frozenset(
     (
         "Queues", "Keys", "Tasks", "TitledTasks", "Jobs", "Stores", "Records", "History", "Feeds", "Buckets",
         "Objects", "Versions", "Workspaces", "Claims", "FoundTasks", "Notes", "Questions", "Overview",
-        "Alerts", "Schedules", "Limits", "Budgets",
+        "Alerts", "Schedules", "Limits", "Budgets", "WorkflowWaits",
     )
 )  # fmt: skip
 _CHUNKED: Final = frozenset(("NounText", "LeaseText"))

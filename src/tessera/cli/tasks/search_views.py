@@ -180,3 +180,18 @@ def _skipped(passed_over: dict[str, str]) -> list[str]:
 def _names(queues: dict[str, int]) -> str:
     first = list(queues)[:3]
     return ", ".join(first) + (f" and {len(queues) - 3} more" if len(queues) > 3 else "")
+
+
+@view
+def _waits(answer: models.WorkflowWaits) -> Renderable:
+    rows = (
+        (
+            each.task_id,
+            each.kind,
+            f"{each.reason} {each.name}" if each.name else each.reason,
+            text_layout.moment(each.until) if each.until else None,
+            f"{each.question.question_id}: {each.question.question}" if each.question else None,
+        )
+        for each in answer.waits
+    )
+    return text_layout.table("task, kind, waits for, until, question", rows, none="No task is waiting.")
