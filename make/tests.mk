@@ -60,7 +60,7 @@ test-frameworks: .venv/dev
 	$(PYTEST) tests/frameworks -p no:schemathesis
 
 # Replay reads bytecode, frames and asyncio's internals, which change in every version of Python.
-REPLAY := $(foreach name,concurrency control_flow missed_calls replay self_check similar_calls unwinding,tests/durable/test_$(name).py) \
+REPLAY := $(foreach name,concurrency control_flow missed_calls replay self_check similar_calls step_changes unwinding,tests/durable/test_$(name).py) \
 	tests/system/durable/differential
 
 test-newest-python: .venv/newest/installed
