@@ -76,7 +76,7 @@ $(BIN)/uv:
 	touch .venv/docs $@
 
 # A second environment on the newest supported Python, with only what the replay tests import.
-.venv/newest/installed: pyproject.toml constraints.txt make/programs/catalog.py $(wildcard make/programs/*.lock) | newest-python .venv/dev
+.venv/newest/installed: pyproject.toml constraints.txt make/tools.mk make/programs/catalog.py $(wildcard make/programs/*.lock) | newest-python .venv/dev
 	$(BIN)/uv venv --quiet --clear --python .venv/newest-python/bin/python $(@D)
 	$(BIN)/uv pip install --quiet --python $(@D) -c constraints.txt -e '.[postgres]' hypothesis numpy pytest pytest-timeout sqlalchemy
 	touch $@

@@ -110,11 +110,14 @@ def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tesser
 
 def _check(app: App, queues: tuple[str, ...], timeout: float) -> tuple[int, list[Problem], list[Doubted]]:
     from tessera.durable.deploying.dry_run import DryRun, unfinished
+    from tessera.durable.running.self_check import check_python
+    from tessera.worker import Unfit
 
     try:
+        check_python()
         for declared in app._declarations.values():
             declared.parameters.check()
-    except TypeError as error:
+    except (TypeError, Unfit) as error:
         raise click.ClickException(str(error)) from error
     tasks = unfinished(
         app.store, queues or [each.name for each in app.store.queues() if each.name in app.queues]
