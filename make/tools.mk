@@ -78,7 +78,8 @@ $(BIN)/uv:
 # A second environment on the newest supported Python, with only what the replay tests import.
 .venv/newest/installed: pyproject.toml constraints.txt make/tools.mk make/programs/catalog.py $(wildcard make/programs/*.lock) | newest-python .venv/dev
 	$(BIN)/uv venv --quiet --clear --python .venv/newest-python/bin/python $(@D)
-	$(BIN)/uv pip install --quiet --python $(@D) -c constraints.txt -e '.[postgres]' hypothesis numpy pytest pytest-timeout sqlalchemy
+	$(BIN)/uv pip install --quiet --python $(@D) --only-binary :all: --no-binary tessera-swarm -c constraints.txt \
+		-e '.[postgres]' hypothesis pytest pytest-timeout sqlalchemy
 	touch $@
 
 # Programs from conda-forge and Debian

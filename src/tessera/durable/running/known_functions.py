@@ -116,10 +116,11 @@ def check_loops() -> bool:
     """Find the loops around a call, with their current items and the variables that they assign."""
     found: list[object] = []
 
-    async def call(*_: object) -> None:
+    async def call(*items: object) -> object:
         caller = sys._getframe(1)
         loops = bytecode.read(caller.f_code).loops(caller.f_lasti)
         found.append([([caller.f_locals[name] for name in names], assigned) for names, assigned in loops])
+        return items
 
     async def pages() -> AsyncIterator[str]:
         yield "first"
@@ -157,7 +158,8 @@ def check_coroutines() -> bool:
     """Read the arguments of a new coroutine, and the chain of awaits of a suspended one."""
 
     async def pages() -> AsyncIterator[None]:
-        yield await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        yield
 
     async def branch(item: str) -> None:
         async for _ in pages():
