@@ -60,11 +60,16 @@ test-frameworks: .venv/dev
 	$(PYTEST) tests/frameworks -p no:schemathesis
 
 # Replay reads bytecode, frames and asyncio's internals, which change in every version of Python.
-REPLAY := $(foreach name,concurrency control_flow missed_calls replay self_check similar_calls step_changes unwinding,tests/durable/test_$(name).py) \
-	tests/system/durable/differential
+REPLAY := $(foreach name,concurrency control_flow missed_calls replay self_check similar_calls step_changes unwinding,tests/durable/test_$(name).py)
+# It needs the OpenAI Agents SDK, which that environment lacks.
+REPLAY += --deselect tests/durable/test_concurrency.py::test_the_agents_sdk_awaits_only_its_own_branches
+NEWEST_PYTEST = $(IN_MEMORY) .venv/newest/bin/python -m pytest -o tmp_path_retention_policy=failed -m 'not slow and not external'
 
 test-newest-python: .venv/newest/installed
-	$(IN_MEMORY) .venv/newest/bin/python -m pytest $(REPLAY) -m 'not slow and not external' -o tmp_path_retention_policy=failed
+	$(NEWEST_PYTEST) $(REPLAY)
+
+test-newest-generated: .venv/newest/installed
+	$(NEWEST_PYTEST) tests/system/durable/differential
 
 # These need only Python, so they run while the other tools download.
 test-sqlite: .venv/dev
@@ -78,7 +83,7 @@ test-backends: test-sqlite test-tools
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
-test-slow: test-large-workloads
+test-slow: test-large-workloads test-newest-generated
 
 test-large-workloads: test-tools
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=http SUITE="conformance -k '$(LARGE)'"
@@ -113,4 +118,4 @@ mcp-conformance: .venv/dev .venv/mcp  ## the official MCP conformance suite and 
 	$(BIN)/python -m pytest interop/mcp
 
 .PHONY: test-conventions test-packages test-serial test-parallel test-frameworks test-sqlite test-backends suite edge
-.PHONY: $(SERIAL_TARGETS) test-large-workloads test-newest-python suite-stub lock-suite agents mcp-conformance
+.PHONY: $(SERIAL_TARGETS) test-large-workloads test-newest-python test-newest-generated suite-stub lock-suite agents mcp-conformance

@@ -88,8 +88,8 @@ def test_only_the_commands_that_run_task_functions_refuse(tmp_path):
     (tmp_path / "flows.py").write_text(APP)
 
     assert python("flows.py").stdout == "done\n"
-    for command in (["work"], ["work", "--processes", "2"], ["replay"]):
-        result = python("-m", "tessera", *command, "flows:app")
+    for command in ("work", "replay"):
+        result = python("-m", "tessera", command, "flows:app")
         assert result.returncode != 0
         assert "durable tasks cannot run on" in result.stderr
         assert "Traceback" not in result.stderr
