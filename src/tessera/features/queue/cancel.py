@@ -17,7 +17,7 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue import cancelled_jobs, dependencies, label_index, tasks, transitions
 from tessera.features.queue.dependencies import Waiter
-from tessera.features.queue.limits import budgets, reservations, task_groups
+from tessera.features.queue.limits import budget_questions, reservations, task_groups
 from tessera.features.queue.models import Cancel, TaskView
 from tessera.features.queue.rows import Descendant, TaskRow
 from tessera.features.queue.waits import cleanup
@@ -101,7 +101,7 @@ def write_cancellation(
         tx, [planned.cleanups[each] for each in serials if each in planned.cleanups], reason, key_id
     )
     cancelled_jobs.request_stop(tx, planned.running, planned.family, key_id)
-    budgets.pass_on_questions(tx, planned.family.values())
+    budget_questions.pass_on(tx, planned.family.values())
     dependencies.release(tx, planned.waiters)
 
 

@@ -16,7 +16,7 @@ from tessera.core.states import ENDED
 from tessera.features.queue import cancelled_jobs, dependencies
 from tessera.features.queue.cancel import cancel_under
 from tessera.features.queue.dependencies import Waiter
-from tessera.features.queue.limits import budgets
+from tessera.features.queue.limits import budget_questions
 from tessera.features.queue.rows import Descendant, TaskRow
 from tessera.features.queue.waits import cleanup
 from tessera.storage.port import Transaction
@@ -80,6 +80,6 @@ def write(tx: Transaction, planned: Endings) -> None:
             cancel_under(tx, None, descendants, PARENT_ENDED, root=task_id)
         cleanup.write(tx, planned.cleanups, PARENT_ENDED, None)
         cancelled_jobs.request_stop(tx, planned.running, planned.orphans, None)
-        budgets.pass_on_questions(tx, planned.orphans.values())
+        budget_questions.pass_on(tx, planned.orphans.values())
     if planned.waiters:
         dependencies.release(tx, planned.waiters)

@@ -16,7 +16,7 @@ from tests.features.queue.waits.test_budgets import remove_tasks, spend
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("define_budget", "budgets")
+VERBS = ("define_budget", "budgets", "workflow_waits")
 
 
 def lease_for(family: Family, value: str):
@@ -49,6 +49,9 @@ def test_rejections(harness: StoreHarness) -> None:
     refused(harness, "forbidden", queue_admin.budgets)
     refused(harness, "invalid_request", store.define_budget, "tenant", usd=1, per="week")
     refused(harness, "invalid_request", store.budgets, value="acme")
+    refused(harness, "invalid_request", store.workflow_waits, "t", limit=0)
+    refused(harness, "not_found", store.workflow_waits, "missing")
+    refused(harness, "forbidden", harness.key(queues=["other"]).workflow_waits, harness.enqueue())
     too_much = dict.fromkeys("abcdefghi", "x"), dict.fromkeys("abc", "\u4e00" * 128)
     for labels in (
         *({"a": value} for value in ("", "x,b=y", "\0", "x" * 129, 1, None)),

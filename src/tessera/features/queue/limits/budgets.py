@@ -8,7 +8,6 @@ Why: docs/decisions/applications.md#budgets
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from itertools import accumulate
 from types import SimpleNamespace
 from typing import Final
@@ -26,7 +25,7 @@ from tessera.features.queue import lineages, stored_questions, tasks, transition
 from tessera.features.queue.limits.label_budgets import LabelBudgets, waiting_tasks
 from tessera.features.queue.limits.rows import BudgetRow
 from tessera.features.queue.models import Question
-from tessera.features.queue.rows import Descendant, TaskRow
+from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.waits import suspensions, wakes
 from tessera.storage.port import Transaction
 
@@ -87,13 +86,6 @@ def awaiting_answer(tx: Transaction, task: TaskRow) -> BudgetRow | None:
     if task.labels:
         rows += tx.all("label_budgets", names=json_text(label_text.pairs(task.labels)))
     return next((each for each in rows if each.question_id), None)
-
-
-def pass_on_questions(tx: Transaction, cancelled: Iterable[TaskRow | Descendant]) -> None:
-    """Keep the questions about labels' budgets open, by moving them to tasks that still wait."""
-    if serials := [task.serial for task in cancelled if task.labels and task.fencing_token]:
-        move = SimpleNamespace(serials=json_text(serials), awaited=suspensions.FOR_BUDGET)
-        tx.save_any("pass_budget_questions", [move])
 
 
 class Shortage:
