@@ -7,6 +7,7 @@ import pytest
 
 from tessera.errors import InvalidState, TaskCrashed, TaskFailed
 from tessera.features.queue.waits.cleanup import id_for
+from tessera.testing import temporary_store
 
 
 def crash(pipeline, flow):
@@ -216,3 +217,38 @@ def test_a_context_manager_around_a_task_group(pipeline, step, suppressed):
 
     crash(pipeline, flow)
     assert clean_up(pipeline) == ["delete"]
+
+
+def test_a_plain_retry_outlasts_retention_and_an_export(pipeline, step):
+    @pipeline.child
+    async def child(context):
+        await step(context, "parse")
+
+    async def parent(context):
+        with suppress(TaskFailed):
+            await context.call(child)
+        await context.approval("Close?")
+
+    def expire():
+        child.enqueue()  # the newest task and result are never removed
+        pipeline.run(60)
+        pipeline.world.pass_seconds(86_400)
+        store.remove_expired()
+        return {task.task_id for task in store.tasks().tasks}
+
+    store = pipeline.store
+    crash(pipeline, parent)
+    (dead,) = (task.task_id for task in store.tasks(state="dead").tasks)
+    store.set_retention("tasks", "*", 0)
+    assert {dead, id_for(dead)} <= expire()
+
+    with temporary_store(pipeline.world) as target:
+        target.import_lines(store.export())
+        assert target.task(target.requeue(dead)).state == "ready"
+    successor = store.requeue(dead)
+    pipeline.run()
+    assert store.task(successor).state == "done"
+
+    while pipeline.questions:
+        pipeline.answer("Close?")
+    assert not {dead, id_for(dead)} & expire()

@@ -6,14 +6,24 @@ See docs/decisions/retention.md#retention-never-changes-what-a-requeue-does
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
+
+from msgspec import DecodeError, Struct, json
 
 from tessera.core.canonical_json import json_text
+from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import CANCELLED, DEAD, ENDED
 from tessera.features.queue.lineages import Lineages
+from tessera.features.queue.tasks import named
+from tessera.features.queue.waits.cleanup import id_for
 from tessera.features.retention import sweeps
 from tessera.features.retention.rows import EndedTask, WaiterRow
 from tessera.features.retention.sweeps import Sweep
 from tessera.storage.port import Transaction
+
+
+class _CleanupMarker(Struct):
+    task_id: str
 
 
 class NeededTasks:
@@ -60,6 +70,21 @@ class NeededTasks:
             ):
                 needed.add(task.serial)
         return needed
+
+    def crashed_originals(self, tasks: Sequence[EndedTask]) -> dict[str, int]:
+        """Map the ids of the clean-up tasks among `tasks` to the serials of the dead tasks they belong to.
+
+        Such a clean-up must stay as long as its task, because it shows whether a plain retry is safe.
+        """
+        serials = [task.serial for task in tasks if task.task_id.startswith(CLEANUP_PREFIX)]
+        if not serials:
+            return {}
+        task_ids = set()
+        for row in self._tx.all("cleanup_markers", serials=json_text(serials)):
+            with suppress(DecodeError):  # any client can record a step with that key
+                task_ids.add(json.decode(row.value, type=_CleanupMarker).task_id)
+        originals = named(self._tx, task_ids).values()
+        return {id_for(row.task_id): row.serial for row in originals if row.state == DEAD}
 
     def resolves_remaining_task(self, serial: int, removed: Collection[int]) -> bool:
         """Return True if task `serial` must be kept as evidence that an earlier task was retried.

@@ -483,3 +483,8 @@ delete from budgets where budget in (
     union all select n.budget from removed r cross join budgets n on n.name = r.task_id and n.scope in ('task', 'family'))
   and not exists (
     select 1 from tasks o where o.budget >= budgets.budget and o.budget < budgets.budget || '0' and o.serial not in (select value from json_each(:serials)));
+
+-- name: cleanup_markers
+-- row: Text
+-- The output of the step that names the original task, for each of the given clean-up tasks (a JSON array of serials).
+select s.output as value from json_each(:serials) j cross join steps s on s.serial = j.value and s.key = 'cancelled';

@@ -343,3 +343,9 @@ delete from budgets where budget = any (array(
     union all select n.budget from removed r join budgets n on n.name = r.task_id and n.scope in ('task', 'family')))
   and not exists (select 1 from tasks o where o.budget >= budgets.budget and o.budget < budgets.budget || '0'
     and o.serial <> all (array(select json_array_elements_text(cast(:serials as json))::bigint)));
+
+-- name: cleanup_markers
+-- row: Text
+-- The output of the step that names the original task, for each of the given clean-up tasks (a JSON array of serials).
+select s.output as value from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join lateral (select output from steps where serial = j.value and key = 'cancelled' offset 0) s on true;

@@ -46,12 +46,13 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     roots = [task for task in page if task.parent is None]
     needs = NeededTasks(tx, sweep)
     needed = needs.tasks(roots)
+    crashed = needs.crashed_originals(roots)
     to_remove: list[EndedTask] = []
     removed: set[int] = set()
     steps = {row.serial: row.steps for row in tx.all("step_counts", serials=_serials(page))} if roots else {}
     room = REMOVED_STEPS_PAGE
     for root in roots:
-        if root.serial in needed:
+        if root.serial in needed or (root.task_id in crashed and crashed[root.task_id] not in removed):
             continue
         is_begun = sweep.place == _within_family(root)
         family = _family(tx, needs, root, is_begun) if root.children else [root]
