@@ -19,7 +19,7 @@ from tessera.worker.activity import frames_of
 
 
 def check_handlers() -> bool:
-    """Tell handlers that recover from those that raise the same or another exception."""
+    """Distinguish handlers that recover from those that raise the same or another exception."""
     found = []
     try:
         try:
@@ -49,7 +49,7 @@ def check_handlers() -> bool:
 
 
 def check_context_managers() -> bool:
-    """Tell whether a context manager may suppress an exception."""
+    """Determine whether a context manager may suppress an exception."""
     found = []
 
     class Manager:
@@ -95,7 +95,7 @@ def check_try_blocks() -> bool:
 
 
 def check_unused_results() -> bool:
-    """Tell whether a call's result is used, also through `await` and `return`."""
+    """Determine whether a call's result is used, also through `await` and `return`."""
     found = []
 
     def call() -> Coroutine[Any, Any, int]:
