@@ -186,6 +186,7 @@ PATTERNS = [
     Pattern(guide("steps"), "register_codec", ["make"], ["Money", "Prediction", "Agent"], returns=CODECS),
     RAW_RESPONSE,
     Pattern(guide("tenants"), "def research", ["ask"], "Notes on tides", ("research", "tides")),
+    Pattern(guide("tenants"), "ignore_budget", ["save"], ["text"], setup="summary = draft"),
     Pattern(
         guide("testing"),
         "def archive",
