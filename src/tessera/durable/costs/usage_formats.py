@@ -58,15 +58,19 @@ _FRAMEWORK_COUNTS: Final = {
 _DEFAULTS: Final = dict.fromkeys(("input_tokens", "output_tokens", "prompt_tokens", "completion_tokens"), 0)
 
 
-def find(value: object, *paths: str, kind: Any = object) -> Any:
+def find(value: Any, *paths: str, kind: Any = object) -> Any:
     """Return the first `kind` at one of the dotted `paths` through attributes and keys, or None."""
+    is_mapping = issubclass(type(value), Mapping)
     for path in paths:
-        found = value
-        with suppress(Exception):  # a property can raise anything
-            for name in path.split("."):
-                found = found.get(name) if isinstance(found, Mapping) else getattr(found, name, None)
+        name, _, rest = path.partition(".")
+        try:
+            found = value.get(name) if is_mapping else getattr(value, name, None)
+            if found is not None and rest:
+                found = find(found, rest, kind=kind)
             if found is not None and isinstance(found, kind):
                 return found
+        except Exception:  # noqa: S112 - a property can raise anything, and `suppress` would slow every step
+            continue
     return None
 
 

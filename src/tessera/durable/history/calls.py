@@ -103,7 +103,7 @@ class Call:
         return identity
 
     def rotated(self, recorded: Identity) -> set[str]:
-        """Return the labels of the inputs that match a recorded call's but for the environment's secrets."""
+        """Return the labels of the inputs that match a record except for the environment's secrets."""
         hashes = recorded.concealed or {}
         return {label for label, hashed in hashes.items() if self.concealed.get(label) == hashed}
 

@@ -109,6 +109,8 @@ class Replay:
 
     def search(self, call: Call, is_excused: Excuse = lambda record: False) -> bool:
         """Give a call a record from another place that has the same name and inputs."""
+        if not (self._index or self._unindexed):
+            return False
         item = call.inputs.around.item if call.inputs.around else call.inputs.exact
         others = self._find("keyless" if call.explicit else "name", call.kind, call.name, call.group)
         for records in (self._named(call, call.inputs.exact), self._named(call, item), others):

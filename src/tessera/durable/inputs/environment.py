@@ -26,6 +26,7 @@ class Secrets:
     def __init__(self) -> None:
         undecoded = getattr(os.environ, "_data", os.environ)  # decoding it would slow every run
         self._references = _references(tuple(undecoded.copy().items()))
+        self._patterns = {secret: _pattern(secret) for secret in self._references}
 
     def conceal(self, outlines: dict[str, Any]) -> dict[str, Any]:
         """Return those of the labelled outlines that contain a secret, with references in its place."""
@@ -42,7 +43,7 @@ class Secrets:
         if not self._references:
             return []
         encoded = encode(outline, lambda node: getattr(node, "fields", None))
-        return [secret for secret in self._references if _pattern(secret) in encoded]
+        return [secret for secret, pattern in self._patterns.items() if pattern in encoded]
 
 
 @lru_cache(maxsize=1)

@@ -1,6 +1,6 @@
 """The stored format of a retry plan: what a durable task must discard to continue from its failure.
 
-Only a worker can tell which calls the exception handlers made, so it records the plan when the task fails.
+Only a worker knows which calls the exception handlers made, so it records the plan when the task fails.
 
 Why: docs/decisions/waits.md#a-retry-from-the-failure-follows-a-plan
 """
