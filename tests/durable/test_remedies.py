@@ -296,3 +296,21 @@ def test_own_retries_come_before_a_handler_that_uses_a_result(pipeline):
     pipeline.failures["a"] = 2
 
     assert (run_task(pipeline.deploy(flow)).result, pipeline.effects) == ("a3", ["a"] * 3)
+
+
+def test_discard_the_handler_of_a_fixed_bug(pipeline):
+    def flow(context):
+        try:
+            return context.step("ask", pipeline.effect, fields["name"])
+        except KeyError:
+            context.step("mark failed", pipeline.effect, "failed")
+            raise
+
+    fields = {}
+    pipeline.start(flow, retries=0)
+    fields["name"] = "a"
+    pipeline.handle.retry()
+    assert "retry with --from-failure" in pipeline.run().last_error
+    pipeline.handle.retry(from_failure=True)
+
+    assert (pipeline.run().state, pipeline.effects) == ("done", ["failed", "a"])

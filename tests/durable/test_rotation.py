@@ -13,7 +13,7 @@ CALLS = []
 @pytest.fixture(autouse=True)
 def environment(monkeypatch):
     CALLS.clear()
-    monkeypatch.setenv("SERVICE_KEY", "old-sesame-0123456789")
+    monkeypatch.setenv("SERVICE_API_KEY", "old-sesame-0123456789")
 
 
 def fetch(text, *credentials):
@@ -57,18 +57,18 @@ async def as_argument(context, key, text):
 
 
 async def in_for(context, helper, texts):
-    return [await helper(context, os.environ["SERVICE_KEY"], text) for text in texts]
+    return [await helper(context, os.environ["SERVICE_API_KEY"], text) for text in texts]
 
 
 async def in_while(context, helper, texts):
     results = []
     while texts:
-        results.append(await helper(context, os.environ["SERVICE_KEY"], texts.pop(0)))
+        results.append(await helper(context, os.environ["SERVICE_API_KEY"], texts.pop(0)))
     return results
 
 
 async def in_branches(context, helper, texts):
-    return await asyncio.gather(*(helper(context, os.environ["SERVICE_KEY"], text) for text in texts))
+    return await asyncio.gather(*(helper(context, os.environ["SERVICE_API_KEY"], text) for text in texts))
 
 
 def start(pipeline, repeat, helper, texts, **options):
@@ -89,7 +89,7 @@ PROGRAMS += [(in_for, with_a_request_id), (in_branches, with_a_request_id)]
 def test_each_item_keeps_its_own_result(pipeline, monkeypatch, repeat, helper):
     texts = ["a", "b"]
     start(pipeline, repeat, helper, texts)
-    monkeypatch.setenv("SERVICE_KEY", "new-and-longer-sesame-0123456789")
+    monkeypatch.setenv("SERVICE_API_KEY", "new-and-longer-sesame-0123456789")
     texts.sort(reverse=helper is not with_a_request_id)
 
     assert pipeline.run(1).state == "done", pipeline.task.last_error
@@ -102,21 +102,21 @@ def test_each_item_keeps_its_own_result(pipeline, monkeypatch, repeat, helper):
 def test_another_item_still_stops_the_task(pipeline, monkeypatch, repeat, helper):
     texts = ["a"]
     start(pipeline, repeat, helper, texts)
-    monkeypatch.setenv("SERVICE_KEY", "new-sesame-0123456789")
+    monkeypatch.setenv("SERVICE_API_KEY", "new-sesame-0123456789")
     texts[0] = "b"
 
     assert "has changed since an earlier attempt" in pipeline.run(1).last_error
 
 
 @pytest.mark.parametrize("options", [{}, {"rerun_changed": True}])
-@pytest.mark.parametrize("form", ["k{}", "postgresql://app:sesame-0123456789-{}@db/app"])
+@pytest.mark.parametrize("form", ["k{}", "postgresql://app:p{}@db/app"])
 def test_a_credential_may_rotate_in_every_round(pipeline, monkeypatch, form, options):
     async def flow(context):
         for _ in range(3):
             await captured(context, os.environ[variable], "a")
             await context.sleep(1)
 
-    variable = "DATABASE_URL" if "://" in form else "SERVICE_KEY"
+    variable = "DATABASE_URL" if "://" in form else "SERVICE_API_KEY"
     pipeline.enqueue(flow, **options)
     for number in range(4):
         monkeypatch.setenv(variable, form.format(number))
@@ -135,7 +135,7 @@ def test_the_credential_of_another_account_is_a_change(pipeline, monkeypatch, is
         await context.sleep(1)
 
     monkeypatch.setenv("OTHER_KEY", "other-sesame-0123456789")
-    account = "SERVICE_KEY"
+    account = "SERVICE_API_KEY"
     pipeline.start(flow)
     account = "OTHER_KEY"
 
@@ -143,8 +143,31 @@ def test_the_credential_of_another_account_is_a_change(pipeline, monkeypatch, is
 
 
 def test_a_credential_in_a_very_deep_input_does_not_fail_its_step(pipeline):
-    nested = os.environ["SERVICE_KEY"]
+    nested = os.environ["SERVICE_API_KEY"]
     for _ in range(600):
         nested = [nested]
 
     assert pipeline.start(lambda context: context.step("count", len, nested)).state == "done"
+
+
+@pytest.mark.parametrize(
+    ("helper", "reruns", "outcome"),
+    [
+        (as_argument, False, ("dead", 1, 0)),
+        (captured, True, ("done", 2, 0)),
+        (captured, False, ("done", 1, 1)),
+    ],
+)
+def test_a_key_that_may_be_data_may_differ_only_where_other_data_may(
+    pipeline, monkeypatch, helper, reruns, outcome
+):
+    async def flow(context):
+        await helper(context, os.environ["OBJECT_KEY"], "a")
+        await context.sleep(1)
+
+    monkeypatch.setenv("OBJECT_KEY", "reports/november.csv")
+    pipeline.start(flow, rerun_changed=reruns)
+    monkeypatch.setenv("OBJECT_KEY", "reports/december.csv")
+
+    assert (pipeline.run(1).state, len(CALLS), len(pipeline.doubts)) == outcome
+    assert "credential" not in str(pipeline.doubts)

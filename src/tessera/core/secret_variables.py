@@ -30,6 +30,11 @@ def in_variables(env: Mapping[str, str]) -> Iterator[str]:
         yield from (secret for secret in found if not _PLACEHOLDER.fullmatch(secret))
 
 
+def with_password(text: str, password: str) -> str:
+    """Replace the password of each URL in a text."""
+    return _URL_PASSWORD.sub(lambda url: f"{text[url.start() : url.start(1)]}{password}@", text)
+
+
 def _is_secret_name(name: str) -> bool:
     words = re.sub(r"(?<=[a-z])(?=[A-Z])|[-.]", "_", name).upper()
     return _SECRET_NAME.search(words) is not None and not _OTHER_NAME.fullmatch(words)

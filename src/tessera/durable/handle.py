@@ -219,7 +219,7 @@ class Handle(Generic[R]):
         asked = self._app.store.question(question_id)
         is_own = self._includes(asked.task_id) if children else asked.task_id == self._view().task_id
         if not is_own or asked.purpose != "general":
-            raise NotFound("the question does not exist")
+            raise NotFound("the question does not exist. For one about a budget, call allow_budget")
         self._app.store.answer(question_id, plain_json(value), worker=by)
 
     async def answer_async(

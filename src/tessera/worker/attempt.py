@@ -360,7 +360,7 @@ class Attempt:
             text = tracebacks.formatted(traced)
             why += tracebacks.advice(text)
             await self._ending.store_traceback(text)
-            cause = await error_causes.identify(traced, self.held.link.store)
+            cause = await error_causes.identify(traced, self.held.link.store, self.context._replayed_errors)
         output: Mapping[str, object] = {ERROR_CAUSE: cause} if cause else {}
         if children.caused(error, self.held.lease):
             output = children.blame(output, self.context._handled_children)

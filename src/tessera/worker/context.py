@@ -47,6 +47,7 @@ class Context:
         self._lost = self._is_in_doubt = self._stopping = False
         self._waiters: list[Callable[[], None]] = []  # called when the handler should stop
         self._handled_children: tuple[str, ...] = ()  # failed, but with no part in a durable task's failure
+        self._replayed_errors: tuple[tuple[BaseException, str], ...] = ()  # see `error_causes.identify`
         self._slot = slot or Slot()
         self.activity = self._slot.activity
 

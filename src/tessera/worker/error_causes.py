@@ -7,7 +7,7 @@ import hashlib
 import linecache
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import dropwhile, takewhile
 from traceback import FrameSummary, extract_tb, format_exception_only, walk_tb
@@ -32,8 +32,14 @@ class _Frame(NamedTuple):
     source: FrameSummary
 
 
-async def identify(error: BaseException, store: AsyncTessera) -> str | None:
-    """Return a cause id for an exception and those behind it, or None if only their text is known."""
+async def identify(
+    error: BaseException, store: AsyncTessera, replayed: Sequence[tuple[BaseException, str]]
+) -> str | None:
+    """Return a cause id for an exception and those behind it, or None if only their text is known.
+
+    `replayed` has the exceptions that a replay has raised again, with their original `place_of`.
+    """
+    origins = {id(each): place for each, place in replayed}
     packages = (frame.package for each in causes(error) for frame in _frames(each))
     application = next((each for each in packages if each not in _RUNTIME), None)  # it may be installed too
     places, texts = set[str](), set[str]()
@@ -43,11 +49,20 @@ async def identify(error: BaseException, store: AsyncTessera) -> str | None:
             continue
         if isinstance(each, TaskFailed) and (inherited := await _cause_of_child(each, store)):
             places.add(inherited)
-        elif isinstance(each, Failed) or frames[-1].package == "tessera":  # a replay hides the place
+        elif isinstance(each, Failed) or (frames[-1].package == "tessera" and id(each) not in origins):
             texts.add(cause_of(_text(each)))
-        elif place := _place(frames, application):
+        elif place := origins.get(id(each)) or _place(frames, application):
             places.add(ascii([type(each).__qualname__, place, codes(_text(each).partition("\n")[0])]))
-    return hashlib.sha256(ascii(sorted(places | texts)).encode()).hexdigest()[:12] if places else None
+    return _digest(sorted(places | texts)) if places else None
+
+
+def place_of(error: BaseException, application: str) -> str:
+    """Return a hash of the place in the package `application` that has raised an exception, or ""."""
+    return _place(list(_frames(error)), application)
+
+
+def _digest(value: object) -> str:
+    return hashlib.sha256(ascii(value).encode()).hexdigest()[:12]
 
 
 def _frames(error: BaseException) -> Iterator[_Frame]:
@@ -56,8 +71,8 @@ def _frames(error: BaseException) -> Iterator[_Frame]:
         yield _Frame(str(frame.f_globals.get("__name__")).partition(".")[0], source)
 
 
-def _place(frames: list[_Frame], application: str | None) -> list[object]:
-    """Describe the application's innermost calls by their source text, which survives edits elsewhere."""
+def _place(frames: list[_Frame], application: str | None) -> str:
+    """Hash the application's innermost calls by their source text, which survives edits elsewhere."""
 
     def is_own(frame: _Frame) -> bool:
         is_installed = not _INSTALLED.isdisjoint(frame.source.filename.split(os.sep))
@@ -68,7 +83,8 @@ def _place(frames: list[_Frame], application: str | None) -> list[object]:
         (os.path.basename(each.filename), each.name, _statement(each), each.colno, each.end_colno)
         for _, each in innermost
     )
-    return [*dict.fromkeys(calls)]  # the depth of a recursion depends on the data
+    distinct = [*dict.fromkeys(calls)]  # the depth of a recursion depends on the data
+    return _digest(distinct) if distinct else ""
 
 
 def _statement(source: FrameSummary) -> object:

@@ -59,7 +59,7 @@ class Slots:
 
     @property
     def crowded_kinds(self) -> set[str]:
-        """The kinds of which so many tasks are waiting that no more should be claimed."""
+        """The kinds that have reached their maximum of waiting tasks, and must not be claimed."""
         return {kind for kind, count in self._loans.items() if count >= KIND_LOANS_PER_SLOT_MAX * self.size}
 
     @property

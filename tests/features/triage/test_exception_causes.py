@@ -59,6 +59,25 @@ def test_one_bug_is_one_cause_and_so_are_its_failed_parents(store, world):
     assert store.count_tasks(cause=cause_of(store.task(pages.last_task_id).last_error)) == 1
 
 
+@pytest.mark.parametrize("function", [parse, Invoice.model_validate_json])
+def test_a_replayed_exception_keeps_its_cause(store, function):
+    app = tessera.App(store)
+
+    @app.task(retries=0)
+    def page(context, reply: str):
+        try:
+            context.step("parse", function, reply)
+        finally:
+            context.step("close", int)
+
+    assert fail_all(app, page, REPLIES) == [4]
+    (first,) = store.failures()
+    store.requeue_tasks([task.task_id for task in store.find_tasks(cause=first.cause).tasks])
+
+    assert fail_all(app, page, []) == [4]
+    assert store.failures()[0].cause == first.cause
+
+
 @pytest.mark.parametrize(
     "bugs",
     [("first check", "second check"), ("left", "right"), ("HTTP 401", "HTTP 500"), ("no disk", "no key")],

@@ -10,6 +10,7 @@ from tessera.durable.history.doubts import BY_ROTATION, REUSED, UNCHECKED
 from tessera.durable.history.entries import Entry, Identity, Kind, digest
 from tessera.durable.history.log import History, Record
 from tessera.durable.inputs import Inputs
+from tessera.durable.inputs.environment import Concealed
 from tessera.durable.inputs.run_state import RunState, phrase
 
 # The key of the step that opened the current group of calls, and the labels for new calls. See `groups.py`.
@@ -46,7 +47,7 @@ class Call:
     after = -1
     seen = set_aside = cancellations = 0
     record: Record | None = None
-    _concealed: dict[str, str] | None = None
+    _concealed: dict[str, Concealed] | None = None
 
     def __init__(self, kind: Kind, name: str, inputs: Inputs) -> None:
         self.kind, self.name, self.inputs = kind, name[:STEP_NAME_CHARS_MAX], inputs
@@ -69,7 +70,7 @@ class Call:
         return self.item and self.run_state.salted(self.item)
 
     @property
-    def concealed(self) -> dict[str, str]:
+    def concealed(self) -> dict[str, Concealed]:
         """See `Identity`. Only steps use credentials."""
         if self._concealed is None:
             self._concealed = self.run_state.concealed(self.inputs.outlines) if self.kind == "step" else {}
@@ -77,7 +78,7 @@ class Call:
 
     @property
     def code(self) -> object:
-        """The code that a step runs, which tells two lambdas with the same inputs apart."""
+        """The code that a step runs, which distinguishes two lambdas with the same inputs."""
         return None
 
     def is_at(self, record: Record) -> bool:
@@ -98,14 +99,19 @@ class Call:
         )
         if self.item or self.concealed:
             identity.item = self.stored_item
-            identity.concealed = self.concealed or None
+            identity.concealed = {label: each.value for label, each in self.concealed.items()} or None
             identity.salt = self.run_state.salt
         return identity
 
-    def rotated(self, recorded: Identity) -> set[str]:
+    def rotated(self, recorded: Identity, *, only_certain: bool = False) -> set[str]:
         """Return the labels of the inputs that match a record except for the environment's secrets."""
-        hashes = recorded.concealed or {}
-        return {label for label, hashed in hashes.items() if self.concealed.get(label) == hashed}
+        if not recorded.concealed:
+            return set()
+        return {
+            label
+            for label, (hashed, is_certain) in self.concealed.items()
+            if recorded.concealed.get(label) == hashed and (is_certain or not only_certain)
+        }
 
     def note_differences(self, record: Record, reason: str) -> None:
         """Store a doubt for each input that differs from a record whose outcome the call will get."""
@@ -119,7 +125,7 @@ class Call:
             doubts.add(self.name, REUSED.format(argument or "an input", reason or BY_ROTATION))
         if around and recorded.check:
             labels = around.differences(recorded.check)
-            rotated = self.rotated(recorded)
+            rotated = self.rotated(recorded, only_certain=True)
             # One doubt for each input, and not for each of its traits.
             found = {
                 (label.partition(".")[0], label in rotated): label

@@ -26,8 +26,8 @@ BY_DECLARATION: Final = "The task declares reuse_changed=True. In a loop, this m
 class DoubtRecorder:
     """The doubts that one run raises. Safe to use from several threads."""
 
-    def __init__(self, save: Callable[[Row], None], task: str) -> None:
-        """`save` queues a row of the journal, and `task` names the task in the log."""
+    def __init__(self, save: Callable[[Row], None], task: str | None) -> None:
+        """`save` queues a row of the journal. `task` names the task in the log, or is None to log nothing."""
         self._save = save
         self._task = task
         self._names: defaultdict[str, set[str]] = defaultdict(set)  # by problem
@@ -38,7 +38,7 @@ class DoubtRecorder:
         if name in names or len(names) >= NAMES_PER_PROBLEM_MAX:
             return
         text = f"step {name!r} {problem}"
-        if not names:
+        if self._task and not names:
             log.warning("%s: %s", self._task, text)
         names.add(name)
         if len(names) == NAMES_PER_PROBLEM_MAX:

@@ -170,13 +170,13 @@ class Replay:
         if not recorded.exact:
             return _ARGUMENTS.format("an earlier version of Tessera recorded no details")
         argument = inputs.difference(recorded.exact, recorded.check, history.former_ids)
-        rotated = call.rotated(recorded)
-        if argument and (self._reruns or ARGUMENTS not in rotated):
+        if argument and (self._reruns or ARGUMENTS not in call.rotated(recorded, only_certain=True)):
             return _ARGUMENTS.format(f"{argument} differs")
         if not (inputs.around and recorded.check):
             return None
         # Data that differs again after a rerun differs on every run, and must not cause endless reruns.
         is_strict = self._reruns and not record.index > history.diverged_at >= 0
+        rotated = call.rotated(recorded, only_certain=is_strict)
         label = inputs.around.mix_up(
             recorded.check,
             self._telling[_base(record)],

@@ -6,9 +6,10 @@ This also keeps them out of a step's recorded changes, and out of the attributes
 from __future__ import annotations
 
 import os
+import re
 from functools import lru_cache
 from json.encoder import encode_basestring
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -18,6 +19,17 @@ from tessera.durable.inputs.snapshot import encode, is_simple, with_text_replace
 
 SECRET_CHARS_MIN: Final = 12  # a shorter value can occur by chance
 _REFERENCE: Final = "\ue000{}\ue001"
+# The names that docs/explanations/replay.md lists. Others, such as OBJECT_KEY, may hold data.
+_CREDENTIAL_NAME: Final = re.compile(
+    r"(API_?KEY|ACCESS_KEY|SECRET_KEY|SECRET|TOKEN|PASSWORD)$", re.IGNORECASE
+)
+
+
+class Concealed(NamedTuple):
+    """A value with references in place of its secrets. `is_certain` is False if one of them may be data."""
+
+    value: Any
+    is_certain: bool
 
 
 class Secrets:
@@ -28,16 +40,18 @@ class Secrets:
         self._references = _references(tuple(undecoded.copy().items()))
         self._patterns = {secret: _pattern(secret) for secret in self._references}
 
-    def conceal(self, outlines: dict[str, Any]) -> dict[str, Any]:
-        """Return those of the labelled outlines that contain a secret, with references in its place."""
-        found: dict[str, Any] = {}
-        for secret in self._found_in(outlines):
-            reference = self._references[secret]
-            for label, outline in (outlines | found).items():
-                if secret in self._found_in(outline):
-                    is_short = len(secret) < SECRET_CHARS_MIN
-                    found[label] = with_text_replaced(outline, secret, reference, only_whole=is_short)
-        return found
+    def conceal(self, outlines: dict[str, Any]) -> dict[str, Concealed]:
+        """Return those of the labelled outlines that contain a secret."""
+        if not self._found_in(outlines):
+            return {}
+        found = {label: self._found_in(outline) for label, outline in outlines.items()}
+        return {label: self._replace(outlines[label], secrets) for label, secrets in found.items() if secrets}
+
+    def _replace(self, outline: Any, secrets: list[str]) -> Concealed:
+        for secret in secrets:
+            is_short = len(secret) < SECRET_CHARS_MIN
+            outline = with_text_replaced(outline, secret, self._references[secret].value, only_whole=is_short)
+        return Concealed(outline, all(self._references[secret].is_certain for secret in secrets))
 
     def _found_in(self, outline: Any) -> list[str]:
         if not self._references:
@@ -47,15 +61,18 @@ class Secrets:
 
 
 @lru_cache(maxsize=1)
-def _references(variables: tuple[tuple[str | bytes, str | bytes], ...]) -> dict[str, str]:
-    """Map each secret to its reference. The longest comes first, because it may contain another."""
+def _references(variables: tuple[tuple[str | bytes, str | bytes], ...]) -> dict[str, Concealed]:
+    """Map each secret to its replacement. The longest comes first, because it may contain another."""
     found = {}
     for pair in sorted(variables):
-        name, value = map(os.fsdecode, pair)
-        for secret in map(str.strip, secret_variables.in_variables({name: value})):
-            if secret and is_simple(name + secret):
-                found[secret] = _REFERENCE.format(name)
-    return {secret: found[secret] for secret in sorted(found, key=len, reverse=True)}
+        name, value = (os.fsdecode(each).strip() for each in pair)
+        reference = _REFERENCE.format(name)
+        if (url := secret_variables.with_password(value, reference)) != value:
+            found[value] = Concealed(url, is_certain=True)
+        elif value and any(secret_variables.in_variables({name: value})):
+            found[value] = Concealed(reference, is_certain=bool(_CREDENTIAL_NAME.search(name)))
+    encodable = (secret for secret, each in found.items() if is_simple(secret + each.value))
+    return {secret: found[secret] for secret in sorted(encodable, key=len, reverse=True)}
 
 
 def _pattern(secret: str) -> bytes:

@@ -7,7 +7,7 @@ from datetime import MAXYEAR, UTC, datetime
 from typing import Any, Final
 
 from tessera.durable.history.doubts import DoubtRecorder
-from tessera.durable.inputs.environment import Secrets
+from tessera.durable.inputs.environment import Concealed, Secrets
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.snapshot import HASH_CHARS, hash_of
 
@@ -43,13 +43,16 @@ class RunState:
         clocks = zip(self._started, _CLOCKS, strict=True)
         return any(type(value) is type(start) and start <= value <= clock() for start, clock in clocks)
 
-    def concealed(self, outlines: dict[str, Any]) -> dict[str, str]:
+    def concealed(self, outlines: dict[str, Any]) -> dict[str, Concealed]:
         """Hash the labelled outlines that contain a secret from the environment, whatever its value is."""
         try:
             found = self._secrets.conceal(outlines)
         except RecursionError:  # such deep inputs must match as they are
             return {}
-        return {label: self.salted(hash_of(outline)[:HASH_CHARS]) for label, outline in found.items()}
+        return {
+            label: each._replace(value=self.salted(hash_of(each.value)[:HASH_CHARS]))
+            for label, each in found.items()
+        }
 
 
 def phrase(label: str) -> str:

@@ -63,8 +63,11 @@ class Dispatcher:
     def reader(self) -> InputReader:
         """Reads the inputs of steps. What exists when it is created counts as long-lived state."""
         execution = self.execution
-        task = f"{execution.held.lease.task_id} ({execution.held.lease.kind})"
-        doubts = DoubtRecorder(execution.policy.save_doubt or execution.journal.add, task)
+        if save := execution.policy.save_doubt:
+            doubts = DoubtRecorder(save, None)
+        else:
+            lease = execution.held.lease
+            doubts = DoubtRecorder(execution.journal.add, f"{lease.task_id} ({lease.kind})")
         return InputReader(self._function, doubts)
 
     @property

@@ -30,6 +30,7 @@ from tessera.durable.running.reactions import unrecovered
 from tessera.durable.running.retry_planner import RetryPlanner
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait, describe_brief
+from tessera.features.lineage.retry_plan import PLAN_PREFIX
 from tessera.worker import reports
 from tessera.worker.children import causes
 from tessera.worker.guarded_tasks import as_failure
@@ -108,6 +109,10 @@ async def _describe_change(execution: Execution, replaced: Record, now: str | No
         was, difference = describe_brief(child.brief), f"{call} has changed since an earlier attempt"
     elif now and replaced.end:
         was = await execution.journal.recorded_input(replaced.end.key)
+    elif any(key.startswith(PLAN_PREFIX) for key in execution.journal.stored):
+        difference += (
+            f". If {replaced.name!r} handled an error that you have fixed, retry with --from-failure"
+        )
     values = was and now and both_values(was, now, "" if replaced.name == CALL_KIND else difference)
     return f"{difference}. {values}" if values else difference
 
@@ -218,6 +223,7 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
         return await calls.waits.suspension(siblings, until_all=True), None
     if history.results and not (execution.has_run_step or history.setbacks or isinstance(error, Failed)):
         error.add_note(_REPLAY_NOTE.format(held.lease.task_id))
+    execution.worker._replayed_errors = _recorded_places(execution)
     execution.worker._handled_children = _handled_children(execution, error)
     planner = RetryPlanner(execution, execution.error or error)
     history.withdraw(history.setbacks & ~_unrelated_timeouts(execution, error) | _outdated_waits(execution))
@@ -228,6 +234,18 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
     if history.cancellation is None:
         planner.save()
     return None, error
+
+
+def _recorded_places(execution: Execution) -> tuple[tuple[BaseException, str], ...]:
+    """Return the exceptions that this run has replayed, with their places. Version 0.5 recorded none."""
+    return tuple(
+        (error, entry.output["place"])
+        for error, entry in execution.errors.values()
+        if entry.key in execution.journal.stored
+        and type(entry.event) is events.Raised
+        and isinstance(entry.output, dict)
+        and "place" in entry.output
+    )
 
 
 def _handled_children(execution: Execution, error: BaseException) -> tuple[str, ...]:

@@ -40,7 +40,7 @@ from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
 from tessera.durable.validation import values
 from tessera.features.triage.causes import truncate_error
-from tessera.worker import activity, reports
+from tessera.worker import activity, error_causes, reports
 from tessera.worker.attempt import is_async
 from tessera.worker.outcomes import Failed, Stopped
 
@@ -569,7 +569,8 @@ class StepCall(Call):
         if error is not None:
             is_final = self._options.retries is not None or isinstance(error, self._options.no_retry)
             failure = events.Raised(call, was_cancelled, changes, is_final)
-            return self._append(failure, describe_error(error), error), None
+            place = error_causes.place_of(error, self.run_state.lifetimes.package)
+            return self._append(failure, describe_error(error) | {"place": place}, error), None
         try:
             output, types, result = codec.dump(value, values.return_hint(self._function.func))
         except InvalidValue as invalid:
