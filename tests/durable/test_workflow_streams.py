@@ -8,7 +8,9 @@ from contextlib import ExitStack
 import pytest
 
 import tessera
+from tessera.core.store_urls import is_d1
 from tessera.durable import emit
+from tessera.errors import Unavailable
 from tessera.testing import World, temporary_store
 from tests.durable.pipelines import Pipeline
 from tests.support.streams import events_of, shown
@@ -197,7 +199,13 @@ def test_concurrent_writers_and_a_reader_that_reconnects_after_each_event(url):
     def follow(is_written):
         events, after = [], None
         while True:
-            was_written, page = is_written(), store.stream("root", after, **WHOLE)
+            was_written = is_written()
+            try:
+                page = store.stream("root", after, **WHOLE)
+            except Unavailable:  # D1 has no snapshots, so writers can outpace a read
+                assert is_d1(url)
+                assert not was_written
+                continue
             if was_written and page.cursor == after:
                 return events
             events += page.events[:1]

@@ -317,6 +317,7 @@ def test_wake_follows_a_conversation_to_an_existing_endpoint(
 
     def expect_delivery(message_id: str) -> None:
         for _ in range(4):
+            scan()  # the dispatcher does not wait for a slow one
             wake_harness.pass_seconds(16)
         assert wake_harness.message(message_id)["deferred_reason"] is None
 
