@@ -303,6 +303,8 @@ RETENTION_DAYS_MAX: Final = 36_500
 REMOVED_TASKS_PAGE: Final = 200  # tasks removed per transaction, which takes a few milliseconds
 REMOVED_ROWS_PAGE: Final = 1_000  # rows without documents removed per transaction
 REMOVED_PER_CALL_MAX: Final = 20_000  # items removed per call; the response says if more remain
+ERASURE_TRANSACTIONS_MAX: Final = 50  # per stage of one request; the response says if more remain
+PURGE_BYTES_MAX: Final = 256 << 20  # an erasure rewrites a SQLite file only if it holds at most this much
 REMOVAL_CHECK_SECONDS: Final = 600  # interval between checks for data past its retention period
 # how often to rescan from the oldest item, for items that were still in use
 REMOVAL_RESTART_SECONDS: Final = DAY_SECONDS

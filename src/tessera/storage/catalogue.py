@@ -61,6 +61,7 @@ FEATURES = (
     "features/user_tasks",
     "features/alerts",
     "features/retention",
+    "features/erasure",
     "features/upkeep",
 )
 _NAME = re.compile(r"^-- name: (\w+)\n", re.MULTILINE)

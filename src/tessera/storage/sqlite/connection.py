@@ -58,6 +58,7 @@ def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
         "synchronous = normal",
         f"cache_size = {-(READER_CACHE_KIB if read_only else WRITER_CACHE_KIB)}",
         f"wal_autocheckpoint = {CHECKPOINT_PAGES}",
+        "secure_delete = on",  # overwrite deleted rows; see purge.py for what that misses
         "temp_store = memory",
         "fullfsync = on",  # on macOS an ordinary sync leaves data in the drive's cache
         "foreign_keys = off",  # operations check references themselves

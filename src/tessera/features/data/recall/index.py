@@ -9,7 +9,7 @@ See docs/decisions/files-and-search.md#one-index-for-records-and-objects.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import msgspec
@@ -29,7 +29,7 @@ from tessera.features.data.files.rows import BucketRow, ChunkRow, ObjectRow
 from tessera.features.data.files.stored_blobs import Publication
 from tessera.features.data.recall import plain_text, similarity
 from tessera.features.data.recall.index_words import indexable
-from tessera.features.data.recall.rows import NounRow, SliceRow, UnindexedRow
+from tessera.features.data.recall.rows import NounKeys, NounRow, SliceRow, UnindexedRow
 from tessera.features.data.records.rows import RecordRow
 from tessera.storage.port import Transaction
 
@@ -59,6 +59,17 @@ def index_object(tx: Transaction, bucket: str, row: ObjectRow, beginning: bytes)
             IN_BUCKET, bucket, row.key, row.version, row.size, row.sha256, extracted.title, extracted.text
         ),
     )
+
+
+def remove(tx: Transaction, in_bucket: int, place: str, keys: Sequence[str]) -> None:
+    """Remove records or objects from the search index. Keys that are not indexed are ignored."""
+    nouns = [NounKeys(in_bucket, place, json_text(keys))]
+    if place in (REFLEXES, TOMBSTONES):
+        tx.save_any("remove_reflexes_words", nouns)
+        tx.save_any("remove_reflexes_parts", nouns)
+        tx.save_any("remove_reflexes", nouns)
+    tx.save_any("remove_nouns_words", nouns)
+    tx.save_any("remove_nouns", nouns)
 
 
 def beginning(tx: Transaction, publication: Publication) -> bytes:
@@ -163,9 +174,9 @@ def _index_value(
         tx, NounRow(IN_STORE, store, key, version, len(document), sha256, extracted.title, extracted.text)
     )
     if store == REFLEXES:
-        _index_reflex(tx, store, key, STEP, similarity.trigger_of(value))
+        index_reflex(tx, store, key, STEP, similarity.trigger_of(value))
     elif store == TOMBSTONES:
-        _index_reflex(tx, store, key, DEAD_END, similarity.dead_end_of(value, brief))
+        index_reflex(tx, store, key, DEAD_END, similarity.dead_end_of(value, brief))
 
 
 def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: str) -> dict[str, object]:
@@ -194,7 +205,7 @@ def _index_noun(tx: Transaction, noun: NounRow) -> None:
     tx.write("index_noun", **noun_index_params(noun.in_bucket, noun.place, noun.key, noun.title, noun.text))
 
 
-def _index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str | None) -> None:
+def index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str | None) -> None:
     """Make a reflex (a saved procedure) or a failed task searchable by `text`.
 
     Both kinds share one index. `warns` is 1 for a failed task, which searches show as a warning, and 0 for a

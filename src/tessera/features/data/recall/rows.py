@@ -22,6 +22,14 @@ class NounRow(Row, frozen=True):
     text: str
 
 
+class NounKeys(Row, frozen=True):
+    """Several entries of the search index in one record store or bucket. `keys` is a JSON array."""
+
+    in_bucket: int
+    place: str
+    keys: str
+
+
 class FoundNoun(NounRow, frozen=True):
     """A stored record or file (a "noun") that matches a search. A higher `rank` is a better match."""
 

@@ -44,6 +44,11 @@ def dead_end_of(value: Any, brief: str) -> str | None:
     return "\n".join(folded(field[:TRIGGER_CHARS_MAX]) for field in fields)
 
 
+def without_input(dead_end: str) -> str:
+    """Return the searchable text for a failed task without its last line, which is the task's input."""
+    return dead_end[: dead_end.rfind("\n") + 1]
+
+
 def best_score(query: str, text: str) -> float:
     """Score the similarity of two normalized texts from 0 to 1. Only an exact match scores 1.
 

@@ -157,3 +157,33 @@ order by w.rank limit :limit;
 -- List the terms that occur in at least one reflex or tombstone.
 select j.value ->> 0 as value from json_each(:phrases) j where exists (
   select 1 from reflexes_words where reflexes_words match '"' || replace(j.value ->> 0, '"', '""') || '"' || (j.value ->> 1));
+
+-- name: remove_nouns_words
+-- Delete the indexed words of records or objects, given a JSON array of keys.
+delete from nouns_words where rowid in (select noun from nouns
+  where in_bucket = :in_bucket and place = :place and key in (select value from json_each(:keys)));
+
+-- name: remove_reflexes_words
+-- Delete the indexed words of reflexes or tombstones, given a JSON array of keys.
+delete from reflexes_words where rowid in (select noun from nouns
+  where in_bucket = :in_bucket and place = :place and key in (select value from json_each(:keys)));
+
+-- name: remove_reflexes_parts
+-- Delete the indexed trigrams of reflexes or tombstones, given a JSON array of keys.
+delete from reflexes_parts where rowid in (select noun from nouns
+  where in_bucket = :in_bucket and place = :place and key in (select value from json_each(:keys)));
+
+-- name: remove_reflexes
+-- Delete the texts that reflexes or tombstones are matched by, given a JSON array of keys.
+delete from reflexes where noun in (select noun from nouns
+  where in_bucket = :in_bucket and place = :place and key in (select value from json_each(:keys)));
+
+-- name: remove_nouns
+-- Delete the index entries of records or objects, given a JSON array of keys.
+delete from nouns where in_bucket = :in_bucket and place = :place and key in (select value from json_each(:keys));
+
+-- name: reflex_texts
+-- row: ReflexRow
+-- Read the texts that reflexes or tombstones are matched by, given a JSON array of keys.
+select n.key, r.text from json_each(:keys) j
+  cross join nouns n on n.in_bucket = 0 and n.place = :store and n.key = j.value cross join reflexes r on r.noun = n.noun;

@@ -106,3 +106,33 @@ where exists (select 1 from reflexes_words w where w.step @@ query_of(json_build
 select convert_to(r.value, 'UTF8') as bytes
 from record_heads h join records r on r.store = h.store and r.key = h.key and r.version = h.version
 where h.store = :store and h.key = :key;
+
+-- name: remove_nouns_words
+-- Delete the indexed words of records or objects, given a JSON array of keys.
+delete from nouns_words where noun in (select noun from nouns
+  where in_bucket = :in_bucket and place = :place and key in (select value from json_array_elements_text(cast(:keys as json)) j (value)));
+
+-- name: remove_reflexes_words
+-- Delete the indexed words of reflexes or tombstones, given a JSON array of keys.
+delete from reflexes_words where noun in (select noun from nouns
+  where in_bucket = :in_bucket and place = :place and key in (select value from json_array_elements_text(cast(:keys as json)) j (value)));
+
+-- name: remove_reflexes_parts
+-- Delete the indexed trigrams of reflexes or tombstones, given a JSON array of keys.
+delete from reflexes_parts where noun in (select noun from nouns
+  where in_bucket = :in_bucket and place = :place and key in (select value from json_array_elements_text(cast(:keys as json)) j (value)));
+
+-- name: remove_reflexes
+-- Delete the texts that reflexes or tombstones are matched by, given a JSON array of keys.
+delete from reflexes where noun in (select noun from nouns
+  where in_bucket = :in_bucket and place = :place and key in (select value from json_array_elements_text(cast(:keys as json)) j (value)));
+
+-- name: remove_nouns
+-- Delete the index entries of records or objects, given a JSON array of keys.
+delete from nouns where in_bucket = :in_bucket and place = :place and key in (select value from json_array_elements_text(cast(:keys as json)) j (value));
+
+-- name: reflex_texts
+-- row: ReflexRow
+-- Read the texts that reflexes or tombstones are matched by, given a JSON array of keys.
+select n.key, r.text from json_array_elements_text(cast(:keys as json)) j (value)
+  join nouns n on n.in_bucket = 0 and n.place = :store and n.key = j.value join reflexes r on r.noun = n.noun;

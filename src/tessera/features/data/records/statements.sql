@@ -103,3 +103,11 @@ insert into record_heads (store, key, version) values (:store, :key, :version);
 -- name: move_record_head
 -- Advance a record's head, unless it has changed since it was read.
 update record_heads set version = :version where store = :store and key = :key and version = :read_version;
+
+-- name: remove_records
+-- Delete all versions of records, given a JSON array of keys.
+delete from records where store = :store and key in (select value from json_each(:keys));
+
+-- name: remove_record_heads
+-- Delete the heads of records, given a JSON array of keys.
+delete from record_heads where store = :store and key in (select value from json_each(:keys));

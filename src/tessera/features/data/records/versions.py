@@ -56,6 +56,13 @@ def write(tx: Transaction, calls: Sequence[Sequence[RecordRow]], heads: Heads) -
             tx.write("move_record_head", store=store, key=key, version=version, read_version=read)
 
 
+def remove(tx: Transaction, store: str, keys: Sequence[str]) -> None:
+    """Delete existing records, with all their versions and index entries."""
+    index.remove(tx, index.IN_STORE, store, keys)
+    tx.write("remove_records", store=store, keys=json_text(keys))
+    tx.write("remove_record_heads", store=store, keys=json_text(keys))
+
+
 def to_model(row: RecordRow) -> RecordVersion:
     """Convert a record's row to its response model."""
     return RecordVersion(

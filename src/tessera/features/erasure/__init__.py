@@ -1,0 +1,1 @@
+"""Erasure on request: of tasks, records, objects, blobs and queues."""

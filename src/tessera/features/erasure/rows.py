@@ -1,0 +1,3 @@
+"""Database rows for erasure."""
+
+from __future__ import annotations
