@@ -386,8 +386,10 @@ class LocalTransport:
             from tessera.storage.operations import run_steps
 
             if row.body == "bytes":
-                return run_steps(row.verb(request, hash_of(body)), self._engine, caller, chunk_reader(body))
-            return run_steps(row.verb(request, self._log), self._engine, caller, rest=self._runtime.sleep)
+                upload = row.start(caller, request, hash_of(body))
+                return run_steps(upload, self._engine, caller, chunk_reader(body))
+            operation = row.start(caller, request, self._log)
+            return run_steps(operation, self._engine, caller, rest=self._runtime.sleep)
         engine, seconds = self._engine, waitable.seconds(request)
         until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US) if seconds else 0
         while True:
@@ -410,6 +412,7 @@ class LocalTransport:
         if not isinstance(self._engine, HasInbox):
             raise InvalidRequest(NO_INBOX)
         caller = self.caller()
+        SURFACE["enqueue_batch"].authorize(caller)
         _, request = decode_operation("enqueue_batch", batch)
         checked = self._engine.read(entries, caller, request)
         return checked.task_ids, self._engine.insertion(checked.rows, checked.queues)

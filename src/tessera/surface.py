@@ -14,10 +14,13 @@ from typing import TYPE_CHECKING, Any, Literal
 from msgspec import Struct
 
 from tessera import models
+from tessera.core.errors import Forbidden
 
 if TYPE_CHECKING:
     from tessera.core.models import Answer, Model
+    from tessera.features.access.grants import Caller
     from tessera.features.access.guard import Guarded
+    from tessera.storage.operations import Operation
     from tessera.storage.port import Verb
 
 Tool = Literal["core", "wide"] | None
@@ -51,6 +54,7 @@ class Row(Struct, frozen=True, dict=True):
     tool: Tool = None  # the MCP tool set that includes the operation
     many: Verb | str | None = None  # a variant that handles many callers' requests together
     is_query: bool = False  # read-only, but a POST, because the request may be too long for a URL
+    shows_steps: bool = False  # returns recorded steps, whose values are not redacted
     idempotent: bool = False  # a write that clients may resend when its response is lost
     idempotent_with: str = ""  # the field that makes a write idempotent; "list.field" if every item needs it
 
@@ -79,13 +83,35 @@ class Row(Struct, frozen=True, dict=True):
         """True if the operation is read-only."""
         return self.is_query or self.method == "GET"
 
+    def authorize(self, caller: Caller) -> None:
+        """Raise `Forbidden` if the caller has the `view` scope, and the operation writes or shows steps.
+
+        Why: docs/decisions/keys.md#view-keys
+        """
+        if not caller.is_viewer:
+            return
+        if not self.reads:
+            raise Forbidden("an API key with the `view` scope cannot make changes: use another key")
+        if self.shows_steps:
+            raise Forbidden("an API key with the `view` scope cannot read recorded steps: use another key")
+
+    def start(self, caller: Caller, *arguments: object) -> Operation[Any]:
+        """Authorize the caller of a multi-transaction operation, and return the operation's generator."""
+        self.authorize(caller)
+        return self.verb(*arguments)
+
     def run(self) -> Guarded:
         """Return the operation's function, wrapped so that the caller's API key is checked first."""
         from tessera.features.access.guard import Guarded  # imported lazily: clients do not need it
 
         many = None if self.many is None else _import_function(self.many)
         return Guarded(
-            self.verb, many, provisional=self.provisional, low_priority=self.waits, urgent=self.urgent
+            self.verb,
+            many,
+            authorize=self.authorize,
+            provisional=self.provisional,
+            low_priority=self.waits,
+            urgent=self.urgent,
         )
 
 
@@ -231,7 +257,7 @@ _ROWS: tuple[Row, ...] = (
     Row(
         "steps.group_results.group_results", "ListGroupResults", "GroupResults", "/v1/group-results",
         "key for the queue; unless it holds the task's lease, also for each child's queue", "work",
-        is_query=True,
+        is_query=True, shows_steps=True,
     ),
     Row("queue.park.park", "Park", "TaskView", "/v1/tasks/park", _HOLDER, "park", tool="core"),
     Row(
@@ -389,7 +415,10 @@ _ROWS: tuple[Row, ...] = (
         "steps.operations.record_steps", "RecordSteps", "StepsRecorded", "/v1/steps", _HOLDER, "work",
         idempotent=True, many="steps.operations.record_many",
     ),
-    Row("steps.operations.steps", "ReadSteps", "Steps", "/v1/tasks/{task_id}/steps", _QUEUE, "steps", "GET"),
+    Row(
+        "steps.operations.steps", "ReadSteps", "Steps", "/v1/tasks/{task_id}/steps", _QUEUE, "steps", "GET",
+        shows_steps=True,
+    ),
     Row("steps.doubts.doubts", "ListDoubts", "Doubts", "/v1/tasks/{task_id}/doubts", _QUEUE, "steps", "GET"),
     Row(
         "steps.blobs.put_step_blob", "PutStepBlob", "Blob", "/v1/tasks/{task_id}/steps/blobs", _HOLDER,
@@ -397,7 +426,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "steps.blobs.step_blob", "ReadStepBlob", "Content", "/v1/tasks/{task_id}/steps/blobs/{sha256}",
-        _QUEUE, "steps", "GET", header="range", answer_body="bytes",
+        _QUEUE, "steps", "GET", header="range", answer_body="bytes", shows_steps=True,
     ),
     Row(
         "queue.model_jobs.register_job", "RegisterJob", "Job", "/v1/jobs", _HOLDER, "jobs register",
@@ -446,7 +475,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "upkeep.export_entries.export_entries", "ExportEntries", "Exported", "/v1/export", "admin", "export",
-        "GET",
+        "GET", shows_steps=True,
     ),
     Row(
         "upkeep.import_entries.import_entries", "ImportEntries", "Imported", "/v1/import", "admin", "import",

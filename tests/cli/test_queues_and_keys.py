@@ -176,6 +176,12 @@ def test_issue_warns_that_a_secret_is_shown_once(cli) -> None:
     assert issued.stdout.splitlines()[0] not in cli("keys", "list").stdout
 
 
+def test_issue_warns_that_queues_share_the_store(cli, store) -> None:
+    assert "shared by all queues" in cli("keys", "issue", "--queue", "q", "--scope", "store").stderr
+    assert "warning" not in cli("keys", "issue", "--scope", "view", "--scope", "store").stderr
+    assert store.keys()[-1].scopes == ["store", "view"]
+
+
 def test_issue_warns_of_a_missing_queue(cli, store) -> None:
     """A key for a missing queue is issued with a warning. Kinds and existing queues cause none."""
     issued = cli("keys", "issue", "--queue", "q", "--queue", "absent", "--kind", "any")

@@ -218,18 +218,30 @@ def _bind(data: OperationData, example: Any, *, is_leased: bool = False) -> Any:
     return example
 
 
-def path_and_fields(data: OperationData, row: Row) -> tuple[str, dict[str, Any]]:
-    """Return an operation's path with parameters filled in, and the remaining fields."""
+def request_fields(data: OperationData, row: Row) -> dict[str, Any]:
+    """Create the state that an operation needs, and return its request."""
     state = _STATE[row.name](data) if row.name in _STATE else {}
     fields = _bind(data, {name: value for name, value in REQUESTS[row.name].items() if name not in state})
     fields |= state
     fields.pop("_", None)
+    return fields
+
+
+def path_and_fields(data: OperationData, row: Row) -> tuple[str, dict[str, Any]]:
+    """Return an operation's path with parameters filled in, and the remaining fields."""
+    fields = request_fields(data, row)
     return re.sub(r"{(\w+)}", lambda name: fields.pop(name[1]), row.path or ""), fields
 
 
 def call_operation(data: OperationData, row: Row, key: str | None) -> Reply:
     """Call an operation with the given key."""
-    path, fields = path_and_fields(data, row)
+    return send_operation(data, row, key, *path_and_fields(data, row))
+
+
+def send_operation(
+    data: OperationData, row: Row, key: str | None, path: str, fields: dict[str, Any]
+) -> Reply:
+    """Send a request that `path_and_fields` has prepared."""
     body = None if row.method == "GET" else data.queue.encode() if row.body == "bytes" else fields
     query = {**({} if body is fields else fields), **({row.flag: "true"} if row.flag is not None else {})}
     path += f"?{urlencode(query)}" if query else ""

@@ -2331,7 +2331,9 @@ class AsyncVerbs:
                     `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
                     (claiming one tenant's tasks with `claim_next` or `claim_task`). "delegate" instead
-                    forbids claiming tasks and answering questions. Default: none.
+                    forbids claiming tasks and answering questions, and "view" forbids all changes and
+                    reading recorded steps. Records and files are shared by all queues, so `queues` does
+                    not limit "store". Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
                 approval: The token that `issue_approval` returns. Required if `effect_classes` includes
@@ -2364,7 +2366,9 @@ class AsyncVerbs:
                     `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
                     (claiming one tenant's tasks with `claim_next` or `claim_task`). "delegate" instead
-                    forbids claiming tasks and answering questions. Default: none.
+                    forbids claiming tasks and answering questions, and "view" forbids all changes and
+                    reading recorded steps. Records and files are shared by all queues, so `queues` does
+                    not limit "store". Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
 

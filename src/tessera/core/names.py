@@ -75,8 +75,9 @@ EFFECT_CLASSES: Final = ("read", "write-internal", "write-repo", "public")
 EFFECT_RANK: Final = {name: rank for rank, name in enumerate(EFFECT_CLASSES)}
 ADMIN_EFFECTS: Final = frozenset({EFFECT_RANK["write-repo"], EFFECT_RANK["public"]})
 
-SCOPES: Final = ("admin", "store", "agent:runtime", "delegate")
+SCOPES: Final = ("admin", "store", "agent:runtime", "delegate", "view")
 DELEGATE: Final = "delegate"  # the scope that keeps a key from claiming tasks and answering questions
+VIEW: Final = "view"  # the scope that keeps a key from writing, and from reading recorded steps
 LITE: Final = "lite"  # the kind of every task in a workspace
 RUNTIME: Final = "agent:runtime"  # the scope that lets a workspace's agents claim tasks
 

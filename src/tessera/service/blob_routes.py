@@ -47,7 +47,7 @@ class BlobRoutes:
     async def put(self, target: RoutedOperation, caller: Caller, params: Model, request: Request) -> Response:
         """Run an upload, reading the body in chunks and stopping at the size limit."""
         check_body_headers(request.headers, BLOB_BYTES_MAX)
-        operation = target.row.verb(params, None)
+        operation = target.row.start(caller, params, None)
         result = await run_steps_async(operation, self._engine, caller, Upload(request.exchange).read)
         return from_result(target.row, result)
 

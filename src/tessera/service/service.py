@@ -279,7 +279,8 @@ class Service(Application):
         since_us = self._runtime.elapsed_us()
         try:
             if target.row.takes_steps:
-                return await run_steps_async(target.row.verb(params, self._ordered_log), self._engine, caller)
+                operation = target.row.start(caller, params, self._ordered_log)
+                return await run_steps_async(operation, self._engine, caller)
             if target.row.reads:
                 return await self._polling.read(target, caller, params, wait_for_disconnect)
             if isinstance(params, SubmitAndClaim):

@@ -181,7 +181,8 @@ class LongPolling:
         try:
             if is_disconnected():
                 raise ClientDisconnected
-            return await run_steps_async(target.row.verb(params, self._ordered_log), self._engine, caller)
+            operation = target.row.start(caller, params, self._ordered_log)
+            return await run_steps_async(operation, self._engine, caller)
         finally:
             self._lite.release()
 

@@ -145,8 +145,8 @@ NO_KEYS: list[Any] = [
         {"queues": ["q*"]}, {"queues": ["**"]}, {"queues": [""]}, {"queues": [None]}, {"kinds": []},
         {"kinds": ["k"] * 1_001}, {"kinds": ["K"]}, {"kinds": ["k "]}, {"effect_classes": []},
         {"effect_classes": ["*"]}, {"effect_classes": ["all"]}, {"effect_classes": "read"},
-        {"effect_classes": ["read"] * 5}, {"scopes": ["owner"]}, {"scopes": ["*"]}, {"scopes": "admin"},
-        {"scopes": ["admin"] * 5}, {"scopes": None}, {"approval": ""}, {"approval": "x" * 201},
+        {"effect_classes": ["read"] * 6}, {"scopes": ["owner"]}, {"scopes": ["*"]}, {"scopes": "admin"},
+        {"scopes": ["admin"] * 6}, {"scopes": None}, {"approval": ""}, {"approval": "x" * 201},
         {"approval": 1}, {"spare": 1}, {"key": "chosen"}, {"key_id": "k_1"},
     ]  # fmt: skip
 

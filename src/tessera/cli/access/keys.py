@@ -14,6 +14,10 @@ if TYPE_CHECKING:
 
 # Grant fields that `keys issue --json` repeats at the top level, where scripts expect them.
 TOP_LEVEL_FIELDS: Final = ("key_id", "name", "queues", "kinds", "effect_classes", "scopes", "expires_at")
+_SHARED_STORE: Final = (
+    "warning: records, buckets, blobs and feeds are shared by all queues, so --queue does not limit this "
+    "key's access to them. To keep such data apart, use separate stores."
+)
 
 
 @click.group()
@@ -38,11 +42,14 @@ def issue(store: Tessera, emit: Any, **body: Any) -> None:
     \b
     Example:
       tessera keys issue --name build-swarm --queue builds --effect read --effect write-internal
+      tessera keys issue --name support --scope view
     """
     issued = store.issue_key(**options.given(**body))
     grant = {name: getattr(issued.grant, name) for name in TOP_LEVEL_FIELDS}
     emit(issued, wire={"key": issued.key, "grant": issued.grant, **grant})
     _warn_about_unknown_queues(store, issued.grant.queues)
+    if "store" in issued.grant.scopes and ALL not in issued.grant.queues:
+        click.echo(_SHARED_STORE, err=True)
     click.echo("Save this key now. Only its hash is stored, so it cannot be shown again.", err=True)
 
 

@@ -606,7 +606,8 @@ grant = combined(
         "scopes",
         multiple=True,
         type=click.Choice(SCOPES),
-        help="Grant a permission beyond working on tasks; `delegate` forbids claims and answers. Repeatable.",
+        help="Grant a permission beyond working on tasks. Two scopes restrict the key instead: `view` makes "
+        "it read-only, and `delegate` forbids claims and answers. Repeatable.",
     ),
     click.option(
         "--workspace",

@@ -6,7 +6,7 @@ An API key's permissions are called its grant. A grant lists:
 - Effect classes: the side effects that a task may have, such as `write-repo`. A missing class raises
   `ScopeDenied`.
 - Scopes: extra rights, such as `admin`. The admin scope alone gives no access to any effect class or queue.
-  The `delegate` scope instead removes rights.
+  The `delegate` and `view` scopes instead remove rights.
 
 See docs/decisions/keys.md#permissions.
 """
@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
-from tessera.core.names import ADMIN_EFFECTS, ALL, DELEGATE, EFFECT_CLASSES, EFFECT_RANK, SCOPES
+from tessera.core.names import ADMIN_EFFECTS, ALL, DELEGATE, EFFECT_CLASSES, EFFECT_RANK, SCOPES, VIEW
 from tessera.features.access.models import ApprovalBody
 
 if TYPE_CHECKING:
@@ -49,12 +49,17 @@ class Caller(Struct, frozen=True):
         """True if the caller has the admin scope."""
         return "admin" in self.scopes
 
+    @property
+    def is_viewer(self) -> bool:
+        """True if the caller has the `view` scope. `surface.Row.authorize` enforces it."""
+        return VIEW in self.scopes
+
     def record(self, tx: Transaction, event: str, queue: int | None = None, /, **data: object) -> None:
         """Add an entry to the event log, with the caller's API key as its author."""
         tx.event(event, queue, key_id=self.key_id, data=json_text(data) if data else None)
 
 
-OWNER = Caller(scopes=frozenset(SCOPES) - {DELEGATE})
+OWNER = Caller(scopes=frozenset(SCOPES) - {DELEGATE, VIEW})
 
 
 def caller_of(key_id: str, grant: ApprovalBody) -> Caller:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from tessera.core.batch_outcomes import result_or_error
@@ -16,7 +16,8 @@ from tessera.storage.port import Transaction, Verb
 class Guarded:
     """Wraps an operation, and checks the caller's API key before the operation runs.
 
-    The check and the operation share one transaction.
+    The check and the operation share one transaction. If the key is valid, `authorize` is called with
+    the caller, and may reject it.
 
     Attributes:
         verb: The wrapped operation.
@@ -31,20 +32,29 @@ class Guarded:
         verb: Verb,
         many: Verb | None = None,
         *,
+        authorize: Callable[[Caller], None] | None = None,
         provisional: bool = False,
         low_priority: bool = False,
         urgent: bool = False,
     ) -> None:
         self.verb = verb
         self._many = many
+        self._authorize = authorize
         self.provisional = provisional
         self.low_priority = low_priority
         self.urgent = urgent
         self.__name__ = verb.__name__
 
     def __call__(self, tx: Transaction, runtime: Runtime, caller: Caller, request: Model) -> Any:
-        key_lookup.require_valid_key(tx, caller)
+        self._check(tx, caller)
         return self.verb(tx, runtime, caller, request)
+
+    def _check(self, tx: Transaction, caller: Caller) -> None:
+        if caller.key_id is None:
+            return
+        key_lookup.require_valid_key(tx, caller)
+        if self._authorize is not None:
+            self._authorize(caller)
 
     @property
     def for_many(self) -> Verb | None:
@@ -60,10 +70,7 @@ class Guarded:
     ) -> list[Any]:
         assert self._many is not None
         callers = {caller.key_id: caller for caller, _ in requests}
-        errors = {
-            key_id: result_or_error(key_lookup.require_valid_key, tx, caller)
-            for key_id, caller in callers.items()
-        }
+        errors = {key_id: result_or_error(self._check, tx, caller) for key_id, caller in callers.items()}
         if not any(errors.values()):
             return list(self._many(tx, runtime, requests))
         authorized = [(caller, request) for caller, request in requests if errors[caller.key_id] is None]

@@ -5,8 +5,10 @@ from __future__ import annotations
 import hashlib
 
 import msgspec
+from msgspec.structs import replace
 
 from tessera.core.errors import Unauthorized
+from tessera.core.names import VIEW
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
@@ -30,9 +32,22 @@ def require_valid_key(tx: Transaction, caller: Caller) -> None:
     grants.require_unexpired(key.expires_at, key.revoked_at, tx.now)
 
 
+def stored_form(secret: str, grant: ApprovalBody) -> tuple[str, ApprovalBody]:
+    """Return the hash and the permissions to store for a new API key.
+
+    The `view` scope is stored as a suffix of the hash. Version 0.5, which may share the store and would let
+    the key write, therefore cannot find it. In the permissions, the scope would break its list of keys.
+    """
+    if VIEW not in grant.scopes:
+        return digest(secret), grant
+    others = [scope for scope in grant.scopes if scope != VIEW]
+    return f"{digest(secret)}.view", replace(grant, scopes=others)
+
+
 def grant_of(key: KeyRow) -> ApprovalBody:
     """Decode the permissions stored with an API key."""
-    return msgspec.json.decode(key.grant_json, type=ApprovalBody)
+    grant = msgspec.json.decode(key.grant_json, type=ApprovalBody)
+    return replace(grant, scopes=[*grant.scopes, VIEW]) if key.is_view else grant
 
 
 def to_model(key: KeyRow) -> KeyGrant:

@@ -7,7 +7,7 @@ import msgspec
 from tessera.core.errors import InvalidRequest, NotFound, ScopeDenied, Unauthorized
 from tessera.core.limits import APPROVAL_SECONDS, DAY_SECONDS, SECOND_US
 from tessera.core.models import ListNames
-from tessera.core.names import ALL, DELEGATE, EFFECT_CLASSES, RUNTIME, SCOPES
+from tessera.core.names import ALL, DELEGATE, EFFECT_CLASSES, RUNTIME, SCOPES, VIEW
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
@@ -36,17 +36,22 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
     grant = _normalize(request)
     if {"admin", DELEGATE} <= set(grant.scopes):
         raise InvalidRequest(f"scopes: an admin key can lift the limits of {DELEGATE}; choose one of them")
+    if {"admin", VIEW} <= set(grant.scopes):
+        raise InvalidRequest(f"scopes: a key cannot have both admin and {VIEW}; choose one of them")
     _check_workspace(tx, grant)
     approval = _check_approval(tx, request.approval, grant) if "public" in grant.effect_classes else None
+    key_id = runtime.new_id("k_")
+    secret = f"tessera_{runtime.token()}"
+    stored_hash, stored_grant = key_lookup.stored_form(secret, grant)
     key = KeyRow(
-        key_id=runtime.new_id("k_"),
+        key_id=key_id,
         name=request.name,
-        grant_json=_grant_json(grant),
+        grant_json=_grant_json(stored_grant),
         created_at=tx.now,
         expires_at=tx.now + grant.days * DAY_SECONDS * SECOND_US,
         revoked_at=None,
+        is_view=int(VIEW in grant.scopes),
     )
-    secret = f"tessera_{runtime.token()}"
     runtime.reach("issue_key.read")
 
     if approval is not None:
@@ -54,7 +59,7 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
     tx.write(
         "add_key",
         key_id=key.key_id,
-        key_sha256=key_lookup.digest(secret),
+        key_sha256=stored_hash,
         name=key.name,
         grant_json=key.grant_json,
         now=tx.now,

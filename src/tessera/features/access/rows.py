@@ -14,6 +14,7 @@ class KeyRow(Row, frozen=True):
     created_at: int
     expires_at: int
     revoked_at: int | None
+    is_view: int  # 1 if the key has the `view` scope, which `grant_json` omits
 
 
 class KeyValidityRow(Row, frozen=True):

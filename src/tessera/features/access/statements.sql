@@ -1,17 +1,23 @@
 -- name: key_hashed
 -- row: KeyRow
--- Find an API key by the hash of its secret.
-select key_id, name, grant_json, created_at, expires_at, revoked_at from keys where key_sha256 = :key_sha256;
+-- Find an API key by the hash of its secret. `key_lookup.stored_form` explains the suffix.
+select key_id, name, grant_json, created_at, expires_at, revoked_at,
+  case when key_sha256 like '%.view' then 1 else 0 end as is_view
+from keys where key_sha256 in (:key_sha256, :key_sha256 || '.view');
 
 -- name: key_named
 -- row: KeyRow
 -- Find an API key by its id.
-select key_id, name, grant_json, created_at, expires_at, revoked_at from keys where key_id = :key_id;
+select key_id, name, grant_json, created_at, expires_at, revoked_at,
+  case when key_sha256 like '%.view' then 1 else 0 end as is_view
+from keys where key_id = :key_id;
 
 -- name: keys_page
 -- row: KeyRow
 -- List API keys, oldest first. Their ids sort by creation time.
-select key_id, name, grant_json, created_at, expires_at, revoked_at from keys
+select key_id, name, grant_json, created_at, expires_at, revoked_at,
+  case when key_sha256 like '%.view' then 1 else 0 end as is_view
+from keys
 where key_id > :after order by key_id limit :limit;
 
 -- name: key_standing
@@ -50,6 +56,8 @@ delete from approvals where approval_sha256 > :prefix and expires_at <= :now;
 -- name: key_of_links
 -- row: KeyRow
 -- Find the key that a user's sign-in links act as, if it stays valid until the given time.
-select key_id, name, grant_json, created_at, expires_at, revoked_at from keys
+select key_id, name, grant_json, created_at, expires_at, revoked_at,
+  case when key_sha256 like '%.view' then 1 else 0 end as is_view
+from keys
 where key_sha256 > 'link' and name = :name and revoked_at is null and expires_at > :until
 order by key_sha256 limit 1;

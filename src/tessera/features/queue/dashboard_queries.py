@@ -102,12 +102,17 @@ def every_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Noth
 
 
 def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked) -> ParkedTasks:
-    """List the parked tasks (those waiting for input) that the caller is allowed to resume."""
+    """List the parked tasks (those waiting for input) that the caller is allowed to resume.
+
+    A `view` key can resume none, and gets those of every effect class.
+    """
     queues = task_rows.covered(tx, caller, request.queue)
     if queues is None:
         queues = json_text([row.queue for row in task_rows.visible_queues(tx, caller)])
     effects = caller.effects
-    if not caller.admin:
+    if caller.is_viewer:
+        effects = None
+    elif not caller.admin:
         effects = (frozenset(EFFECT_RANK.values()) if effects is None else effects) - ADMIN_EFFECTS
     rows: list[ParkedRow] = tx.all(
         "parked_for",

@@ -207,7 +207,11 @@ FIELDS: Final[dict[str, FieldDoc]] = {
     "role_id": FieldDoc("role_reviewer", "The role's id."),
     "role_ids": FieldDoc(["role_reviewer"], "The agent's roles."),
     "schedules": FieldDoc([]),
-    "scopes": FieldDoc([], "Extra permissions: `admin` for administration, `store` for documents and files."),
+    "scopes": FieldDoc(
+        [],
+        "Extra permissions: `admin` for administration, `store` for documents and files, which all "
+        "queues share. `view` makes the key read-only.",
+    ),
     "seq": FieldDoc(7),
     "sha256": FieldDoc(_SHA256, "A SHA-256 hash, as 64 hex digits."),
     "since": FieldDoc(None, "Include only items at or after this RFC 3339 time."),

@@ -194,6 +194,7 @@ def render(
         area=request.area,
         live_version=request.version if status == HTTPStatus.OK else "",
         admin=session is not None and session.caller.admin,
+        viewer=session is not None and session.caller.is_viewer,
         key_id=None if session is None else session.caller.key_id,
         key_name=None if session is None else session.key_name,
         form_token="" if session is None else session.form_token,

@@ -69,6 +69,8 @@ class Work(Handlers):
         mode = request.fields.get("as")
         if mode not in (None, *_MODES):
             raise InvalidRequest("the parameter `as` must be fields, text or json")
+        if request.caller.is_viewer:  # the task's page has the question without the form
+            return redirect(path_of("admin", "tasks", request.task_id()))
         return await self._parked_page(request, await self._load_task(request), mode, None)
 
     async def resume(self, request: PageRequest) -> Response:

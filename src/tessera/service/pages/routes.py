@@ -270,7 +270,7 @@ class Pages:
             )
         self._actions.check_form(request, request.session.form_token)
         if route.area == "/admin" and not route.template.endswith("/sign-out"):
-            grants.require_admin(request.caller)  # other keys have read-only access
+            grants.require_admin(request.caller)
         return await handler(request)
 
 

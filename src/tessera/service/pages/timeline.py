@@ -94,6 +94,7 @@ class Row(Struct):
     state: str = ""
     depth: int = 0
     is_wait: bool = False
+    is_step: bool = False  # `href` and `error` show what a step recorded
 
 
 class Timeline:
@@ -223,6 +224,7 @@ def step_row(task_id: str, step: StepOutline, depth: int = 0) -> Row:
         error=(step.error or "") if step.state == "dead" else "",
         href=path_of("admin", "tasks", task_id, "steps", str(step.number)),
         state=step.state,
+        is_step=True,
         depth=depth,
     )
 
