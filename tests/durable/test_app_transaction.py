@@ -330,6 +330,9 @@ def test_a_key_limits_what_is_enqueued(echo, store, db):
     echo.app.setup()
     store.define_queue("other")
     issued = store.issue_key(queues=["default"])
+    viewer = store.as_key(store.issue_key(scopes=["view"]).key)
+    with pytest.raises(Forbidden, match="`view` scope"):
+        declared(viewer).options(connection=db).enqueue("x")
     task = declared(store.as_key(issued.key)).options(connection=db)
     with pytest.raises(Forbidden):
         task.options(queue="other").enqueue("x")

@@ -151,3 +151,11 @@ def test_a_dialect_overrides_statements_by_name(tmp_path: Path) -> None:
 
     with pytest.raises(ValueError, match=r"for other refer to unknown statements: \['y'\]"):
         catalogue.load(["core"], other, tmp_path)
+
+
+def test_a_page_of_dead_ends_seeks_each_queue(writer: Writer) -> None:
+    statement = writer.prepared["dead_ends_page"]
+    plan = writer.execute(f"explain query plan {statement.text}", (None,) * len(statement.params))
+
+    assert any("dead_ends_by_queue (<expr>=? AND key>? AND key<?)" in row[3] for row in plan.fetchall())
+    writer.close()

@@ -43,6 +43,7 @@ from tessera.features.data.recall.models import (
 )
 from tessera.features.data.recall.rows import FoundNoun, ReflexRow, SliceRow
 from tessera.features.data.recall.similarity import SIMILARITY_MIN, best_score
+from tessera.features.data.records import dead_ends
 from tessera.features.data.records.rows import RecordHeadRow
 from tessera.storage.port import Transaction
 
@@ -64,13 +65,13 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
     terms = index_words.phrases(request.query)
     if not terms:
         return Nouns(nouns=[])
-    found = _search(tx, request, terms, every=True)
+    found = _search(tx, caller, request, terms, every=True)
     if len(found) < request.limit and len(loose := index_words.loosened(terms)) > 1:
         terms = loose
-        found = _search(tx, request, terms, every=False)
+        found = _search(tx, caller, request, terms, every=False)
     if not found:
         found = _search(
-            tx, request, [Phrase(phrase.term, True, phrase.pieces) for phrase in terms], every=False
+            tx, caller, request, [Phrase(phrase.term, True, phrase.pieces) for phrase in terms], every=False
         )
     best = max((row.rank for row in found), default=0.0)
     nouns = [_search_result(row, terms, best) for row in found]
@@ -80,7 +81,7 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
 def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) -> Noun:
     """Return the metadata and recent versions of a stored JSON record or file, without its content."""
     grants.require_store_scope(caller)
-    bucket, version = _head(tx, request)
+    bucket, version = _head(tx, caller, request)
     if bucket is not None:
         params = dict(bucket=bucket.bucket, key=request.key)
         row: ObjectRow = tx.one("object_version", **params, version=version)
@@ -114,7 +115,7 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
     `get_object`.
     """
     grants.require_store_scope(caller)
-    bucket, head = _head(tx, request)
+    bucket, head = _head(tx, caller, request)
     length = request.length + _UTF8_BYTES_MAX  # read extra bytes to complete the last character
     if bucket is not None:
         row = buckets.require_version(tx, bucket, request.key, request.version)
@@ -152,26 +153,28 @@ def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: Mat
     if not terms:
         return Recalled(matches=[], warnings=[])
     exact: list[ReflexRow] = tx.all("step_for", text=query, limit=request.limit)
-    known = {row.value for row in tx.all("reflex_words_known", phrases=_terms_json(terms))}
+    queues = dead_ends.queues_of(caller)
+    known = {row.value for row in tx.all("reflex_words_known", phrases=_terms_json(terms), queues=queues)}
     misspelt = index_words.parts(
         [piece for phrase in terms if phrase.term not in known for piece in phrase.pieces]
     )
     found = [phrase for phrase in terms if phrase.term in known]
     steps = [*exact, *_candidates(tx, "find_steps", found, "find_steps_by_parts", misspelt)]
-    dead_ends = _candidates(tx, "find_dead_ends", found, "find_dead_ends_by_parts", misspelt)
+    failures = _candidates(tx, "find_dead_ends", found, "find_dead_ends_by_parts", misspelt, queues=queues)
     return Recalled(
         matches=_first_present((_match(tx, *pair) for pair in _ranked(query, steps)), request.limit),
-        warnings=_first_present((_warning(tx, *pair) for pair in _ranked(query, dead_ends)), request.limit),
+        warnings=_first_present((_warning(tx, *pair) for pair in _ranked(query, failures)), request.limit),
     )
 
 
 def _search(
-    tx: Transaction, request: SearchNouns, terms: Sequence[Phrase], *, every: bool
+    tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Phrase], *, every: bool
 ) -> list[FoundNoun]:
     return tx.all(
         "find_nouns",
         phrases=_terms_json(terms),
         every=int(every),
+        queues=dead_ends.queues_of(caller),
         store=request.store,
         bucket=request.bucket,
         anywhere=int(request.store is None and request.bucket is None),
@@ -199,7 +202,7 @@ def _search_result(row: FoundNoun, terms: Sequence[Phrase], best: float) -> Noun
     )
 
 
-def _head(tx: Transaction, request: NounRef) -> tuple[BucketRow | None, int]:
+def _head(tx: Transaction, caller: Caller, request: NounRef) -> tuple[BucketRow | None, int]:
     """Look up a stored file or JSON record, and return `(bucket, latest version number)`.
 
     Only files are kept in buckets, so `bucket` is None for a record. Raises `NotFound` if nothing is found.
@@ -209,7 +212,7 @@ def _head(tx: Transaction, request: NounRef) -> tuple[BucketRow | None, int]:
         latest = None if bucket is None else tx.one("object_head", bucket=bucket.bucket, key=request.key)
         if latest is not None:
             return bucket, latest.version
-    if request.home != "bucket":
+    if request.home != "bucket" and not dead_ends.is_hidden(tx, caller, request.place, request.key):
         head: RecordHeadRow | None = tx.one("record_head", store=request.place, key=request.key)
         if head is not None:
             return None, head.version
@@ -217,7 +220,12 @@ def _head(tx: Transaction, request: NounRef) -> tuple[BucketRow | None, int]:
 
 
 def _candidates(
-    tx: Transaction, by_words: str, found: Sequence[Phrase], by_parts: str, misspelt: list[str]
+    tx: Transaction,
+    by_words: str,
+    found: Sequence[Phrase],
+    by_parts: str,
+    misspelt: list[str],
+    **filters: object,
 ) -> list[ReflexRow]:
     """Search the index by whole words and by trigrams, and return the unscored matches.
 
@@ -227,12 +235,13 @@ def _candidates(
         found: The query's words that occur in the index.
         by_parts: The name of the SQL statement that searches by trigrams.
         misspelt: The query's remaining words, which may be typos, split into trigrams.
+        **filters: Further parameters of both statements.
     """
     rows: list[ReflexRow] = []
     if found:
-        rows += tx.all(by_words, phrases=_terms_json(found), limit=SIMILARITY_CANDIDATES_MAX)
+        rows += tx.all(by_words, phrases=_terms_json(found), limit=SIMILARITY_CANDIDATES_MAX, **filters)
     if misspelt:
-        rows += tx.all(by_parts, parts=json_text(misspelt), limit=SIMILARITY_CANDIDATES_MAX)
+        rows += tx.all(by_parts, parts=json_text(misspelt), limit=SIMILARITY_CANDIDATES_MAX, **filters)
     return rows
 
 

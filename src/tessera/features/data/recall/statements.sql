@@ -109,11 +109,16 @@ from nouns where in_bucket = 0 and place = :store and key = :key;
 -- name: find_nouns
 -- row: FoundNoun
 -- Find records and objects that contain all or any of the terms.
+-- Tombstones are limited to `queues`, a JSON array of names, unless that is null.
 select n.in_bucket, n.place, n.key, n.version, n.size, n.sha256, n.title, n.text, -w.rank as rank
 from nouns_words w cross join nouns n on n.noun = w.rowid
 where nouns_words match (select group_concat('"' || replace(value ->> 0, '"', '""') || '"' || (value ->> 1),
     case :every when 1 then ' ' else ' OR ' end) from json_each(:phrases))
   and (:anywhere or (n.in_bucket = 0 and n.place = :store) or (n.in_bucket = 1 and n.place = :bucket))
+  and (:queues is null or n.in_bucket = 1 or n.place <> 'negative.knowledge' or (
+    select case when json_valid(d.value) then d.value ->> 'queue' end from records d
+    where d.store = n.place and d.key = n.key and d.version = n.version
+  ) in (select value from json_each(:queues)))
 order by w.rank limit :limit;
 
 -- name: find_steps
@@ -127,11 +132,15 @@ order by w.rank limit :limit;
 
 -- name: find_dead_ends
 -- row: ReflexRow
--- Find tombstones that contain any of the terms.
+-- Find the tombstones of `queues` (null for all) that contain any of the terms.
 select n.key, r.text
 from reflexes_words w cross join reflexes r on r.noun = w.rowid cross join nouns n on n.noun = r.noun
 where reflexes_words match 'dead_end : (' || (select group_concat('"' || replace(value ->> 0, '"', '""') || '"'
     || (value ->> 1), ' OR ') from json_each(:phrases)) || ')'
+  and (:queues is null or (
+    select case when json_valid(d.value) then d.value ->> 'queue' end from records d
+    where d.store = n.place and d.key = n.key and d.version = n.version
+  ) in (select value from json_each(:queues)))
 order by w.rank limit :limit;
 
 -- name: find_steps_by_parts
@@ -145,18 +154,27 @@ order by w.rank limit :limit;
 
 -- name: find_dead_ends_by_parts
 -- row: ReflexRow
--- Find tombstones that share trigrams with misspelled words.
+-- Find the tombstones of `queues` (null for all) that share trigrams with misspelled words.
 select n.key, r.text
 from reflexes_parts w cross join reflexes r on r.noun = w.rowid cross join nouns n on n.noun = r.noun
 where reflexes_parts match 'dead_end : (' || (select group_concat('"' || replace(value, '"', '""') || '"', ' OR ')
     from json_each(:parts)) || ')'
+  and (:queues is null or (
+    select case when json_valid(d.value) then d.value ->> 'queue' end from records d
+    where d.store = n.place and d.key = n.key and d.version = n.version
+  ) in (select value from json_each(:queues)))
 order by w.rank limit :limit;
 
 -- name: reflex_words_known
 -- row: Text
--- List the terms that occur in at least one reflex or tombstone.
+-- List the terms that occur in at least one reflex, or in a tombstone of `queues` (null for all).
 select j.value ->> 0 as value from json_each(:phrases) j where exists (
-  select 1 from reflexes_words where reflexes_words match '"' || replace(j.value ->> 0, '"', '""') || '"' || (j.value ->> 1));
+  select 1 from reflexes_words w cross join nouns n on n.noun = w.rowid
+  where reflexes_words match '"' || replace(j.value ->> 0, '"', '""') || '"' || (j.value ->> 1)
+  and (:queues is null or n.place <> 'negative.knowledge' or (
+    select case when json_valid(d.value) then d.value ->> 'queue' end from records d
+    where d.store = n.place and d.key = n.key and d.version = n.version
+  ) in (select value from json_each(:queues))));
 
 -- name: remove_nouns_words
 -- Delete the indexed words of records or objects, given a JSON array of keys.

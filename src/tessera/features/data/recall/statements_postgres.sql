@@ -48,13 +48,18 @@ on conflict (noun) do update set step = excluded.step, dead_end = excluded.dead_
 -- name: find_nouns
 -- row: FoundNoun
 -- Find records and objects that contain all or any of the terms. Words in the title weigh four times as much.
+-- Tombstones are limited to `queues`, a JSON array of names, unless that is null.
 select n.in_bucket, n.place, n.key, n.version, n.size, n.sha256, n.title, n.text, w.rank
 from (
   select noun, ts_rank(array[0.25, 0.25, 0.25, 1.0]::real[], words, q.query, 1)::double precision as rank
   from nouns_words, query_of(cast(:phrases as json), cast(:every as bigint) = 1) q (query) where words @@ q.query
 ) w join nouns n on n.noun = w.noun
-where cast(:anywhere as bigint) = 1 or (n.in_bucket = 0 and n.place = :store)
-   or (n.in_bucket = 1 and n.place = :bucket)
+where (cast(:anywhere as bigint) = 1 or (n.in_bucket = 0 and n.place = :store)
+    or (n.in_bucket = 1 and n.place = :bucket))
+  and (cast(:queues as text) is null or n.in_bucket = 1 or n.place <> 'negative.knowledge' or (
+    select substring(d.value from '"queue":"([^"]*)"') from records d
+    where d.store = n.place and d.key = n.key and d.version = n.version
+  ) in (select json_array_elements_text(cast(:queues as json))))
 order by w.rank desc, n.noun limit :limit;
 
 -- name: find_steps
@@ -67,10 +72,14 @@ order by ts_rank(w.step, q.query, 1) desc, n.noun limit :limit;
 
 -- name: find_dead_ends
 -- row: ReflexRow
--- Find tombstones that contain any of the terms.
+-- Find the tombstones of `queues` (null for all) that contain any of the terms.
 select n.key, r.text
 from reflexes_words w, query_of(cast(:phrases as json), false) q (query), reflexes r, nouns n
 where w.dead_end @@ q.query and r.noun = w.noun and n.noun = w.noun
+  and (cast(:queues as text) is null or (
+    select substring(d.value from '"queue":"([^"]*)"') from records d
+    where d.store = n.place and d.key = n.key and d.version = n.version
+  ) in (select json_array_elements_text(cast(:queues as json))))
 order by ts_rank(w.dead_end, q.query, 1) desc, n.noun limit :limit;
 
 -- name: find_steps_by_parts
@@ -85,20 +94,30 @@ order by (select count(*) from unnest(w.step) p (part) where part = any (q.parts
 
 -- name: find_dead_ends_by_parts
 -- row: ReflexRow
--- Find tombstones that share trigrams with misspelled words, best match first.
+-- Find the tombstones of `queues` (null for all) that share trigrams with misspelled words, best match first.
 select n.key, r.text
 from (select array(select json_array_elements_text(cast(:parts as json))) collate "C" as parts) q,
   reflexes_parts w, reflexes r, nouns n
 where w.dead_end && q.parts and r.noun = w.noun and n.noun = w.noun
+  and (cast(:queues as text) is null or (
+    select substring(d.value from '"queue":"([^"]*)"') from records d
+    where d.store = n.place and d.key = n.key and d.version = n.version
+  ) in (select json_array_elements_text(cast(:queues as json))))
 order by (select count(*) from unnest(w.dead_end) p (part) where part = any (q.parts))::real
   / sqrt(1 + cardinality(w.dead_end)) desc, n.noun limit :limit;
 
 -- name: reflex_words_known
 -- row: Text
--- List the terms that occur in at least one reflex or tombstone.
+-- List the terms that occur in at least one reflex, or in a tombstone of `queues` (null for all).
 select j.value ->> 0 as value from json_array_elements(cast(:phrases as json)) j (value)
 where exists (select 1 from reflexes_words w where w.step @@ query_of(json_build_array(j.value), true))
-   or exists (select 1 from reflexes_words w where w.dead_end @@ query_of(json_build_array(j.value), true));
+or exists (
+  select 1 from reflexes_words w join nouns n on n.noun = w.noun
+  where w.dead_end @@ query_of(json_build_array(j.value), true)
+  and (cast(:queues as text) is null or (
+    select substring(d.value from '"queue":"([^"]*)"') from records d
+    where d.store = n.place and d.key = n.key and d.version = n.version
+  ) in (select json_array_elements_text(cast(:queues as json)))));
 
 -- name: record_bytes
 -- row: ChunkRow

@@ -17,7 +17,7 @@ from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.data.records import versions
+from tessera.features.data.records import dead_ends, versions
 from tessera.features.data.records.models import (
     History,
     ListRecords,
@@ -80,13 +80,13 @@ def put_records(tx: Transaction, runtime: Runtime, caller: Caller, request: PutR
 def get_record(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordRef) -> RecordVersion:
     """Return a record's latest version, or the given version."""
     grants.require_store_scope(caller)
-    return versions.to_model(_require_record(tx, request.store, request.key, request.version))
+    return versions.to_model(_require_record(tx, caller, request.store, request.key, request.version))
 
 
 def record_history(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordVersions) -> History:
     """List a record's versions, oldest first. A page may be shorter than `limit` if the values are large."""
     grants.require_store_scope(caller)
-    _require_record(tx, request.store, request.key, None)
+    _require_record(tx, caller, request.store, request.key, None)
     params = dict(store=request.store, key=request.key, after=request.after)
     page, more = _page(tx, "record_versions", "record_versions_sizes", request.limit, **params)
     return History(versions=[versions.to_model(row) for row in page], next=page[-1].version if more else None)
@@ -107,8 +107,11 @@ def list_records(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
     to check for more.
     """
     grants.require_store_scope(caller)
-    params = dict(store=request.store, **key_prefixes.page(request.prefix, request.after))
-    page, more = _page(tx, "records_page", "records_page_sizes", request.limit, **params)
+    if dead_ends.is_filtered(caller, request.store):
+        page, more = dead_ends.page(tx, caller, request)
+    else:
+        params = dict(store=request.store, **key_prefixes.page(request.prefix, request.after))
+        page, more = _page(tx, "records_page", "records_page_sizes", request.limit, **params)
     return Records(records=[versions.to_model(row) for row in page], next=page[-1].key if more else None)
 
 
@@ -150,13 +153,13 @@ def _response(request: PutRecord | PutRecords, rows: list[RecordRow]) -> RecordV
     return shown[0] if isinstance(request, PutRecord) else Written(records=shown)
 
 
-def _require_record(tx: Transaction, store: str, key: str, version: int | None) -> RecordRow:
+def _require_record(tx: Transaction, caller: Caller, store: str, key: str, version: int | None) -> RecordRow:
     row: RecordRow | None
     if version is None:
         row = tx.one("record_latest", store=store, key=key)
     else:
         row = tx.one("record_version", store=store, key=key, version=version)
-    if row is None:
+    if row is None or dead_ends.is_hidden(tx, caller, store, key):
         raise NotFound(f"the record{'' if version is None else ' version'} does not exist")
     return row
 

@@ -23,6 +23,13 @@ class RecordHeadRow(Row, frozen=True):
     version: int
 
 
+class RecordSizeRow(Row, frozen=True):
+    """A record's key, and the size of its value in bytes."""
+
+    key: str
+    size: int
+
+
 class FeedRow(Row, frozen=True):
     """A feed (an append-only stream of JSON documents). `head` is the position of its latest item."""
 

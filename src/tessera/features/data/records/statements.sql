@@ -83,6 +83,24 @@ select octet_length(r.value) as value
 from record_heads h cross join records r on r.store = h.store and r.key = h.key and r.version = h.version
 where h.store = :store and h.key >= :first and h.key < :beyond and h.key <> :after order by h.key limit :limit;
 
+-- name: dead_ends_page
+-- row: RecordSizeRow
+-- List the tombstones of `queues` (a JSON array of names) within a key range, reading at most one page per queue.
+select i.key, i.value as size from json_each(:queues) u cross join json_each((
+  select json_group_object(y.key, y.size) from (
+    select d.key, octet_length(d.value) as size from records d indexed by dead_ends_by_queue
+    where d.store glob 'negative.knowledge' and case when json_valid(d.value) then d.value ->> 'queue' end = u.value
+      and d.key >= :first and d.key < :beyond and d.key <> :after
+    order by d.key limit :limit) y)) i
+order by i.key limit :limit;
+
+-- name: first_versions
+-- row: RecordRow
+-- Read the first versions of the records in `keys` (a JSON array).
+select r.store, r.key, r.version, r.value, r.created_at
+from json_each(:keys) j cross join records r on r.store = :store and r.key = j.value and r.version = 1
+order by r.key;
+
 -- name: stores_page
 -- row: Text
 -- List record store names, using one index seek per store however many records it holds.

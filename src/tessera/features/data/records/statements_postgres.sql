@@ -11,3 +11,21 @@ delete from records where store = :store and key in (select value from json_arra
 -- name: remove_record_heads
 -- Delete the heads of records, given a JSON array of keys.
 delete from record_heads where store = :store and key in (select value from json_array_elements_text(cast(:keys as json)) j (value));
+
+-- name: dead_ends_page
+-- row: RecordSizeRow
+-- List the tombstones of `queues` (a JSON array of names) within a key range, reading at most one page per queue.
+select i.key, i.size from json_array_elements_text(cast(:queues as json)) u (value) join lateral (
+  select d.key, octet_length(d.value) as size from records d
+  where d.store = 'negative.knowledge' and substring(d.value from '"queue":"([^"]*)"') = u.value
+    and d.key >= :first and d.key < :beyond and d.key <> :after
+  order by d.key limit :limit) i on true
+order by i.key limit :limit;
+
+-- name: first_versions
+-- row: RecordRow
+-- Read the first versions of the records in `keys` (a JSON array).
+select r.store, r.key, r.version, r.value, r.created_at
+from json_array_elements_text(cast(:keys as json)) j (value)
+  join records r on r.store = :store and r.key = j.value and r.version = 1
+order by r.key;
