@@ -7,7 +7,6 @@ repeated, which the wake service ignores because the idempotency key is the same
 from __future__ import annotations
 
 import hashlib
-import logging
 from collections.abc import Sequence
 from functools import cached_property
 from pathlib import Path
@@ -20,6 +19,7 @@ from tessera.bridge.recipients import recipients, reports_busy
 from tessera.bridge.rules import SENDER, Rule
 from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import NotFound
+from tessera.core.loggers import get_logger
 from tessera.features.queue.models import Event
 from tessera.library import Tessera
 from tessera.wake.client import Client
@@ -31,7 +31,7 @@ from tessera.wake.errors import (
     WakeError,
 )
 
-log = logging.getLogger("tessera.wake")
+log = get_logger("tessera.wake")
 PAGE: Final = 500
 WAITING_MAX: Final = 1_000
 # Errors that the user can fix while the wake waits.

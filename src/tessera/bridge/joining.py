@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import logging
 import threading
 from typing import Final
 
 from tessera.bridge.conversation import Host
 from tessera.bridge.joined_session import JoinedSession, Team
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 
-log = logging.getLogger("tessera.wake")
+log = get_logger("tessera.wake")
 POLL_SECONDS: Final = 1.0
 SEARCH_SECONDS: Final = 15  # between searches for sessions, which also keep the wake service running
 EAGER_PASSES: Final = 30  # in which an unattached server searches every time, as after its start

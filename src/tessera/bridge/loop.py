@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -14,6 +13,7 @@ from tessera.bridge.events import EventWakes
 from tessera.bridge.ready_work import ReadyWork
 from tessera.bridge.rules import READY, Rule
 from tessera.core.errors import NotFound, RateLimited, Unavailable
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.wake import bridge_problems
@@ -21,7 +21,7 @@ from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
 from tessera.wake.presence import Presence, Route, RunningBridge, store_id, this_process
 
-log = logging.getLogger("tessera.wake")
+log = get_logger("tessera.wake")
 POLL_SECONDS: Final = 1.0
 
 

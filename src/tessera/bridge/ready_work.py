@@ -7,7 +7,6 @@ service stores those wakes, so a bridge can stop at any moment, and several can 
 from __future__ import annotations
 
 import hashlib
-import logging
 from collections.abc import Container, Mapping
 from pathlib import Path
 from typing import Final
@@ -19,6 +18,7 @@ from tessera.bridge.rules import Rule
 from tessera.bridge.sent_wakes import Reason, SentWakes, Task, Wake
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import CLAIMS_PER_BATCH_MAX
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import ClaimableTask
 from tessera.library import Tessera
@@ -27,7 +27,7 @@ from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
 from tessera.wake.sessions import claude
 
-log = logging.getLogger("tessera.wake")
+log = get_logger("tessera.wake")
 BUSY_REPORT_MS: Final = 300_000  # how long a hook's report holds, because none follows an interrupted turn
 REMINDERS_UNTIL_REPORTED: Final = 2
 JOINED_WAKES_MAX: Final = 28  # for one task in a row; they span six hours, and so outlast a usage limit

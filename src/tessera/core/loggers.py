@@ -1,11 +1,11 @@
-"""Lazy loggers. Most CLI commands log nothing, so `logging` is imported only on first use."""
+"""Loggers that redact secrets, whichever handlers an application installs."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, cast
 
 if TYPE_CHECKING:
-    from logging import Logger
+    from logging import Logger, LogRecord
 
 
 class _LazyLogger:
@@ -15,11 +15,34 @@ class _LazyLogger:
         self._name = name
 
     def __getattr__(self, attribute: str) -> Any:
-        import logging
-
-        return getattr(logging.getLogger(self._name), attribute)
+        return getattr(get_logger(self._name), attribute)
 
 
 def logger(name: str) -> Logger:
-    """Return a lazy equivalent of `logging.getLogger(name)`."""
+    """Return a lazy `get_logger(name)`. Most commands log nothing, and `logging` loads slowly."""
     return cast("Logger", _LazyLogger(name))
+
+
+def get_logger(name: str) -> Logger:
+    """Return the standard logger with the given name, and make it redact its records."""
+    import logging
+
+    standard = logging.getLogger(name)
+    standard.addFilter(redact_record)
+    return standard
+
+
+def redact_record(record: LogRecord) -> bool:
+    """Remove the secrets from a record's message and traceback. As a filter, this accepts every record."""
+    import logging
+
+    from tessera.core import redaction
+
+    try:
+        text = logging.Formatter().format(record)
+    except Exception:  # the handler reports it, whereas a filter would raise it to the caller
+        return True
+    if (redacted := redaction.for_process().redact(text)) != text:
+        record.msg = record.message = redacted
+        record.args = record.exc_info = record.exc_text = record.stack_info = None
+    return True

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import shlex
 import sys
@@ -12,6 +11,7 @@ from pathlib import Path
 
 from tessera import models
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.store_urls import Where
 from tessera.core.timestamps import instant_us
 from tessera.durable.costs.pauses import Limit
@@ -28,7 +28,7 @@ from tessera.library import Tessera
 from tessera.library.typed_arguments import QueueSettings
 from tessera.worker import slots
 
-log = logging.getLogger("tessera")
+log = get_logger("tessera")
 
 
 class BaseApp:

@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self
 from msgspec.structs import replace
 
 from tessera import models
-from tessera.core import label_text
-from tessera.core.canonical_json import json_text
+from tessera.core import label_text, redaction
 from tessera.core.errors import Forbidden, IdempotencyConflict, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.core.plain_json import InvalidValue
@@ -312,13 +311,10 @@ class BaseTask(Generic[P, R]):
 
     def _default_title(self, brief: Mapping[str, Any]) -> dict[str, str]:
         """Return a `title` field with the function's name and main arguments, such as "index (docs: 120)"."""
-        sizes = [f"{name}: {len(value):,}" for name, value in brief.items() if isinstance(value, list)]
-        has_text = any(isinstance(value, str) for value in brief.values())
-        details = ", ".join(sizes) if sizes and not has_text else titles.of_brief(json_text(brief))
-        if details.startswith("{"):
-            scalars = ((name, value) for name, value in brief.items() if isinstance(value, int | float))
-            details = ", ".join(f"{name}: {value}" for name, value in scalars)
-        return {"title": (f"{self.name} ({details})" if details else self.name)[:TITLE_CHARS_MAX]}
+        title, redactor = titles.of_call(self.name, brief), redaction.for_process()
+        if redactor.quotes_secret(title):  # the store cannot recognise a value from this environment
+            title = redactor.redact(title)[:TITLE_CHARS_MAX]
+        return {"title": title}
 
     def _enqueuer(
         self, args: tuple[Any, ...], kwargs: Mapping[str, Any], inherited: Mapping[str, str]

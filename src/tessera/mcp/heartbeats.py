@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 from typing import Final
 
 from tessera.core.errors import RateLimited, StaleLease, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.features.queue.models import Handover, Question
@@ -22,7 +22,7 @@ from tessera.mcp.lease_policy import Verdict, Work
 from tessera.mcp.news import News
 from tessera.mcp.tool_catalog import Execute, internal
 
-log = logging.getLogger("tessera.mcp")
+log = get_logger("tessera.mcp")
 CHECK_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 5
 RENEWAL_SECONDS_MAX: Final = 30  # before the first hard deadline, so that the agent's own token lasts long

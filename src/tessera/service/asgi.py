@@ -6,23 +6,22 @@ Why: docs/decisions/service.md#the-asgi-application-is-a-guest
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 from tessera.core.asgi_servers import EXIT_POLL_SECONDS, is_server_exiting
 from tessera.core.errors import Unavailable
 from tessera.core.limits import STOP_SECONDS_MAX
+from tessera.core.loggers import get_logger
 from tessera.service import responses
 from tessera.service.asgi_exchange import AsgiExchange, Receive, Scope, Send
 from tessera.service.asgi_scope import redact_url, request_of
 from tessera.service.request import Request
-from tessera.service.request_log import redact_record
 from tessera.service.running import ServiceParts, in_background, open_store, running_service
 from tessera.service.service import Service
 from tessera.service.tracing import create_spans
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 
 
 class AsgiApp:
@@ -52,7 +51,6 @@ class AsgiApp:
         """
         if self._service is not None:
             raise RuntimeError("this Tessera service is already running; enter its lifespan only once")
-        log.addFilter(redact_record)
         parts = self._create_parts()
         spans = create_spans(parts.settings)
         exiting = asyncio.Event()

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Any
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import STREAMS_MAX
+from tessera.core.loggers import get_logger
 from tessera.features.access.grants import Caller
 from tessera.features.transcripts.models import StreamPage
 from tessera.features.transcripts.server_sent import is_exhausted
@@ -19,7 +19,7 @@ from tessera.service.routes import RoutedOperation
 from tessera.service.waiting import until_disconnect
 from tessera.storage.port import AsyncEngine
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 
 
 class EventStreams:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import logging
 import os
 import signal
 import socket
@@ -20,6 +19,7 @@ from msgspec import Struct, field
 
 from tessera.core import service_address
 from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.loggers import get_logger
 from tessera.core.settings import Settings
 from tessera.core.worktree_owner import is_agents_process
 from tessera.features.access import sign_in_links
@@ -34,7 +34,7 @@ from tessera.service.tls import Certificate
 from tessera.service.tracing import create_spans
 from tessera.storage.port import AsyncEngine
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 LOOPBACK: Final = ("localhost", "127.", "::1")
 LOOPBACK_ADDRESS: Final = "127.0.0.1"
 SWEEP_SECONDS: Final = 1.0

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from tessera.core.errors import TesseraError, Unauthorized
+from tessera.core.loggers import get_logger
 from tessera.core.models import Model
 from tessera.core.trace_context import well_formed
 from tessera.features.access.grants import Caller
@@ -25,7 +25,7 @@ from tessera.service.waiting import until_disconnect
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Tool  # imported lazily, on the first tool call
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 
 RunOperation = Callable[
     [RoutedOperation, Caller, Model, WaitForDisconnect, Callable[[], bool]], Awaitable[Any]

@@ -10,15 +10,15 @@ not call it, and starts no program that would inherit the limit.
 from __future__ import annotations
 
 import errno
-import logging
 import os
 import resource
 from typing import Final
 
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 WANTED_FILES: Final = 65_536
 WARNING_INTERVAL_SECONDS: Final = 60
 

@@ -6,7 +6,6 @@ outputs, error messages or reasons.
 
 from __future__ import annotations
 
-import logging
 import os
 import threading
 from contextlib import AbstractContextManager
@@ -18,12 +17,13 @@ from opentelemetry.trace import Span, SpanKind, StatusCode
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from tessera.core.limits import LAST_SPANS_SECONDS
+from tessera.core.loggers import get_logger
 from tessera.core.models import Model
 from tessera.core.names import VERSION
 from tessera.core.trace_context import of_span
 from tessera.features.queue.models import Lease, Leases, SubmittedAndClaimed
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 _W3C: Final = TraceContextTextMapPropagator()
 _FAILED: Final = ("internal", "unavailable")  # outcomes that count as server errors
 _PROTOCOL: Final = "http/protobuf"

@@ -9,7 +9,6 @@ also served on that port, on loopback only and without a key.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import accumulate
@@ -20,6 +19,7 @@ from msgspec import Struct
 from tessera.core.errors import MethodNotAllowed, NotFound, TesseraError
 from tessera.core.histogram import Histogram
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
@@ -40,7 +40,7 @@ from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.port import AsyncEngine
 from tessera.surface import SURFACE
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 LOOPBACK_NAMES: Final = ("127.0.0.1", "localhost")
 GaugeSource = Callable[[], Iterable[Gauge]]
 

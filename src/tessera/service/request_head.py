@@ -5,7 +5,6 @@ See RFC 9112, section 3, and RFC 6585, section 5.
 
 from __future__ import annotations
 
-import logging
 import re
 from collections.abc import Sequence
 from typing import Final
@@ -14,8 +13,9 @@ from httptools import HttpParserCallbackError, HttpParserError, HttpParserInvali
 
 from tessera.core.errors import HeadersTooLarge, InvalidRequest, TargetTooLong, TesseraError, UnsupportedMedia
 from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX
+from tessera.core.loggers import get_logger
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 
 _HOST: Final = re.compile(rb"(?:[A-Za-z0-9\-._~%!$&'()*+,;=]*|\[[0-9A-Fa-f:.]+\])(?::[0-9]*)?")
 _VERSIONS: Final = ("1.1", "1.0")

@@ -1,13 +1,11 @@
 """Logging to standard error, including one line per request.
 
-A request's log line contains the route template, never the actual path or query. Anything that looks like an
-API key is redacted.
+A request's log line contains the route template, never the actual path or query. Secrets are redacted.
 """
 
 from __future__ import annotations
 
 import logging
-import re
 from asyncio import AbstractEventLoop
 from contextlib import suppress
 from http import HTTPStatus
@@ -15,33 +13,18 @@ from typing import Final, TextIO
 
 import msgspec
 
-from tessera.core.names import API_KEY_PATTERN
+from tessera.core.loggers import redact_record
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339, rfc3339_uncached
 
 _FLUSH_SECONDS: Final = 0.1
 _FLUSH_LINES: Final = 500
 _TASK_FIELDS: Final = ("task_id", "queue", "kind", "attempt", "outcome")  # in a worker's records
-_SECRET = re.compile(API_KEY_PATTERN)
 _encode = msgspec.json.Encoder().encode
 
 
-def _redact_keys(text: str) -> str:
-    """Return `text` without anything that looks like an API key."""
-    return _SECRET.sub(r"\1_[redacted]", text)
-
-
-def redact_record(record: logging.LogRecord) -> bool:
-    """Remove API keys from a log record. This is a filter, for handlers that belong to an application."""
-    text = logging.Formatter().format(record)
-    if _SECRET.search(text):
-        record.msg = _redact_keys(text)
-        record.args = record.exc_info = record.exc_text = None
-    return True
-
-
 class LogFormatter(logging.Formatter):
-    """A formatter that writes text or JSON and redacts API keys."""
+    """A formatter that writes text or JSON and redacts secrets."""
 
     def __init__(self, runtime: Runtime, as_json: bool) -> None:
         super().__init__()
@@ -49,8 +32,10 @@ class LogFormatter(logging.Formatter):
         self._as_json = as_json
 
     def format(self, record: logging.LogRecord) -> str:
-        """Format a log record as JSON or plain text, with API keys redacted."""
-        message = _redact_keys(super().format(record))
+        """Format a log record as JSON or plain text, with secrets redacted."""
+        if redact_record not in logging.getLogger(record.name).filters:  # another package's logger
+            redact_record(record)
+        message = super().format(record)
         at = rfc3339(self._now_us())
         if not self._as_json:
             return f"{at} {record.levelname.lower()} {record.name}: {message}"

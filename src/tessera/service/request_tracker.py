@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator
 from email.utils import formatdate
 from http import HTTPStatus
@@ -11,6 +10,7 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.service import responses, tracing
 from tessera.service.cors import Cors
@@ -20,7 +20,7 @@ from tessera.service.request import Request
 from tessera.service.request_log import RequestLog
 from tessera.service.responses import Response
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 
 NO_CONTENT: Final = HTTPStatus.NO_CONTENT
 

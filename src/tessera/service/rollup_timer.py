@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import Final
 
 from tessera.core.errors import TesseraError
+from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.features.access.grants import OWNER
 from tessera.storage.port import AsyncEngine
 from tessera.surface import SURFACE
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 
 REST_SECONDS: Final = 2
 # D1 bills every request and written row. Reports include what is not counted yet, so they stay current.

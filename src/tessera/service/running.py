@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -13,6 +12,7 @@ from msgspec import Struct
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SAMPLE_SECONDS, SECOND_US, START_RETRY_SECONDS, START_SECONDS_MAX
+from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
@@ -31,7 +31,7 @@ from tessera.surface import SURFACE
 if TYPE_CHECKING:
     from tessera.features.alerts.notifier import Notifier
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 Timer = Coroutine[Any, Any, None]
 
 

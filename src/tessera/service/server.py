@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import logging
 import socket
 import ssl
 from collections.abc import Iterable
@@ -13,6 +12,7 @@ from typing import Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import DRAIN_SECONDS, STOP_SECONDS_MAX, WRITE_BYTES
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.service import responses
 from tessera.service.application import Application
@@ -21,7 +21,7 @@ from tessera.service.open_files import OpenFilesMonitor
 from tessera.service.request import Request
 from tessera.service.socket_exchange import SocketExchange
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 BACKLOG: Final = 2_048
 
 

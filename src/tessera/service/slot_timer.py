@@ -6,13 +6,13 @@ Without the timer, the periodic `reap` operation would still enqueue them, but s
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import OWNER
@@ -21,7 +21,7 @@ from tessera.features.schedules.rows import SlotClock
 from tessera.storage.port import AsyncEngine
 from tessera.surface import SURFACE
 
-log = logging.getLogger("tessera.schedules")
+log = get_logger("tessera.schedules")
 Listening = Callable[[], AbstractContextManager[asyncio.Event]]
 REST_SECONDS: Final = 1.0  # interval between polls of the store
 REST_SECONDS_D1: Final = 30.0  # on D1, where reads are billed; new events shorten the wait

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import logging
 import ssl
 from pathlib import Path
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.loggers import get_logger
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 
 
 class Certificate:

@@ -8,7 +8,6 @@ to get it.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
@@ -20,6 +19,7 @@ from tessera.core.limits import (
     SECOND_US,
     WAITERS_TICK_SECONDS,
 )
+from tessera.core.loggers import get_logger
 from tessera.core.models import Model
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
@@ -52,7 +52,7 @@ from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, CommitSummary
 from tessera.surface import SURFACE
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 
 
 class LongPolling:

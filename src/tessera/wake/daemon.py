@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import signal
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -12,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.wake import endpoint_registry, protocol, queries, states
 from tessera.wake.endpoints.pty import WrapperConnection
@@ -32,7 +32,7 @@ from tessera.wake.protocol import Attach, Subscribe
 from tessera.wake.service import Service
 from tessera.wake.socket import Listener, check_peer, listen
 
-log = logging.getLogger("tessera.wake")
+log = get_logger("tessera.wake")
 REPLACED_EXIT: Final = 3  # The socket was removed or replaced, so a supervisor should restart us.
 WATCH_SECONDS: Final = 1.0
 UNUSED_SECONDS: Final = 60  # Joined agents and bridges make a request several times in this period.

@@ -11,12 +11,12 @@ by the difference. A clock change or a suspended laptop therefore does not make 
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 import msgspec
 
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.wake import deliveries, endpoint_registry, states
 from tessera.wake.deliveries import Delivery
@@ -45,7 +45,7 @@ from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.states import Result
 from tessera.wake.store import Transaction
 
-log = logging.getLogger("tessera.wake")
+log = get_logger("tessera.wake")
 Run = Callable[..., Awaitable[Any]]
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from tessera.core.loggers import get_logger
 from tessera.core.names import VERSION
 from tessera.core.runtime import Runtime
 from tessera.wake import ack_files, admission, deliveries, endpoint_registry, limits, protocol, queries
@@ -29,7 +29,7 @@ from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.socket import peer_check
 from tessera.wake.store import Store, Transaction
 
-log = logging.getLogger("tessera.wake")
+log = get_logger("tessera.wake")
 T = TypeVar("T")
 Fields = dict[str, Any]
 _TARGETS: dict[str, Any] = {"tmux": TmuxTarget, "file": FileTarget, "hook": HookTarget, "pty": dict[str, Any]}

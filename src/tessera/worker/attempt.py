@@ -19,8 +19,7 @@ from tessera.core.model_documents import encode_with_models
 from tessera.core.names import ERROR_CAUSE
 from tessera.core.states import state_word
 from tessera.features.queue.models import Lease, Receipt
-from tessera.features.triage.causes import truncate_error
-from tessera.worker import activity, children, guarded_tasks, lease_state, reports
+from tessera.worker import activity, children, error_text, guarded_tasks, lease_state, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context
 from tessera.worker.free_slots import Slot
@@ -357,7 +356,7 @@ class Attempt:
         if traced is not None:
             from tessera.worker import error_causes, tracebacks  # imported lazily: only failures need them
 
-            text = tracebacks.formatted(traced)
+            text = tracebacks.formatted(traced, self.held.lease.brief)
             why += tracebacks.advice(text)
             await self._ending.store_traceback(text)
             cause = await error_causes.identify(traced, self.held.link.store, self.context._replayed_errors)
@@ -367,7 +366,7 @@ class Attempt:
         return replace(await self._submit_failure(why, retry=retry, output=output or None), traceback=text)
 
     async def _submit_failure(self, why: str, *, retry: bool = True, output: Any = None) -> Report:
-        error = truncate_error(why)
+        error = error_text.storable(why, self.held.lease.brief)
         receipt = await self._ending.submit(False, output, error, retry=retry)
         if receipt.replayed and receipt.ok:
             return self._report(reports.HANDED_BACK)

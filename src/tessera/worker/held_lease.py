@@ -7,7 +7,6 @@ Requests are retried while the store is unavailable, and a lease that lapsed mea
 from __future__ import annotations
 
 import asyncio
-import logging
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -22,6 +21,7 @@ from tessera.client import AsyncTessera
 from tessera.client.error_responses import Intercepted, UploadRefused
 from tessera.core import errors
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.worker import children, lease_state
 from tessera.worker.background import Background
@@ -39,7 +39,7 @@ SLOW_REQUEST_US: Final = SECOND_US
 _REJECTIONS: Final = (errors.StaleLease, errors.ScopeDenied)  # the second follows a change of the API key
 Arguments = TypeVarTuple("Arguments")
 T = TypeVar("T")
-log = logging.getLogger("tessera.worker")
+log = get_logger("tessera.worker")
 
 
 class LeaseStatus(Enum):

@@ -9,9 +9,10 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from tessera.core.errors import TesseraError
+from tessera.core.loggers import get_logger
 from tessera.features.queue.models import Lease, Receipt
 
-log = logging.getLogger("tessera.worker")
+log = get_logger("tessera.worker")
 
 DONE, FAILED, SPLIT, PARKED, RELEASED = "done", "failed", "split", "parked", "released"
 LOST = "lost"  # the lease ended while the handler was running

@@ -9,8 +9,7 @@ from traceback import TracebackException
 from typing import Final
 
 from tessera.core.limits import TRANSCRIPT_ENTRY_BYTES_MAX
-from tessera.core.redaction import Redactor
-from tessera.core.secret_variables import in_variables
+from tessera.worker import error_text
 
 _PACKAGE: Final = os.path.dirname(os.path.dirname(__file__))
 _OWN_FRAMES: Final = (
@@ -26,16 +25,17 @@ _OMISSION: Final = b"\n[...]\n"
 _REDACTED_BYTES_MAX: Final = 4 * TRANSCRIPT_ENTRY_BYTES_MAX  # redaction blocks the event loop
 
 
-def formatted(error: BaseException) -> str:
+def formatted(error: BaseException, brief: object = None) -> str:
     """Return an exception's traceback with its causes and groups, short enough for one transcript entry.
 
-    It omits local variables and the frames of the code that runs handlers. Secrets are redacted.
+    It omits local variables and the frames of the code that runs handlers. Secrets are redacted, including
+    those in `brief`, the task's input.
     """
     summary = TracebackException.from_exception(error)
     for part in _parts(summary):
         part.stack[:] = [frame for frame in part.stack if not frame.filename.startswith(_OWN_FRAMES)]
     text = _without_middle("".join(summary.format()), _REDACTED_BYTES_MAX)
-    return _without_middle(Redactor(in_variables(os.environ)).redact(text), TRANSCRIPT_ENTRY_BYTES_MAX)
+    return _without_middle(error_text.redactor_for(brief).redact(text), TRANSCRIPT_ENTRY_BYTES_MAX)
 
 
 def advice(traceback: str) -> str:

@@ -16,9 +16,8 @@ from msgspec.structs import replace
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.features.triage.causes import truncate_error
 from tessera.library import Tessera
-from tessera.worker import activity
+from tessera.worker import activity, error_text
 from tessera.worker.attempt import SHUTDOWN_SECONDS, TIMED_OUT, Attempt
 from tessera.worker.batches import HeartbeatBatcher
 from tessera.worker.guarded_tasks import Guarded, guarding
@@ -165,7 +164,12 @@ class Watchdog:
             attempt.disown(why if attempt.held is culprit else "released, because the event loop was blocked")
         requests = (
             link.store.submit(
-                *ids, None, "{}:{}".format(*ids), False, truncate_error(why), retry=held.has_retries
+                *ids,
+                None,
+                "{}:{}".format(*ids),
+                False,
+                error_text.storable(why, held.lease.brief),
+                retry=held.has_retries,
             )
             if held is culprit
             else link.store.release(*ids)

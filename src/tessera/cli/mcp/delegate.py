@@ -17,6 +17,7 @@ import msgspec
 
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError, Unauthorized
+from tessera.core.loggers import get_logger
 from tessera.core.models import decode
 from tessera.core.worktree_owner import is_agents_process
 from tessera.mcp import delegate_tools, stdio
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 POLL_SECONDS: Final = 1.0
 KEY_NAME: Final = "delegating agent"
 _START: Final = "Ask the user to run `tessera up` in the repository, then call again."
-log = logging.getLogger("tessera.mcp")
+log = get_logger("tessera.mcp")
 
 
 def serve(directory: Path, url: str, key: str | None) -> None:

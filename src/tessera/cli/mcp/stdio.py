@@ -18,6 +18,7 @@ from msgspec import Raw
 
 import tessera
 from tessera.core.errors import TesseraError
+from tessera.core.loggers import get_logger
 from tessera.core.store_urls import is_service
 from tessera.core.worktree_owner import is_agents_process
 from tessera.mcp import stdio, tool_server
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from tessera.cli.mcp.launch import Launch
     from tessera.mcp.tool_catalog import Tool
 
-log = logging.getLogger("tessera.mcp")
+log = get_logger("tessera.mcp")
 JOIN_SECONDS: Final = 0.5  # after the start, so that the imports for joining do not delay the handshake
 
 

@@ -16,6 +16,7 @@ from tessera.cli.tasks.views import shown_state
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
+from tessera.core.redaction import redact
 from tessera.core.safe_text import shortened, visible
 from tessera.core.states import state_word
 from tessera.features.user_tasks.related_tasks import REQUEUES_MAX
@@ -124,9 +125,9 @@ class HistoryReader:
         store, task_id = self._store, task.task_id
         how = "requeued" if task.requeued_from else "enqueued"
         yield Entry(task.created_at, task_id, how, None, f"as {task_id}")
-        results = store.results(task_id)
+        results, brief = store.results(task_id), json_text(task.brief)
         for result in results:
-            text = json_text(result.output) if result.ok else result.error
+            text = json_text(result.output) if result.ok else result.error and redact(result.error, brief)
             yield Entry(result.submitted_at, task_id, "done" if result.ok else "failed", result.worker, text)
         notes = store.notes(task_id=task_id, limit=PAGE_MAX)
         questions = store.questions(task_id=task_id, limit=PAGE_MAX)
@@ -144,7 +145,8 @@ class HistoryReader:
             yield Entry(task.updated_at, task_id, "cancelled", None, task.cancel_reason)
         elif task.state == "dead":
             is_shown = results and results[-1].error == task.last_error
-            yield Entry(task.updated_at, task_id, "dead", None, None if is_shown else task.last_error)
+            error = task.last_error and redact(task.last_error, brief)
+            yield Entry(task.updated_at, task_id, "dead", None, None if is_shown else error)
 
     def _events(self, tasks: list[models.TaskView]) -> Iterator[Entry]:
         """Yield history entries for `tasks` from the event log.

@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.cli.common import csv_cells, text_layout
+from tessera.core.redaction import redact
 from tessera.core.safe_text import shortened, visible
 from tessera.core.states import state_word
 from tessera.library.queue_results import TaskResult
@@ -52,7 +53,7 @@ def _table_row(result: TaskResult) -> list[str]:
     error = (
         f"requeued as {result.requeued_as}"
         if result.requeued_as
-        else shortened(result.error or "", ERROR_CHARS)
+        else shortened(redact(result.error or ""), ERROR_CHARS)
     )
     title, worker = shortened(result.title, TITLE_CHARS), shortened(result.worker or "", ERROR_CHARS)
     return [result.task_id, title, result.kind, state_word(result.state), worker, output, error]

@@ -15,6 +15,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.money import total_text
 from tessera.core.names import DOUBT_PREFIX
+from tessera.core.redaction import MARGIN_CHARS, redact
 from tessera.core.safe_text import shortened, visible
 from tessera.core.step_endings import interruption
 from tessera.core.terminal_text import reveal_controls
@@ -121,7 +122,12 @@ def summary(step: Step) -> str:
 @view
 def _report(answer: StepReport) -> Renderable:
     rows = [
-        (step.name, step.key, shortened(step.input or "", VALUE_CHARS), shortened(_output(step), VALUE_CHARS))
+        (
+            step.name,
+            step.key,
+            shortened(redact(step.input or ""), VALUE_CHARS),
+            shortened(_output(step), VALUE_CHARS),
+        )
         for step in answer.steps
         if step.kind == "step"
     ]
@@ -144,7 +150,12 @@ def _step(step: Step) -> Renderable:
     with suppress(msgspec.DecodeError):  # an input may be any text
         given = msgspec.json.format(given)
     output = _output(step) if step.error or step.blobs else text_layout.pretty(step.output)
-    facts = {"key": step.key, "input": given, "output": output, "error": _error(step) and step.error}
+    facts = {
+        "key": step.key,
+        "input": redact(given),
+        "output": redact(output),
+        "error": _error(step) and redact(step.error or ""),
+    }
     return text_layout.Facts(
         visible(summary(step)),
         facts,
@@ -155,7 +166,8 @@ def _step(step: Step) -> Renderable:
 def _output(step: Step) -> str:
     if step.blobs:
         return f"(stored in {text_layout.counted(blob=len(step.blobs))})"
-    return "" if step.error else text_layout.short(step.output)
+    beginning = msgspec.json.encode(step.output).decode()[: text_layout.LONG_TEXT + MARGIN_CHARS]
+    return "" if step.error else shortened(redact(beginning), text_layout.LONG_TEXT)
 
 
 def _totals(cost: WorkflowCost, steps: list[Step]) -> Iterator[str]:
@@ -234,7 +246,7 @@ def _error(step: Step) -> str:
     """
     if not step.error or _interruption(step):
         return ""
-    lines = step.error.strip().split("\n")
+    lines = redact(step.error).strip().split("\n")
     return shortened(lines[-1 if lines[0].startswith("Traceback") else 0], text_layout.LONG_TEXT)
 
 

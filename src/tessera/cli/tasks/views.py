@@ -9,7 +9,9 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core import label_text
+from tessera.core.canonical_json import json_text
 from tessera.core.names import LITE
+from tessera.core.redaction import redact
 from tessera.core.safe_text import shortened, visible
 from tessera.core.states import state_word
 
@@ -47,7 +49,7 @@ def _child_results(answer: models.ChildResults) -> Renderable:
             child.task_id,
             child.kind,
             shown_state(child.state, (answer.suspended or {}).get(child.task_id)),
-            shortened(child.error or "", ERROR_CHARS) or text_layout.short_or_none(child.output),
+            shortened(redact(child.error or ""), ERROR_CHARS) or text_layout.short_or_none(child.output),
         )
         for child in answer.children
     )
@@ -102,11 +104,11 @@ def _task(answer: models.TaskView) -> Renderable:
         "children": _first_lines(answer.children, IDS_SHOWN),
         "depends on": _first_lines(answer.depends_on, IDS_SHOWN),
         "requeued from": answer.requeued_from,
-        "last error": answer.last_error,
+        "last error": redact(answer.last_error or "", json_text(answer.brief)),
         "details": answer.last_error and f"tessera logs {answer.task_id} shows any traceback",
         "created": text_layout.moment(answer.created_at),
         "updated": text_layout.moment(answer.updated_at),
-        "brief": _first_lines(text_layout.pretty(answer.brief).split("\n"), BRIEF_LINES),
+        "brief": _first_lines(redact(text_layout.pretty(answer.brief)).split("\n"), BRIEF_LINES),
         "next": "\n".join(_next_steps(answer)),
     }
     return text_layout.Facts(
@@ -232,7 +234,7 @@ def _results(answer: models.Results) -> Renderable:
 def _result(answer: models.Result) -> Renderable:
     facts = {
         "by": f"{answer.worker}, token {answer.fencing_token}, {text_layout.moment(answer.submitted_at)}",
-        "error": answer.error,
+        "error": redact(answer.error or ""),
         "output": None if answer.output is None and not answer.ok else text_layout.pretty(answer.output),
     }
     outcome = "ok" if answer.ok else "failed"

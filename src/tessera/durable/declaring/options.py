@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from difflib import get_close_matches
@@ -15,6 +14,7 @@ from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BATCH_BYTES_MAX, RESOURCES_PER_TASK_MAX, TASKS_PER_BATCH_MAX
+from tessera.core.loggers import get_logger
 from tessera.core.names import NAME_PATTERN
 from tessera.core.text_sizes import fitting
 from tessera.durable.costs.pauses import ExceptionClasses, Limit
@@ -25,7 +25,7 @@ _DURATIONS: Final = {
     "cancel_after": "cancel_after_seconds",
     "unique_for": "unique_seconds",
 }
-_warn_once: Final = cache(logging.getLogger("tessera").warning)
+_warn_once: Final = cache(get_logger("tessera").warning)
 BUDGET_NAMES: Final = ("budget_usd", "budget_tokens")
 _SAME_NAMES: Final = (
     "queue",

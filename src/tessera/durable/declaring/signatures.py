@@ -7,7 +7,6 @@ which they appeared. Only input that a later version may understand is left alon
 
 from __future__ import annotations
 
-import logging
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
@@ -18,6 +17,7 @@ import msgspec
 from tessera import models
 from tessera.core.errors import Forbidden, ScopeDenied, TesseraError, VersionConflict
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.plain_json import InvalidValue, plain_json
 from tessera.core.runtime import Runtime
 from tessera.durable.declaring.declaration import Declaration
@@ -32,7 +32,7 @@ VERSIONS_MAX: Final = 10
 DELAY_SECONDS_MAX: Final = 60
 BLIND_ATTEMPTS_MAX: Final = 8  # about four minutes, for a worker whose API key cannot read records
 
-log = logging.getLogger("tessera")
+log = get_logger("tessera")
 
 
 class UnfamiliarInput(Exception):

@@ -28,7 +28,7 @@ from tessera.durable.running.threads import in_thread
 from tessera.library import Door, Tessera
 from tessera.library.steps import visible_doubts
 from tessera.surface import SURFACE
-from tessera.worker import Context
+from tessera.worker import Context, error_text
 from tessera.worker.batches import HeartbeatBatcher
 from tessera.worker.held_lease import HeldLease, Link
 from tessera.worker.lease_clock import StoreClock
@@ -226,7 +226,8 @@ def _explain(error: BaseException | None, view: models.TaskView) -> _Finding | N
     if str(error).startswith(f"invalid arguments for {view.kind}: "):
         return _Finding("invalid_input", str(error))
     text = f"{type(error).__name__}: {error}"
+    shown, message = (error_text.storable(each, view.brief) for each in (text, str(error)))
     # A task that is being retried after the same error is not broken by this code.
-    if error is None or isinstance(error, Suspended) or view.last_error in (text, str(error)):
+    if error is None or isinstance(error, Suspended) or view.last_error in (text, str(error), shown, message):
         return None
-    return _Finding("error", f"the function raises {text}")
+    return _Finding("error", f"the function raises {shown}")

@@ -6,7 +6,6 @@ is shown the command that an administrator must run.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -15,6 +14,7 @@ from msgspec import to_builtins
 
 from tessera import models
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
+from tessera.core.loggers import get_logger
 from tessera.durable.costs.pauses import Limit
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.deploying import targets
@@ -31,7 +31,7 @@ from tessera.durable.deploying.targets import (
 from tessera.features.queue.define_queue import DEFAULTS
 from tessera.library import Tessera
 
-log = logging.getLogger("tessera")
+log = get_logger("tessera")
 
 # A killed worker's lease expires after 20 s, and its task is retried after another 10 s.
 NEW_QUEUE: Final = {

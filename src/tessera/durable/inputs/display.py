@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
-import os
-import re
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import cache, lru_cache, partial
+from functools import lru_cache, partial
 from itertools import islice, starmap, takewhile, zip_longest
 from operator import call, eq
 from pathlib import PurePath
@@ -20,19 +18,14 @@ from uuid import UUID
 
 import msgspec
 
-from tessera.core import secret_variables
 from tessera.core.limits import STEP_INPUT_CHARS_MAX
-from tessera.core.redaction import MARK, Redactor, excerpt
-from tessera.durable.stored.credentials import is_credential
+from tessera.core.redaction import MARGIN_CHARS, MARK, Redactor, excerpt, for_process
+from tessera.core.secret_names import holds_secret
 
 # The characters of each text and the items of each container to keep. Each is tried until the whole fits.
 _SIZES: Final = ((STEP_INPUT_CHARS_MAX, 200), (4_000, 40), (1_000, 12), (200, 6), (40, 2))
 _DEPTH_MAX: Final = 8
 _VALUE_CHARS: Final = 80  # of a value in an error message
-_CREDENTIAL: Final = re.compile(
-    r"(api|access|private).?key|token\b|secret|passw|authoriz|credential|cookie", re.I
-)
-_MARGIN_CHARS: Final = 300  # beyond a cut, so that a secret which it divides is still recognised
 AS_TEXT: Final = (date, time, timedelta, Decimal, UUID, PurePath, Enum)  # all are immutable
 
 
@@ -47,7 +40,6 @@ def describe(function: partial[Any], captured: Mapping[str, Any]) -> str | None:
     names = code.co_varnames[target is not function.func : code.co_argcount] if code else ()
     labels = (*names, *(f"argument {number + 1}" for number in range(len(names), len(function.args))))
     inputs = {**captured, **dict(zip(labels, function.args, strict=False)), **function.keywords}
-    inputs = {name: MARK if _CREDENTIAL.search(name) else value for name, value in inputs.items()}
     for chars, items in _SIZES if inputs else ():
         with suppress(Exception):  # it is too large, or another thread is changing it, or looking at it fails
             text = msgspec.json.encode(_Shortener(chars, items).fields(inputs, 0), enc_hook=call).decode()
@@ -87,11 +79,14 @@ class _Shortener:
 
     def __init__(self, chars: int, items: int) -> None:
         self._chars, self._items, self._room = chars, items, STEP_INPUT_CHARS_MAX
+        self._redactor = for_process()
 
     def fields(self, named: Mapping[Any, Any], depth: int) -> dict[str, Any]:
         count = len(named) if depth == 0 else self._items
         shown = {
-            self._key(name): MARK if is_credential(name, value) else self._plain(value, depth + 1)
+            self._key(name): MARK
+            if isinstance(name, str) and holds_secret(name, value)
+            else self._plain(value, depth + 1)
             for name, value in islice(named.items(), count)
         }
         return shown | ({"…": f"{len(named) - count:,} more"} if len(named) > count else {})
@@ -99,7 +94,7 @@ class _Shortener:
     def _key(self, name: Any) -> str:
         if type(name) is str and len(name) <= _VALUE_CHARS and name.isascii():
             self._room -= len(name)
-            return _redacted_key(name)
+            return _redacted_key(name, self._redactor)
         return str(key() if callable(key := self._plain(name, _DEPTH_MAX)) else key)
 
     def _plain(self, value: Any, depth: int) -> Any:
@@ -122,12 +117,12 @@ class _Shortener:
         return f"<{value.__name__ if isinstance(value, type | FunctionType) else type(value).__name__}>"
 
     def _text(self, text: str) -> str:
-        redactor, half = _redactor(), self._chars // 2
-        if len(text) > self._chars + _MARGIN_CHARS:
-            head, tail = text[: half + _MARGIN_CHARS], text[-half - _MARGIN_CHARS :]
+        redactor, half = self._redactor, self._chars // 2
+        if len(text) > self._chars + MARGIN_CHARS:
+            head, tail = text[: half + MARGIN_CHARS], text[-half - MARGIN_CHARS :]
             parts = (
                 excerpt(head, redactor.spans(head), 0, half),
-                excerpt(tail, redactor.spans(tail), _MARGIN_CHARS, len(tail)),
+                excerpt(tail, redactor.spans(tail), MARGIN_CHARS, len(tail)),
             )
             text = f" … {len(text) - 2 * half:,} more characters … ".join(parts)
         elif len(text) > 5:
@@ -155,10 +150,5 @@ def _fields_of(value: Any) -> Mapping[Any, Any] | None:
 
 
 @lru_cache(maxsize=1024)
-def _redacted_key(name: str) -> str:
-    return _redactor().redact(name)
-
-
-@cache
-def _redactor() -> Redactor:
-    return Redactor(secret_variables.in_variables(os.environ))
+def _redacted_key(name: str, redactor: Redactor) -> str:
+    return redactor.redact(name)

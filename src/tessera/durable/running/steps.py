@@ -39,8 +39,7 @@ from tessera.durable.scheduling import loop_hooks
 from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
 from tessera.durable.validation import values
-from tessera.features.triage.causes import truncate_error
-from tessera.worker import activity, error_causes, reports
+from tessera.worker import activity, error_causes, error_text, reports
 from tessera.worker.attempt import is_async
 from tessera.worker.outcomes import Failed, Stopped
 
@@ -598,7 +597,8 @@ class StepCall(Call):
         columns = {"kind": "step", "duration_seconds": self._seconds, **own, **self._columns}
         self._columns, self._meter = {}, Meter(self._execution, self.name)
         if error is not None:
-            columns["error"] = truncate_error(f"{type(error).__name__}: {text_of(error)}")
+            text = f"{type(error).__name__}: {text_of(error)}"
+            columns["error"] = error_text.storable(text, self._execution.held.lease.brief)
         if error is not None and not self._is_stopped:
             self._reset()
         elif self.identity.key in self._execution.history.streamed:

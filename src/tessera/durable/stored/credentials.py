@@ -12,14 +12,12 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-_NAMES: Final = (
-    r"(api|access|secret|private|subscription)[-_]?key([-_]id)?|authorization|cookies?|credentials?|secret"
-    r"|password|(access|ad|api|auth|bearer|private|refresh|security|session)[-_]?token"
-)
-_KEY: Final = re.compile(rf"({_NAMES})$|^(x-.*|_+)(key|token|auth)$", re.IGNORECASE)
+from tessera.core.secret_names import UNRECORDED
+
+_KEY: Final = re.compile(rf"({UNRECORDED})$|^(x-.*|_+)(key|token|auth)$", re.IGNORECASE)
 _URL: Final = re.compile(r"""://[^\s'"]+""")
 _IN_URL: Final = re.compile(
-    rf"(?<=^://)[^/?@]+(?=@)|([?&](?:[\w-]*(?:{_NAMES}|signature)|key|token|sig)=)[^&#]+", re.IGNORECASE
+    rf"(?<=^://)[^/?@]+(?=@)|([?&](?:[\w-]*(?:{UNRECORDED}|signature)|key|token|sig)=)[^&#]+", re.IGNORECASE
 )
 _BASE_PACKAGES: Final = ("msgspec", "pydantic", "tessera")  # their base classes hold no request settings
 

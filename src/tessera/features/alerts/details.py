@@ -5,7 +5,6 @@ This module also builds an alert's subject: a string that identifies what the al
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from typing import Final
 
@@ -15,13 +14,12 @@ from msgspec.structs import replace
 
 from tessera.core import old_markers
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
-from tessera.core.names import API_KEY_PATTERN
+from tessera.core.redaction import Redactor, excerpt, redact
 from tessera.features.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
+from tessera.features.queue import titles
 from tessera.features.queue.input_schema import template
 from tessera.features.triage.causes import headline
 from tessera.features.user_tasks.reviews import questions as review_questions
-
-_SECRET: Final = re.compile(API_KEY_PATTERN)
 
 
 class Question(Struct, frozen=True, tag="question"):
@@ -105,15 +103,11 @@ def details_of(row: AlertRow) -> Details:
     return _decode(row.details)
 
 
-def without_secrets(text: str) -> str:
-    """Redact anything that looks like an API key."""
-    return _SECRET.sub(r"\1_[redacted]", text)
-
-
-def question_details(row: UnalertedQuestion, title: str = "") -> Question:
-    """Build the alert details for a question."""
+def question_details(row: UnalertedQuestion, title: str = "", brief: str = "") -> Question:
+    """Build the alert details for a question, given its task's stored title and input."""
     is_parked = row.park is not None
-    text = without_secrets(row.text[:ALERT_CHARS_MAX])
+    secrets = Redactor(by_context=True).with_input(brief).spans(row.text)
+    text = excerpt(row.text, secrets, 0, ALERT_CHARS_MAX)
     return Question(
         question_id=row.question_id,
         task_id=row.task_id,
@@ -123,22 +117,31 @@ def question_details(row: UnalertedQuestion, title: str = "") -> Question:
         since=row.asked_at,
         is_parked=is_parked and row.wait_key is None,
         due=row.due if is_parked else None,
-        template=without_secrets(template(row.answer_schema))[:ALERT_CHARS_MAX],
+        template=Redactor().redact(template(row.answer_schema))[:ALERT_CHARS_MAX],
         review_of=review_questions.task_of(
             *old_markers.meaning(row.purpose, row.subject, row.text, row.answer_schema)
         ),
-        title=title,
+        title=titles.displayed(title, brief),
     )
 
 
-def with_deaths(details: Dead | None, cause: str, rows: list[TaskDied], title: str = "") -> Dead:
+def with_deaths(
+    details: Dead | None, cause: str, rows: list[TaskDied], title: str = "", brief: str = ""
+) -> Dead:
     """Return a copy of an alert's details that also includes the dead tasks in `rows`.
 
     All tasks in `rows` failed with the same `cause`. To start a new alert, pass None as `details` and the
-    first task's title as `title`.
+    first task's stored `title` and `brief`.
     """
     if details is None:
-        details = Dead(cause, without_secrets(headline(rows[0].error)), {}, [], rows[0].at, title=title)
+        details = Dead(
+            cause,
+            headline(redact(rows[0].error or "", brief)),
+            {},
+            [],
+            rows[0].at,
+            title=titles.displayed(title, brief),
+        )
     return replace(
         details,
         in_queues=dict(Counter(details.in_queues) + Counter(row.queue for row in rows)),

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_EVENTS_PER_CHECK, ALERTS_PER_CHECK, SECOND_US
 from tessera.core.names import EVENT_NUMBER
+from tessera.core.redaction import MARGIN_CHARS
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, STATE_WORDS
 from tessera.features.alerts.details import (
@@ -36,7 +37,7 @@ from tessera.features.alerts.rows import (
 )
 from tessera.features.alerts.rules_file import DEAD, QUESTION, STALLED, Rules
 from tessera.features.queue.event_search import first_event_at
-from tessera.features.queue.handover import titles_of
+from tessera.features.queue.handover import titled_inputs
 from tessera.features.queue.limits import stalled
 from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.rows import HealthRow
@@ -146,22 +147,26 @@ def _new_questions(tx: Transaction, rules: Rules) -> list[AlertChange]:
     found = tx.all(
         "questions_to_tell",
         queues=json_text(queues),
-        chars=ALERT_CHARS_MAX + 1,
+        chars=ALERT_CHARS_MAX + MARGIN_CHARS,
         limit=ALERTS_PER_CHECK,
         now=tx.now,
         withdrawn=_WITHDRAWN,
     )
-    titles = titles_of(tx, [row.serial for row in found]) if found else {}
+    tasks = _titles_and_inputs(tx, [row.serial for row in found]) if found else {}
     return [
         AlertChange(
             None,
             question_subject(row),
             QUESTION,
-            question_details(row, titles.get(row.serial, "")),
+            question_details(row, *tasks.get(row.serial, ())),
             [row.serial],
         )
         for row in found
     ]
+
+
+def _titles_and_inputs(tx: Transaction, serials: list[int]) -> dict[int, tuple[str, str]]:
+    return {serial: (title, brief) for serial, title, brief in titled_inputs(tx, serials)}
 
 
 def _closed_questions(tx: Transaction) -> dict[str, str]:
@@ -197,14 +202,14 @@ def _new_deaths(
         if rules.covers(DEAD, row.queue):
             by_cause[causes[row.serial]].append(row)
     open_alerts = {alert.subject: alert for alert in alerts}
-    titles = titles_of(tx, [died[0].serial for died in by_cause.values()]) if by_cause else {}
+    tasks = _titles_and_inputs(tx, [died[0].serial for died in by_cause.values()]) if by_cause else {}
     changes = []
     for cause, died in by_cause.items():
         subject = dead_subject(cause)
         alert = open_alerts.get(subject)
         before = None if alert is None else details_of(alert)
         assert before is None or isinstance(before, Dead)
-        details = with_deaths(before, cause, died, titles.get(died[0].serial, ""))
+        details = with_deaths(before, cause, died, *tasks.get(died[0].serial, ()))
         serials = [row.serial for row in died]
         changes.append(
             AlertChange(None if alert is None else alert.alert_id, subject, DEAD, details, serials)

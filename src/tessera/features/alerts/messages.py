@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import SECOND_US
+from tessera.core.redaction import redact
 from tessera.core.terminal_text import reveal_controls
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.alerts.details import Dead, Details, Question, Stalled, details_of, without_secrets
+from tessera.features.alerts.details import Dead, Details, Question, Stalled, details_of
 from tessera.features.alerts.rows import AlertRow
 from tessera.features.user_tasks.reviews import questions as review_questions
 
@@ -120,18 +121,18 @@ def title_of(details: Details) -> str:
 
 
 def _quoted(title: str) -> str:
-    """Return a task's title in quotation marks, on one line and with API keys redacted.
+    """Return a task's title in quotation marks, on one line and with secrets redacted.
 
     An empty title gives an empty string.
     """
-    line = without_secrets(reveal_controls(" ".join(title.split())))
+    line = redact(reveal_controls(" ".join(title.split())))
     return line and f'"{line[:TITLE_CHARS_MAX]}{"…" if line[TITLE_CHARS_MAX:] else ""}"'
 
 
 def text_of(details: Details, now: int) -> str:
     """Return an alert's body text, which describes the problem and what to do about it."""
     # Redact secrets after removing color codes, which could otherwise split an API key.
-    return without_secrets(reveal_controls(_raw_text(details, now)))
+    return redact(reveal_controls(_raw_text(details, now)))
 
 
 def _raw_text(details: Details, now: int) -> str:

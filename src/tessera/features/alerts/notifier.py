@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import ALERT_ROLE_SECONDS, SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.features.alerts import node_role, stored_alerts
 from tessera.features.alerts.apprise_channel import AppriseTransport
@@ -28,7 +29,7 @@ from tessera.features.alerts.stored_alerts import Delivery
 from tessera.features.alerts.webhook_channel import NotDelivered, WebhookTransport
 from tessera.storage.port import AsyncEngine
 
-log = logging.getLogger("tessera.alerts")
+log = get_logger("tessera.alerts")
 Listening = Callable[[], AbstractContextManager[asyncio.Event]]
 POLL_SECONDS_MAX: Final = 1.0  # poll even without a wake-up, because another process may have written
 POLL_SECONDS_MIN: Final = 0.2

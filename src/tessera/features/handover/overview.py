@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import OVERVIEW_CHARS_MAX
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, STATES
 from tessera.core.timestamps import rfc3339
@@ -83,7 +84,7 @@ def _summary(
         last_note=_excerpt(details.note),
         open_question=_excerpt(details.question),
         question_id=details.question_id,
-        last_error=_excerpt(task.last_error),
+        last_error=_excerpt(task.last_error and redact(task.last_error)),
     )
 
 

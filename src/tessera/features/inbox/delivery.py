@@ -8,7 +8,6 @@ Why: docs/decisions/postgres.md#applications-enqueue-through-an-inbox
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 from functools import partial
 from itertools import takewhile
@@ -18,6 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.limits import BATCH_BYTES_MAX
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.core.states import READY
 from tessera.features.access.grants import OWNER
@@ -27,7 +27,7 @@ from tessera.features.inbox.rows import InboxRow
 from tessera.features.queue import cancel, endings, enqueue, failures, tasks
 from tessera.storage.port import Overdue, Transaction
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 
 _PAGE_ROWS: Final = 250
 _TREATMENT: Final = attrgetter("action", "problem", "key_id")

@@ -267,7 +267,9 @@ class Selection:
         else:
             return
         title = titles.of_task(self._titles.get(source.serial), brief.text) or source.kind
-        self.handled[source.serial] = Handled(source.task_id, title, steps, warning)
+        self.handled[source.serial] = Handled(
+            source.task_id, titles.displayed(title, brief.text), steps, warning
+        )
 
     def _died_of_children(self, parents: Iterable[Selected]) -> dict[int, set[str]]:
         """Map each parent that died of its children to the ids of those whose failure it has handled."""
@@ -327,7 +329,7 @@ class Selection:
             if self._from_failure or self._is_preview:
                 self._plans |= plans_of(self._tx, [self.links.with_history(row).serial for row in sources])
             self._briefs |= briefs.each_intact(self._tx, sources)
-            self._titles |= handover.titles_of(self._tx, [row.serial for row in sources])
+            self._titles |= handover.stored_titles(self._tx, [row.serial for row in sources])
             delayed = (row.serial for row in sources if row.state == CANCELLED and row.not_before)
             self._awaiting |= suspensions.suspended(self._tx, delayed)
             lineages = self.links.lineages

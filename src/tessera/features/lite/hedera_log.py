@@ -13,7 +13,6 @@ private keys.
 
 from __future__ import annotations
 
-import logging
 from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from contextlib import suppress
@@ -28,6 +27,7 @@ from tessera.core.limits import (
     PAGE_MAX,
     SECOND_US,
 )
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.features.lite import mirror_state
 from tessera.features.lite.hedera_mirror import Mirror, MirrorError, rows_of
@@ -37,7 +37,7 @@ from tessera.features.lite.models import Proof, TopicMessage
 from tessera.features.lite.ordered_log import AppendResult, check_appendable
 from tessera.storage.operations import Operation, PauseStep, Work
 
-log = logging.getLogger("tessera.lite")
+log = get_logger("tessera.lite")
 READ_BACK_DELAYS_SECONDS: Final = (1, 2, 3, 4)
 _OTHER_NETWORK: Final = (
     "a task claim was written to the Hedera ledger, but reading it back returned different data: check that "

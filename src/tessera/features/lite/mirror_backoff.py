@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import logging
 import math
 import threading
 from collections.abc import Callable
@@ -13,13 +12,14 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.retry_after import delay_seconds
 from tessera.core.runtime import Runtime
 from tessera.features.lite import mirror_state
 from tessera.features.lite.hedera_mirror import MirrorError
 from tessera.storage.operations import Answer, Operation, Work
 
-log = logging.getLogger("tessera.lite")
+log = get_logger("tessera.lite")
 BACKOFF_SECONDS_MAX: Final = 30
 RETRY_AFTER_SECONDS_MAX: Final = 3_600
 

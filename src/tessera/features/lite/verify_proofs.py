@@ -6,7 +6,6 @@ Each claim is stored with the position and hash of its log entry, called its pro
 
 from __future__ import annotations
 
-import logging
 from base64 import b64decode
 from functools import partial
 
@@ -14,6 +13,7 @@ from msgspec import Struct
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import PAGE_MAX
+from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
@@ -27,7 +27,7 @@ from tessera.features.lite.running_hash import nanoseconds
 from tessera.storage.operations import Operation, ReadStep, VerbStep, Work
 from tessera.storage.port import Transaction
 
-log = logging.getLogger("tessera.lite")
+log = get_logger("tessera.lite")
 
 
 class PendingProofs(Struct, frozen=True):

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
 from tessera.core.names import TOMBSTONES
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD
 from tessera.core.timestamps import rfc3339
@@ -110,7 +111,7 @@ def tombstone(
             "kind": kind,
             "brief_sha256": None if secret else sha256,
             "failures": failures,
-            "last_error": None if secret else error,
+            "last_error": None if secret else error and redact(error),
             "dead_at": rfc3339(at),
         }
     )

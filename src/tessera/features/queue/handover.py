@@ -5,7 +5,7 @@ The operations that manage notes, questions and instructions are in the `tessera
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec import UNSET, structs
 
@@ -52,21 +52,30 @@ def title_of(tx: Transaction, task: TaskRow) -> str:
 
 
 def titles_of(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
-    """Return task titles, keyed by task serial (row number).
+    """Return task titles without secrets, keyed by task serial (row number).
 
     A task with an empty input may have an empty title.
     """
+    from tessera.features.queue import titles
+
+    return {serial: titles.displayed(title, brief) for serial, title, brief in titled_inputs(tx, serials)}
+
+
+def stored_titles(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
+    """Return task titles unchanged, for copying them, keyed by task serial."""
+    return {serial: title for serial, title, _ in titled_inputs(tx, serials)}
+
+
+def titled_inputs(tx: Transaction, serials: Sequence[int]) -> Iterator[tuple[int, str, str]]:
+    """Yield each task's serial, its stored title and the beginning of its input."""
     from tessera.features.queue import (
         titles,  # loads `tessera.features.data.recall`, which claims and heartbeats rarely need
     )
 
     rows: list[TitleRow] = tx.all("titles_of", serials=json_text(list(serials)))
-    return {
-        row.serial: titles.of_beginning((row.beginning or b"").decode(errors="replace"))
-        if row.title is None
-        else row.title
-        for row in rows
-    }
+    for row in rows:
+        brief = (row.beginning or b"").decode(errors="replace")
+        yield row.serial, titles.of_beginning(brief) if row.title is None else row.title, brief
 
 
 def all_instructions(tx: Transaction, queue: QueueRow, kind: str | None = None) -> list[Instructions]:

@@ -876,9 +876,9 @@ on conflict (queue, worker, kind) do update set version = excluded.version, show
 
 -- name: titles_of
 -- row: TitleRow
--- Get the titles of the tasks in `serials` (a JSON array). For tasks that an earlier version stored without a title,
--- get the start of the brief.
-select b.serial, b.title, case when b.title is null then cast(substr(b.brief, 1, 4000) as blob) end as beginning
+-- Get the titles of the tasks in `serials` (a JSON array), and the beginnings of their briefs, which identify
+-- secrets in the titles. An earlier version may have stored no title.
+select b.serial, b.title, cast(substr(b.brief, 1, 4000) as blob) as beginning
 from json_each(:serials) j cross join briefs b on b.serial = j.value;
 
 -- name: inherited_dependencies

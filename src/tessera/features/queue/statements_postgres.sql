@@ -605,9 +605,9 @@ order by q.question;
 
 -- name: titles_of
 -- row: TitleRow
--- Get the titles of the tasks in `serials` (a JSON array). For tasks that an earlier version stored without a title,
--- get the start of the brief.
-select b.serial, b.title, case when b.title is null then convert_to(substr(b.brief, 1, 4000), 'UTF8') end as beginning
+-- Get the titles of the tasks in `serials` (a JSON array), and the beginnings of their briefs, which identify
+-- secrets in the titles. An earlier version may have stored no title.
+select b.serial, b.title, convert_to(substr(b.brief, 1, 4000), 'UTF8') as beginning
 from json_array_elements_text(cast(:serials as json)) j (value) join briefs b on b.serial = j.value::bigint;
 
 -- name: inherited_dependencies

@@ -88,7 +88,7 @@ def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
         priority=task.priority,
         task_id=new_id,
         depends_on=tasks.dependency_ids(tx, task),
-        title=handover.titles_of(tx, [task.serial]).get(task.serial),
+        title=handover.stored_titles(tx, [task.serial]).get(task.serial),
         uses=resources.named(task.uses, resources.TOGETHER),
         alone=resources.named(task.uses, resources.ALONE),
         budget_usd=budget.usd if budget else None,

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from tessera.core.limits import ERROR_BYTES_MAX, ERROR_SHOWN_CHARS_MAX
+from tessera.core.redaction import redact
 from tessera.features.triage.error_lines import key_lines
 from tessera.features.triage.error_signature import signature
 
@@ -32,12 +33,15 @@ _cached: Final[dict[bytes, str]] = {}
 
 
 def error_summary(error: str | None) -> str:
-    """Summarize an error in one line: its exception, its first failed test or its first error message."""
+    """Summarize an error in one line: its exception, its first failed test or its first error message.
+
+    Secrets are redacted.
+    """
     if truncated := _TRUNCATED.match(error or ""):
         error = truncated[1]
     first, *others = key_lines(error or "") or [NO_ERROR]
     more = f" (and {len(others):,} more)" if others and first.startswith(("FAILED ", "ERROR ")) else ""
-    return first[: ERROR_SHOWN_CHARS_MAX - len(more)] + more
+    return redact(first)[: ERROR_SHOWN_CHARS_MAX - len(more)] + more
 
 
 def headline(error: str | None) -> str:
@@ -46,7 +50,7 @@ def headline(error: str | None) -> str:
     if len(summary) <= HEADLINE_CHARS_MAX:
         return summary
     start = summary[: HEADLINE_CHARS_MAX - 1]
-    return (start.rpartition(" ")[0] or start) + "…"  # part of a secret could not be recognized and redacted
+    return (start.rpartition(" ")[0] or start) + "…"
 
 
 def cause_of(error: str | None) -> str:
@@ -89,11 +93,12 @@ def truncate_error(error: str, *, keep_end: bool = False) -> str:
 
 
 def error_excerpt(error: str) -> str:
-    """Shorten an error for display in a list.
+    """Redact and shorten an error for display in a list.
 
     Usually this returns the beginning of the error. If the main message comes later, as in a long traceback,
     it returns a one-line summary instead.
     """
+    error = redact(error)
     beginning = error[:ERROR_SHOWN_CHARS_MAX]
     if beginning == error:
         return error

@@ -149,9 +149,8 @@ def _edit(
     old = briefs.intact(tx, row)
     text = brief or ("{}" if old is None else old.text)
     if title is None:
-        shown = handover.title_of(tx, row)
-        is_own = old is not None and shown not in (titles.of_brief(old.text), row.kind)
-        title = shown if is_own else titles.of_brief(text)
+        stored = handover.stored_titles(tx, [row.serial]).get(row.serial, "")
+        title = titles.of_brief(text) if old is None else titles.after_edit(stored, row.kind, old.text, text)
     if brief is None and old is None:
         return Edit(row, after)  # the next claim will report the damaged brief
     return Edit(row, after, briefs.digest(text), text, title)

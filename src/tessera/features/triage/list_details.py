@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
 from tessera.features.queue import tasks
@@ -93,7 +94,8 @@ def _excerpt(texts: list[tuple[str, str | None]], words: list[str]) -> tuple[str
     for source, whole in texts:
         if not whole or not pattern.search(whole):
             continue
-        for text in _readable(whole) if source in ("output", "brief") else [whole]:
+        shown = redact(whole)
+        for text in _readable(shown) if source in ("output", "brief") else [shown]:
             if (match := pattern.search(text)) is None:
                 continue
             begin, end = max(0, match.start() - _CHARS_BEFORE), match.end() + _CHARS_AFTER

@@ -66,7 +66,7 @@ class TaskPage:
         serials = json_text([row.serial for row in rows])
         self._tx, self._queues, self._format, self._left_out = tx, queues, format, left_out
         self._briefs = briefs.each_intact(tx, rows)
-        self._titles = handover.titles_of(tx, [row.serial for row in rows])
+        self._titles = handover.stored_titles(tx, [row.serial for row in rows])
         self._details = {part.serial: part for part in tx.all("exported_details", serials=serials)}
         self._links = _by_task(tx.all("exported_links", serials=serials, queues=json_text(list(queues))))
         self._results = _by_task(tx.all("exported_results", serials=serials))

@@ -7,7 +7,6 @@ started it.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final
 
@@ -17,10 +16,11 @@ from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError
 from tessera.core.limits import CHANGES_TRACKED_MAX, TASKS_PER_CHANGE_MAX
+from tessera.core.loggers import get_logger
 from tessera.features.triage.bulk_requeue import BulkRequeue
 from tessera.service.pages.page_request import PageActions, PageRequest
 
-log = logging.getLogger("tessera.service")
+log = get_logger("tessera.service")
 UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, so they cannot start meanwhile
 WAIT_SECONDS: Final = 1.5  # how long to wait for a change before showing it as in progress
 

@@ -9,12 +9,12 @@ Why: docs/decisions/d1.md#optimistic-transactions
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import LOST_RACES_MAX, OVERDUE_BATCH_MAX, OVERDUE_ROUNDS_MAX
+from tessera.core.loggers import get_logger
 from tessera.core.states import STATES
 from tessera.storage.d1 import guards
 from tessera.storage.d1.backoff import CONFLICT_PAUSE_SECONDS_MAX
@@ -29,7 +29,7 @@ from tessera.storage.jobs import AGAIN, Backlog, Job, grouped, name_of, run_grou
 from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 
 _TRIES_TOGETHER: Final = 3  # attempts at a shared batch, whose operations may conflict with each other
 

@@ -5,16 +5,15 @@ Why: docs/decisions/postgres.md#unknown-commits-are-resolved
 
 from __future__ import annotations
 
-import logging
-
 import psycopg
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.storage.postgres.connection import UnknownOutcome
 from tessera.storage.postgres.database import Database
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 _PAUSE_SECONDS = 0.2
 
 

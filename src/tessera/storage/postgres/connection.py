@@ -5,7 +5,6 @@ Why: docs/decisions/postgres.md#pooled-connections-keep-no-session-state
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from functools import cached_property
@@ -30,6 +29,7 @@ from tessera.core.limits import (
     SILENCE_SECONDS_MAX,
     STATEMENT_SECONDS_MAX,
 )
+from tessera.core.loggers import get_logger
 from tessera.core.rows import Row, Scalar
 from tessera.storage import catalogue
 from tessera.storage.catalogue import Statement
@@ -41,7 +41,7 @@ from tessera.storage.postgres.migrate import ADVISORY_CLASS, PLANS
 from tessera.storage.postgres.rows import Session
 from tessera.storage.sqlite.migrate import UPGRADED
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 
 VERSION_LEAST: Final = 150_000
 ENCODING: Final = "UTF8"  # other database encodings cannot store every character

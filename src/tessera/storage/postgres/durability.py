@@ -13,7 +13,6 @@ standby responds.
 
 from __future__ import annotations
 
-import logging
 import threading
 from collections import deque
 from collections.abc import Iterator
@@ -29,12 +28,13 @@ from tessera.core.limits import (
     SILENCE_SECONDS_MAX,
     STATEMENT_SECONDS_MAX,
 )
+from tessera.core.loggers import get_logger
 from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, UnknownOutcome, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import PendingResult, Pipeline
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 
 NOT_REPLICATED = "committed, but not confirmed by the synchronous standby: retry the request"
 READ_NOT_REPLICATED = "the synchronous standby has not confirmed the requested data; try again"

@@ -7,7 +7,6 @@ Why: docs/decisions/postgres.md#frozen-nodes-are-disconnected
 
 from __future__ import annotations
 
-import logging
 import os
 import selectors
 import threading
@@ -19,13 +18,14 @@ from msgspec.structs import replace
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import IDLE_WRITE_SECONDS_MAX, LISTEN_SECONDS, POOLED_POLL_SECONDS, SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.storage.port import CommitSummary
 from tessera.storage.postgres.connection import ENGINE, Prepared
 from tessera.storage.postgres.notifications import EVERYTHING, decoded
 from tessera.storage.postgres.pool import STALL_SECONDS, Busy, Loan, Pool, Use
 from tessera.storage.postgres.statements import Pipeline
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 
 
 class Listener:

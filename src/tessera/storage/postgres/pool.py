@@ -11,7 +11,6 @@ Why: docs/decisions/postgres.md#a-process-has-one-pool
 
 from __future__ import annotations
 
-import logging
 import math
 import threading
 from bisect import insort
@@ -23,12 +22,13 @@ from operator import attrgetter
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import LOOK_SECONDS_MAX, POOL_CONNECTIONS, SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.storage.postgres.connection import READ_SETTINGS, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.postgres.writer import Writer
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 
 STALL_SECONDS = 0.25  # the reserve is lent once no other connection has been available for this long
 RESERVE_SECONDS_MAX = 1  # how long a lock wait or a read on the reserve may delay a heartbeat

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from typing import Any
 
@@ -15,6 +14,7 @@ from tessera.core.limits import (
     SECOND_US,
     STANDBY_QUERY_SECONDS_MAX,
 )
+from tessera.core.loggers import get_logger
 from tessera.storage.port import Verb
 from tessera.storage.postgres.connection import (
     UnknownOutcome,
@@ -27,7 +27,7 @@ from tessera.storage.postgres.pool import Busy, Loan, Pool, Use
 from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.read_only import ReadOnly
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 _PAUSE_SECONDS = 0.1
 _INTERRUPTED = (
     "the query was interrupted, because a running task needed the last database connection; "

@@ -11,7 +11,6 @@ Why: docs/decisions/backup-and-moving.md#upgrades-yield-to-running-work
 
 from __future__ import annotations
 
-import logging
 import re
 import select
 from collections.abc import Callable
@@ -25,11 +24,12 @@ from psycopg.sql import quote
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import CONNECT_SECONDS_MAX, SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.storage.postgres.migration_steps import Step, new_tables, next_step
 from tessera.storage.sqlite.migrate import Migration
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 
 MIGRATING: Final = 1  # the advisory lock for schema changes
 LOCK_WAIT_MS: Final = 250  # how long running work can be held up by one statement's wait

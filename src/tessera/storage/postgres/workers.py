@@ -8,7 +8,6 @@ borrowed for only one transaction.
 
 from __future__ import annotations
 
-import logging
 import threading
 from collections import deque
 from contextlib import ExitStack
@@ -23,6 +22,7 @@ from tessera.core.limits import (
     SECOND_US,
     WRITE_THREADS_MAX,
 )
+from tessera.core.loggers import get_logger
 from tessera.storage.jobs import Job
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.connection import Lost, UnknownOutcome
@@ -31,7 +31,7 @@ from tessera.storage.postgres.pool import Loan, Pool, Use
 from tessera.storage.postgres.retries import Write
 from tessera.storage.remote_engine import Deliver
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 
 _PAUSE_SECONDS = 0.1  # before an unavailable database is tried again
 # A slower transaction has probably queued for a lock. More connections would lengthen that queue, whereas

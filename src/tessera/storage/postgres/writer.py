@@ -15,7 +15,6 @@ Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
@@ -32,6 +31,7 @@ from tessera.core.limits import (
     RELOCKS_MAX,
     SECOND_US,
 )
+from tessera.core.loggers import get_logger
 from tessera.core.states import STATES
 from tessera.storage.hints import Read
 from tessera.storage.jobs import AGAIN, Backlog, Job, run_grouped
@@ -50,7 +50,7 @@ from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.postgres.transaction import PostgresTransaction
 
-log = logging.getLogger("tessera.storage")
+log = get_logger("tessera.storage")
 
 
 class Writer(Batching):

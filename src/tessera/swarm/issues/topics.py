@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
+from tessera.core.redaction import redact
 from tessera.features.queue.models import Question
 from tessera.features.triage.models import FoundTask
 from tessera.library import Tessera
@@ -89,7 +90,7 @@ def of_failure(store: Tessera, task: FoundTask) -> Topic:
     """Return the topic of a dead task or merge task."""
     what = "The agent's work could not land" if task.kind == landing_tasks.KIND else "The task has failed"
     hint = f"Reply {_RETRY}."
-    text = f"{what}:\n\n{texts.quotation(task.last_error or 'No reason was recorded.')}\n\n{hint}"
+    text = f"{what}:\n\n{texts.quotation(redact(task.last_error or 'No reason was recorded.'))}\n\n{hint}"
     return Topic(task.task_id, task.task_id, text, hint, partial(_retry, store, task.task_id))
 
 

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import NotFound
+from tessera.core.redaction import redact
 from tessera.features.queue.models import Lease, TaskView
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.swarm import blockers
@@ -165,7 +166,7 @@ class Attempts:
             branch = previous.worktree.branch
             situation.append(f"An earlier attempt was interrupted. Its work is on the branch {branch}.")
         if last.failures and last.last_error:
-            situation.append(task_prompt.quoted("The last attempt failed with:", last.last_error))
+            situation.append(task_prompt.quoted("The last attempt failed with:", redact(last.last_error)))
         if saved.answer in (ALREADY_LANDED, FINISHED_BY_HAND):  # only a new message needs the agent
             old = Mailbox(context, saved).unread()
             saved.heard = [*saved.heard, *(note.note_id for note in old if note.task_id != last.task_id)]

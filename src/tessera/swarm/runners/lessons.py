@@ -18,6 +18,7 @@ from typing import Any, Final
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import QUERY_CHARS_MAX, TRIGGER_CHARS_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
+from tessera.core.redaction import redact
 from tessera.features.data.recall import similarity
 from tessera.features.data.recall.index_words import folded
 from tessera.features.data.recall.models import DeadEnd
@@ -94,7 +95,7 @@ def _dead_ends(
     seen = set()
     for task_id, score in matches:
         record, title = store.get_record(TOMBSTONES, task_id), ""
-        if not (error := record.value["last_error"]) or error in seen:
+        if not (error := redact(record.value["last_error"] or "")) or error in seen:
             continue
         with suppress(NotFound, Forbidden, ScopeDenied):  # removed by retention, or outside the key's queues
             title = store.handover(task_id).title

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import base64
 import json
-import logging
 import math
 import os
 import re
@@ -25,6 +24,7 @@ from tessera.agent_programs.record import AgentProgram, Refresh, Settings
 from tessera.core import untrusted_files
 from tessera.core.file_lock import locked
 from tessera.core.limits import SECOND_US
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.swarm.processes.program_settings import read_file
 
@@ -136,7 +136,7 @@ def _run(
                 process.stdin.close()  # a server exits at the end of its input
         process.kill()
     if read_file(file) == before:
-        logging.getLogger(__name__).warning(
+        get_logger(__name__).warning(
             "%s could not refresh a login in %s: start it by hand to log in", name, file
         )
 

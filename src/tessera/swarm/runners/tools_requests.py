@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
@@ -13,6 +12,7 @@ from msgspec import Raw, structs
 
 from tessera.client import task_socket
 from tessera.core.errors import InvalidState, TesseraError, Unavailable
+from tessera.core.loggers import get_logger
 from tessera.mcp import held_tools, protocol, stdio, tool_server
 from tessera.mcp.protocol import INTERNAL_ERROR, Fault, Message, Result, Server
 from tessera.mcp.tool_schemas import shortened
@@ -43,7 +43,7 @@ _SEARCH_TOOLS: Final = {
 }
 _NOT_OFFERED: Final = ("queue", "renew", "worker")
 _OPTIONAL: Final = ("task_id", "fencing_token")  # conversations that began in earlier releases send them
-log = logging.getLogger("tessera.mcp")
+log = get_logger("tessera.mcp")
 
 
 class ToolRequests:

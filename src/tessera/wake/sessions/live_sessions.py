@@ -7,12 +7,12 @@ working directory. Each session is then registered, unless the user has already 
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.wake.delay_reasons import explained
 from tessera.wake.gita_registry import Registry
@@ -20,7 +20,7 @@ from tessera.wake.sessions import binding, running_programs
 from tessera.wake.sessions.programs import PROGRAMS
 from tessera.wake.sessions.session import Found, Program, Session
 
-log = logging.getLogger("tessera.wake")
+log = get_logger("tessera.wake")
 SCAN_SECONDS_MAX: Final = 1.0  # Maximum time that `scan_briefly` waits for a scan.
 Run = Callable[..., Awaitable[Any]]
 

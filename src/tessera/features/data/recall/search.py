@@ -18,6 +18,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.limits import RECORD_BYTES_MAX, SIMILARITY_CANDIDATES_MAX, VERSIONS_SHOWN_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
+from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.features.access import grants
@@ -271,7 +272,7 @@ def _warning(tx: Transaction, key: str, score: float) -> DeadEnd | None:
     if value is None or tx.one("succeeded_since", task_id=key).value:
         return None
     kind, error = (msgspec.json.decode(value[name]) for name in ("kind", "last_error"))
-    return DeadEnd(task_id=key, kind=kind, error=error, score=score)
+    return DeadEnd(task_id=key, kind=kind, error=error and redact(error), score=score)
 
 
 def _value(tx: Transaction, store: str, key: str) -> dict[str, Raw] | None:
