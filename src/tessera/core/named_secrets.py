@@ -24,10 +24,10 @@ _LABEL: Final = re.compile(
 )
 _MEMBER: Final = re.compile(rf'"{_NAME}(?P<quote>")(?P<sign>:)')
 _STRING: Final = re.compile(
-    r"""b?(?:"((?:[^"\\\n]|\\.)*+)"?|'((?:[^'\\\n]|\\.)*+)'?|\\"((?:[^"\\\n]|\\\\\\"|\\[^"])*+)(?:\\")?)"""
+    r"""b?(?:"((?:[^"\\\n]|\\.)*)"?|'((?:[^'\\\n]|\\.)*)'?|\\"((?:[^"\\\n]|\\\\\\"|\\[^"])*)(?:\\")?)"""
 )
 _PART: Final = re.compile(rf"{_STRING.pattern}|[][(){{}}]")
-_WORD: Final = re.compile(r"""(?:(?i:bearer|basic|token) )?((?:[^\s"'`\\,;&]|[,;&](?=\w++(?!=)))*+)""")
+_WORD: Final = re.compile(r"""(?:(?i:bearer|basic|token) )?((?:[^\s"'`\\,;&]|[,;&](?=\w++(?!=)))*)""")
 _NO_VALUE: Final = re.compile(r"(?:None|null|[Tt]rue|[Ff]alse|\$[A-Z_]+|\W*)$|\$[({]|<|[A-Za-z_.]++[(\[]")
 _UNLIKE_PROSE: Final = re.compile(r"(?=.{6})\D*+\d|.{20}")
 
@@ -44,7 +44,7 @@ def in_json(document: str) -> Iterator[str]:
             yield msgspec.json.decode(f'"{document[start:end]}"', type=str)
 
 
-def _after(labels: re.Pattern[str], text: str) -> Iterator[Span]:
+def _after(labels: re.Pattern[str], text: str, *, is_nested: bool = False) -> Iterator[Span]:
     position = 0
     while label := labels.search(text, position):
         name, position = label["name"].lstrip("-"), label.end()
@@ -60,6 +60,10 @@ def _after(labels: re.Pattern[str], text: str) -> Iterator[Span]:
             content = text[start:end] if is_quoted else text[start:end].rstrip(")]}")
             if content and holds_secret(name, content) and _is_value(content, label, is_quoted):
                 yield start, start + len(content)
+            elif not is_nested:  # only once, to keep the time linear
+                yield from (
+                    (start + first, start + last) for first, last in _after(labels, content, is_nested=True)
+                )
             position = value.end()
 
 

@@ -76,7 +76,7 @@ def test_a_question_is_repeated_until_it_is_answered(tmp_path: Path) -> None:
         first = receiver.wait(lambda message: True)
         receiver.wait(lambda message: message.type == "alert.repeated")
         assert key not in str([message.data for message in receiver.got])
-        assert "is tessera_[redacted] good?" in first.data["text"]
+        assert "is [redacted] good?" in first.data["text"]
         service.stop(signal.SIGKILL)
     before = len(receiver.got)
     with serving(tmp_path, "--alerts", rules) as service:

@@ -28,7 +28,7 @@ _NAMES: Final = (
 _read_named: Final = msgspec.json.Decoder(
     msgspec.defstruct("Named", [(name, Any, None) for name in _NAMES])
 ).decode
-_STRING: Final = r'"(?P<text>(?:[^"\\]++|\\.)*+)(?P<end>"?)'
+_STRING: Final = r'"(?P<text>(?:[^"\\]++|\\.)*)(?P<end>"?)'
 
 
 def given(title: str | None) -> str | None:

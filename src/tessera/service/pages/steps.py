@@ -8,6 +8,8 @@ import msgspec
 
 from tessera import models
 from tessera.core.errors import NotFound
+from tessera.core.redaction import MARK
+from tessera.core.secret_names import holds_secret
 from tessera.core.step_endings import interruption
 from tessera.features.access.guard import Guarded
 from tessera.features.workflows.details import AskHistory, History, history
@@ -67,6 +69,8 @@ class StepPages(Handlers):
 def _named_inputs(recorded: str | None) -> dict[str, msgspec.Raw]:
     """Split a step's input into its arguments, so that a prompt is shown with its line breaks."""
     try:
-        return msgspec.json.decode(recorded or "", type=dict[str, msgspec.Raw])
+        inputs = msgspec.json.decode(recorded or "", type=dict[str, msgspec.Raw])
+        secret = [name for name, value in inputs.items() if holds_secret(name, msgspec.json.decode(value))]
     except (msgspec.MsgspecError, RecursionError):  # an input may be any text
         return {}
+    return inputs | dict.fromkeys(secret, msgspec.Raw(f'"{MARK}"'))  # not every client redacts them

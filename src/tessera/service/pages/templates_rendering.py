@@ -17,6 +17,7 @@ from tessera.core.durations import UNITS, format_duration
 from tessera.core.limits import SECOND_US, SHOWN_CHARS_MAX
 from tessera.core.money import total_text
 from tessera.core.names import VERSION
+from tessera.core.redaction import redact
 from tessera.core.states import STATES
 from tessera.core.timestamps import instant_us, rfc3339
 from tessera.features.triage.causes import error_summary
@@ -68,6 +69,7 @@ def _environment() -> Environment:
         duration=duration,
         instant=rfc3339,
         text=text,
+        redacted=redact,
         revealed=revealed,
         one_line=display.one_line,
         document=document,
