@@ -474,6 +474,26 @@ _ROWS: tuple[Row, ...] = (
         _QUEUE, "retention proof", "GET",
     ),
     Row(
+        "erasure.records.erase_records", "EraseRecords", "ErasedKeys", "/v1/erase/records",
+        "admin with store scope", "records erase", takes_steps=True, idempotent=True,
+    ),
+    Row(
+        "erasure.objects.erase_objects", "EraseObjects", "ErasedKeys", "/v1/erase/objects",
+        "admin with store scope", "objects erase", takes_steps=True, idempotent=True,
+    ),
+    Row(
+        "erasure.blobs.erase_blob", "EraseBlob", "ErasedBlob", "/v1/erase/blob",
+        "admin with store scope", "blobs erase", takes_steps=True, idempotent=True,
+    ),
+    Row(
+        "erasure.queues.remove_queue", "RemoveQueue", "RemovedQueue", "/v1/queues/remove",
+        "admin", "queues remove", takes_steps=True, idempotent=True,
+    ),
+    Row(
+        "erasure.purging.purge", "Nothing", "Erasure", "/v1/purge",
+        "admin", "purge", takes_steps=True, idempotent=True,
+    ),
+    Row(
         "upkeep.export_entries.export_entries", "ExportEntries", "Exported", "/v1/export", "admin", "export",
         "GET", shows_steps=True,
     ),

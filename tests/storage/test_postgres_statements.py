@@ -159,6 +159,8 @@ def test_a_claim_reads_only_the_head_of_a_backlog_whatever_the_statistics(dsn: s
 
 def _plan(session: psycopg.Connection[Any], statement: Statement) -> dict[str, Any]:
     """Return a statement's generic query plan."""
+    if "lock table" in statement.text:  # it has no plan
+        return {"Node Type": "Result"}
     sql = statement.text
     if statement.params:
         session.execute(f"prepare planned as {statement.text}".encode())

@@ -126,6 +126,7 @@ COMMANDS: Final[Headings] = {
         ),
         "upgrade-store": ("maintenance.commands", "Upgrade the store's tables to this version."),
         "retention": ("maintenance.retention", "Set how long data is kept, and delete old data."),
+        "purge": ("maintenance.purge", "Clear the remains of deleted data in a SQLite file."),
         "reap": ("monitoring.commands", "Recover tasks whose leases expired, and apply timeouts."),
         "new-epoch": ("maintenance.commands", "Invalidate all leases. Run this after pg_restore or similar."),
     },

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, BinaryIO, Unpack
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, UnsetType, structs
 from msgspec.structs import asdict
 
 from tessera import models
@@ -14,6 +14,7 @@ from tessera.core.canonical_json import ordered_json, request_json, strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, TesseraError
 from tessera.core.loggers import logger
 from tessera.core.names import DEFAULT_MAILBOX, OCTETS
+from tessera.core.progress import ProgressCallback, ignore_progress
 from tessera.core.purposes import NoteKind, Purpose, Subject
 from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES, state_word
@@ -2837,6 +2838,160 @@ class AsyncVerbs:
             raise InvalidRequest("body: expected bytes or a file opened in binary mode")
         return await self._transport.call(operation, strict_json(fields), data)
 
+    async def erase_records(
+        self,
+        store: str,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        all_keys: bool = False,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.ErasedKeys:
+        """Permanently erase records, with all their versions and search index entries.
+
+        Requires admin permission. If the call is interrupted, repeat it. Version numbers are never reused.
+
+        Args:
+            store: The record store's name.
+            key: Erase the record with this key, if it exists.
+            prefix: Erase every record whose key starts with this text.
+            all_keys: Erase every record in the record store.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
+            progress: Called after each request, as `progress(step, done, total)`.
+
+        Returns:
+            The number of records and versions.
+            `warning` is set if a SQLite file could not be purged.
+
+        Raises:
+            InvalidRequest: Not exactly one of `key`, `prefix` and `all_keys` is given.
+            InvalidState: A record is the dead end of a task that still exists.
+        """
+        fields = dict(store=store, key=key, prefix=prefix, all_keys=all_keys, purge=purge)
+        return await self._erase_keys("erase_records", fields, dry_run, progress)
+
+    async def erase_objects(
+        self,
+        bucket: str,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        all_keys: bool = False,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.ErasedKeys:
+        """Permanently erase objects, with all their versions, content and search index entries.
+
+        Requires admin permission. If the call is interrupted, repeat it. Version numbers are never reused.
+
+        Args:
+            bucket: The bucket's name.
+            key: Erase the object with this key, if it exists.
+            prefix: Erase every object whose key starts with this text.
+            all_keys: Erase every object in the bucket.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
+            progress: Called after each request, as `progress(step, done, total)`.
+
+        Returns:
+            The number of objects and versions. `shared` lists content that other objects or blobs keep.
+            `warning` is set if a SQLite file could not be purged.
+
+        Raises:
+            InvalidRequest: Not exactly one of `key`, `prefix` and `all_keys` is given.
+            NotFound: The bucket does not exist.
+        """
+        fields = dict(bucket=bucket, key=key, prefix=prefix, all_keys=all_keys, purge=purge)
+        return await self._erase_keys("erase_objects", fields, dry_run, progress)
+
+    async def erase_blob(
+        self,
+        sha256: str,
+        *,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.ErasedBlob:
+        """Permanently erase a blob. Requires admin permission.
+
+        Args:
+            sha256: The blob's hash.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
+            progress: Called after each request, as `progress(step, done, total)`.
+
+        Returns:
+            Whether the blob existed, and the `objects` and `tasks` that keep the same content.
+            `warning` is set if a SQLite file could not be purged.
+
+        Raises:
+            InvalidState: A step of an unfinished task needs the content.
+        """
+        return await self._erase_one("erase_blob", progress, sha256=sha256, dry_run=dry_run, purge=purge)
+
+    async def remove_queue(
+        self,
+        name: str,
+        *,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.RemovedQueue:
+        """Permanently remove an empty queue, with its notes, settings, statistics and dead ends.
+
+        Requires admin permission. The ids and receipts of its former tasks stay.
+
+        Args:
+            name: The queue's name, which a new queue can then use.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of calls, only the last needs to.
+            progress: Called after each request, as `progress(step, done, total)`.
+
+        Returns:
+            Whether the queue existed, and what it had. `warning` is set if a SQLite file could not be purged.
+
+        Raises:
+            InvalidState: The queue has tasks, schedules or an unfinished import, or belongs to a workspace.
+        """
+        return await self._erase_one("remove_queue", progress, name=name, dry_run=dry_run, purge=purge)
+
+    async def purge(self) -> models.Erasure:
+        """Remove what remains of deleted data from a SQLite store's file and log. Requires admin permission.
+
+        Call this if an erasure returned a `warning`. Other writers wait while the file is rewritten.
+
+        Returns:
+            A response whose `purged` is False on PostgreSQL and D1, which manage their own files.
+
+        Raises:
+            Unavailable: A long read is using the log, or the disk has no room for the rewrite.
+        """
+        return await self._erase_one("purge", ignore_progress)
+
+    async def _erase_keys(
+        self, verb: str, fields: dict[str, Any], dry_run: bool, progress: ProgressCallback
+    ) -> models.ErasedKeys:
+        preview: models.ErasedKeys = await self._call(verb, dry_run=True, **fields)
+        if dry_run:
+            return preview
+        total = models.ErasedKeys(more=True)
+        while total.more:
+            total = total.plus(await self._call(verb, after=total.next, **fields))
+            progress("erasing", total.versions, max(preview.versions, total.versions))
+        return total
+
+    async def _erase_one(self, verb: str, progress: ProgressCallback, **fields: Any) -> Any:
+        first = last = await self._call(verb, **fields)
+        while last.more:
+            progress("erasing", 0, 1)
+            last = await self._call(verb, **fields)
+        progress("erasing", 1, 1)
+        return structs.replace(first, more=False, purged=last.purged, warning=last.warning)
+
     async def define_workspace(self, workspace_id: str, name: str) -> models.Workspace:
         """Create a workspace (a tenant), or rename an existing one. Requires admin permission.
 
@@ -3746,8 +3901,8 @@ class AsyncVerbs:
             what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
                 Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
                 "objects" and "blobs". Format 3 adds "transcripts", format 4 "steps" and
-                "shared_limits", format 5 "groups", "messages", "budgets" and "step_inputs", and format 6
-                "named_budgets" and "budget_rules".
+                "shared_limits", format 5 "groups", "messages", "budgets" and "step_inputs", format 6
+                "named_budgets" and "budget_rules", and format 7 "erased".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.

@@ -304,6 +304,11 @@ REMOVED_TASKS_PAGE: Final = 200  # tasks removed per transaction, which takes a 
 REMOVED_ROWS_PAGE: Final = 1_000  # rows without documents removed per transaction
 REMOVED_PER_CALL_MAX: Final = 20_000  # items removed per call; the response says if more remain
 ERASURE_TRANSACTIONS_MAX: Final = 50  # per stage of one request; the response says if more remain
+ERASED_VERSIONS_PAGE: Final = 200  # of records or objects, per transaction
+ERASED_BYTES_PAGE: Final = 4 << 20  # per transaction, unless one version is larger
+ERASURE_EVENTS_SCANNED: Final = 20_000  # per read
+ERASURE_EVENTS_PAGE: Final = 100  # rewritten per transaction
+BLOB_HOLDERS_LISTED: Final = 100
 PURGE_BYTES_MAX: Final = 256 << 20  # an erasure rewrites a SQLite file only if it holds at most this much
 REMOVAL_CHECK_SECONDS: Final = 600  # interval between checks for data past its retention period
 # how often to rescan from the oldest item, for items that were still in use

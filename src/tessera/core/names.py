@@ -85,6 +85,7 @@ TOMBSTONES: Final = "negative.knowledge"  # the record store in which dead tasks
 REFLEXES: Final = "tessera.reflexes"  # the only reserved record store that users can write to
 RESERVED_STORE_PREFIX: Final = "tessera."  # record store names with this prefix are reserved
 
+REMOVED_QUEUE_PREFIX: Final = "tessera.removed-queue."  # starts the name of what remains of a removed queue
 CLEANUP_PREFIX: Final = "cleanup_"  # starts the id of a task that cleans up after a durable task
 
 OCTETS: Final = "application/octet-stream"  # the default media type

@@ -30,8 +30,8 @@ class ExportMethods:
             what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
                 Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
                 "objects" and "blobs". Format 3 adds "transcripts", format 4 "steps" and
-                "shared_limits", format 5 "groups", "messages", "budgets" and "step_inputs", and format 6
-                "named_budgets" and "budget_rules".
+                "shared_limits", format 5 "groups", "messages", "budgets" and "step_inputs", format 6
+                "named_budgets" and "budget_rules", and format 7 "erased".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.

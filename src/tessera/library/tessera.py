@@ -24,6 +24,7 @@ from tessera.core.states import ENDED_STATES, state_word
 from tessera.features.queue import stored_results
 from tessera.library.applications import ApplicationMethods
 from tessera.library.blobs import BlobMethods
+from tessera.library.data_erasure import DataErasureMethods
 from tessera.library.export import ExportMethods
 from tessera.library.handover import HandoverMethods
 from tessera.library.json_to_python import with_values
@@ -87,6 +88,7 @@ class Tessera(
     KeyMethods,
     RecordMethods,
     BlobMethods,
+    DataErasureMethods,
     LiteMethods,
     RecallMethods,
     TriageMethods,

@@ -24,7 +24,7 @@ CARRIED = (
     "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
     "object_heads", "blobs", "chunks", "transcripts", "steps", "step_blobs", "shared_limits",
     "task_waits", "group_members", "task_messages", "budgets", "task_labels", "budget_rules",
-    "removed_label_costs", "queue_turns",
+    "removed_label_costs", "queue_turns", "erased_versions",
 )  # fmt: skip
 REBUILT = (
     "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",
@@ -170,6 +170,8 @@ class Scenario:
         store.remove_expired()
         self.submit(self.lease("newest", "emptied"))
         store.put_record("facts", "trimmed", {"n": 4}, 4)
+        store.put_record("facts", "erased", 1)
+        store.erase_records("facts", "erased", purge=False)
         store.put_record("facts", "whole", {"text": "naïve 🙂\u2028", "small": 1e-7, "large": 1e21})
         store.put_record(
             "tessera.reflexes", "rotate", {"trigger": "rotate the keys", "step": {"run": "make"}}

@@ -326,12 +326,12 @@ def test_pages_of_one_entry(original: Original, tmp_path: Path) -> None:
     with tessera.open(str(tmp_path / "copy.db"), runtime=original.world().runtime()) as store:
         store.import_lines(original.lines)
         for what in get_args(get_type_hints(ExportEntries)["what"]):
-            page = store.export_entries(what, limit=1, format=6)
+            page = store.export_entries(what, limit=1, format=7)
             entries = page.entries
             while page.next is not None:
-                page = store.export_entries(what, limit=1, after=page.next, format=6)
+                page = store.export_entries(what, limit=1, after=page.next, format=7)
                 entries += page.entries
-            assert entries == store.export_entries(what, format=6).entries != [], what
+            assert entries == store.export_entries(what, format=7).entries != [], what
 
 
 def test_extreme_documents(store: Tessera, world: World, tmp_path: Path) -> None:

@@ -82,7 +82,10 @@ def reachable_errors(function: Any) -> frozenset[ErrorClass]:
         if isinstance(value, Guarded):
             value = value.verb
         if isinstance(value, type) and issubclass(value, TesseraError):
-            found.add(value)
+            # Clients see an engine's own error class as its public base class.
+            found.add(
+                next(kind for kind in value.__mro__ if not kind.__module__.startswith("tessera.storage"))
+            )
         elif not isinstance(value, FunctionType | type) or not _is_ours(value.__module__) or value in seen:
             continue
         elif isinstance(value, type):

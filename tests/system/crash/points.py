@@ -8,7 +8,13 @@ from pathlib import Path
 import tessera
 
 SOURCE = Path(tessera.__file__).parent
-SEPARATELY_TESTED_PACKAGES = ("features/lite/", "features/retention/", "messages/", "wake/")
+SEPARATELY_TESTED_PACKAGES = (
+    "features/erasure/",
+    "features/lite/",
+    "features/retention/",
+    "messages/",
+    "wake/",
+)
 
 
 def named_in(directory: Path = SOURCE) -> set[str]:

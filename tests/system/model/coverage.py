@@ -20,6 +20,10 @@ EXEMPT = {
         "the random workloads of tests/features/queue/limits "
         "check them, including the turns that queues take",
     ),
+    **dict.fromkeys(
+        ("erase_records", "erase_objects", "erase_blob", "remove_queue", "purge"),
+        "they change no task, and tests/features/erasure checks them on each engine",
+    ),
     "reclaim": "tests/features/queue/test_reclaim.py "
     "checks it against limits, locks, edits and cancellations",
     "claimable": "tests/features/queue/test_claimable.py compares it with claims, in random histories",

@@ -63,6 +63,7 @@ BANNED = {
         "disk_state.py",
         "transfer_tables.py",
         "sqlite/transfer.py",
+        "sqlite/purge.py",
     ),
     r"\b(?i:select|update|delete|insert) .*\b(from|set|into)\b": (
         "connection.py",
@@ -77,6 +78,7 @@ BANNED = {
         "d1/copying.py",
         "d1/reads.py",
         "d1/statements.py",
+        "sqlite/purge.py",
         "testing_postgres.py",
     ),
 }

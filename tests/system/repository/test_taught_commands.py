@@ -15,7 +15,7 @@ TOPIC_COMMANDS = {
     "backup", "restore", "export", "import", "migrate-store", "retention", "verify", "signing-key",
     "new-epoch", "reap", "sign-in", "key-approvals", "replay", "take-over", "enqueue-batch", "review list",
     "review show", "questions always", "questions revoke", "instructions", "message", "wake", "lite",
-    "records", "upgrade-store",
+    "records", "upgrade-store", "purge",
 }  # fmt: skip
 TAUGHT = TOPIC_COMMANDS.union(*MAIN_COMMANDS.values())
 REPLACED = {"tasks send", "tasks requeue"}  # subcommands of a taught group

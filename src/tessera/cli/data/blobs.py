@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
 from tessera.cli.common import byte_streams, options
+from tessera.cli.data import erasing
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -75,3 +77,20 @@ def show(store: Tessera, emit: Any, sha256: str) -> None:
       tessera blobs show 9f86d081…
     """
     emit(store.blob_meta(sha256))
+
+
+@blobs.command()
+@sha256
+@erasing.flags
+@options.prints
+@options.takes_store
+def erase(store: Tessera, emit: Any, sha256: str, **flags: bool) -> None:
+    """Permanently erase a blob.
+
+    If objects or tasks have the same content, it stays until they are erased too.
+
+    \b
+    Example:
+      tessera blobs erase 9f86d081… --dry-run
+    """
+    erasing.run(emit, partial(store.erase_blob, sha256), erasing.describe_blob, **flags)

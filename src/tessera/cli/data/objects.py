@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
 from tessera.cli.common import byte_streams, options
+from tessera.cli.data import erasing
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -165,3 +167,24 @@ def history(store: Tessera, emit: Any, bucket: str, key: str, limit: int, after:
       tessera objects history drafts plan.md
     """
     emit(store.object_history(bucket, key, limit=limit, after=after))
+
+
+@objects.command()
+@bucket
+@erasing.keys
+@erasing.flags
+@options.prints
+@options.takes_store
+def erase(
+    store: Tessera, emit: Any, bucket: str, key: str | None, prefix: str | None, all_keys: bool, **flags: bool
+) -> None:
+    """Permanently erase objects, with all their versions.
+
+    If the command is interrupted, run it again.
+
+    \b
+    Example:
+      tessera objects erase invoices --prefix acme: --dry-run
+    """
+    operation = partial(store.erase_objects, bucket, **erasing.selection(key, prefix, all_keys))
+    erasing.run(emit, operation, partial(erasing.describe_keys, "object"), **flags)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from tessera import models
 from tessera.cli.common import options
+from tessera.cli.data import erasing
 from tessera.core.limits import WRITES_PER_BATCH_MAX
 
 if TYPE_CHECKING:
@@ -127,3 +129,24 @@ def stores(store: Tessera, emit: Any, **page: Any) -> None:
       tessera records stores
     """
     emit(store.stores_page(**page))
+
+
+@records.command()
+@store_name
+@erasing.keys
+@erasing.flags
+@options.prints
+@options.takes_store
+def erase(
+    store: Tessera, emit: Any, name: str, key: str | None, prefix: str | None, all_keys: bool, **flags: bool
+) -> None:
+    """Permanently erase records, with all their versions.
+
+    If the command is interrupted, run it again.
+
+    \b
+    Example:
+      tessera records erase customers --prefix acme: --dry-run
+    """
+    operation = partial(store.erase_records, name, **erasing.selection(key, prefix, all_keys))
+    erasing.run(emit, operation, partial(erasing.describe_keys, "record"), **flags)

@@ -1,12 +1,14 @@
-"""`tessera queues`: create, inspect, pause and resume queues."""
+"""`tessera queues`: create, inspect, pause, resume and remove queues."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from tessera.cli.common import options
+from tessera.cli.data import erasing
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -137,6 +139,23 @@ def resume(store: Tessera, emit: Any, name: str) -> None:
     _report_state(emit, store.resume_queue(name))
     if pause := timed_pause(store, name):
         options.hint(f"However, {pause}. To end that pause: tessera limits pause {name} 0")
+
+
+@queues.command()
+@queue_name
+@erasing.flags
+@options.prints
+@options.takes_store
+def remove(store: Tessera, emit: Any, name: str, **flags: bool) -> None:
+    """Permanently remove a queue that has no tasks or schedules.
+
+    Its notes, settings, statistics and dead ends go with it. The ids and receipts of its former tasks stay.
+
+    \b
+    Example:
+      tessera queues remove builds --dry-run
+    """
+    erasing.run(emit, partial(store.remove_queue, name), partial(erasing.describe_queue, name), **flags)
 
 
 def _report_state(emit: Any, queue: Any) -> None:

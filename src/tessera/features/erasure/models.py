@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
-from tessera.core.models import Answer, Model
+from typing import Annotated
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from tessera.core.limits import INTEGER_MAX, PAGE_MAX
+from tessera.core.models import Answer, Key, Model, Name
+from tessera.features.data.files.models import Sha256
 
 
 class EraseOptions(Model, frozen=True, kw_only=True):
@@ -23,3 +30,75 @@ class Erasure(Answer, frozen=True, kw_only=True):
     """True if the erased bytes have left the SQLite file and its log. Always false on other engines."""
     warning: str | None = None
     """Why the SQLite file could not be purged, and what to do."""
+
+
+class EraseKeys(EraseOptions, frozen=True, kw_only=True):
+    """The fields that select records or objects. Give exactly one of `key`, `prefix` and `all_keys`."""
+
+    key: Key | None = None
+    prefix: Key | None = None
+    all_keys: bool = False
+    after: Annotated[int, Meta(ge=0, le=INTEGER_MAX)] = 0
+    """The `next` of the previous response, if that had `more`."""
+
+
+class EraseRecords(EraseKeys, frozen=True):
+    """A request to erase records. Give exactly one of `key`, `prefix` and `all_keys`."""
+
+    store: Name
+
+
+class EraseObjects(EraseKeys, frozen=True):
+    """A request to erase objects. Give exactly one of `key`, `prefix` and `all_keys`."""
+
+    bucket: Name
+
+
+class ErasedKeys(Erasure, frozen=True):
+    """How many records or objects were erased, and how many versions they had."""
+
+    erased: int = 0
+    versions: int = 0
+    shared: list[str] = []
+    """The hashes of content that stays, because another object or a standalone blob has it. At most 1,000."""
+    next: int = 0
+    """If `more` is true, repeat the request with this value as `after`."""
+
+    def plus(self, later: ErasedKeys) -> ErasedKeys:
+        """Return a `later` response with this one's totals added."""
+        return replace(
+            later,
+            erased=self.erased + later.erased,
+            versions=self.versions + later.versions,
+            shared=sorted({*self.shared, *later.shared})[:PAGE_MAX],
+        )
+
+
+class EraseBlob(EraseOptions, frozen=True):
+    """A request to erase a blob."""
+
+    sha256: Sha256
+
+
+class ErasedBlob(Erasure, frozen=True):
+    """The result of erasing a blob. Its content is gone only if `objects` and `tasks` are empty."""
+
+    existed: bool
+    objects: list[str]
+    """Up to 100 objects that have the same content, as `BUCKET/KEY`."""
+    tasks: list[str]
+    """Up to 100 finished tasks whose steps have the same content."""
+
+
+class RemoveQueue(EraseOptions, frozen=True):
+    """A request to remove an empty queue."""
+
+    name: Name
+
+
+class RemovedQueue(Erasure, frozen=True):
+    """The result of removing a queue."""
+
+    existed: bool
+    contents: dict[str, int] = {}
+    """How many notes, instructions, limits and other entries the queue had when the request began."""

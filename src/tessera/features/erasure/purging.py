@@ -22,6 +22,16 @@ from tessera.storage.port import Transaction
 Response = TypeVar("Response", bound=Erasure)
 
 
+def purge(request: Nothing, log: object = None) -> Operation[Erasure]:
+    """Remove what remains of deleted data from a SQLite store's file and log, however large the store is.
+
+    Other writers wait while the file is rewritten. Repeat the request while `more` is true.
+    """
+    if not (yield from _delete_discarded_chunks()):
+        return Erasure(more=True)
+    return Erasure(purged=(yield from _purge_file(None)))
+
+
 def finish(request: EraseOptions, response: Response) -> Operation[Response]:
     """Complete an erasure whose rows are deleted, and add the outcome to its response.
 

@@ -2,3 +2,214 @@
 -- row: OptionalText
 -- The path of the SQLite file, which other engines do not have.
 select file as value from pragma_database_list where name = 'main';
+
+-- name: records_to_erase
+-- row: VersionToErase
+-- The first versions of the records in a range of keys.
+select key, version, octet_length(value) as size, '' as sha256 from records
+where store = :store and key >= :first and key < :beyond order by key, version limit :limit;
+
+-- name: count_records_to_erase
+-- row: KeyTotals
+-- Count the records in a range of keys, and their versions.
+select count(distinct key) as keys, count(*) as versions from records
+where store = :store and key >= :first and key < :beyond;
+
+-- name: dead_end_with_task
+-- row: Text
+-- Find a tombstone in a range of keys whose task still exists.
+select h.key as value from record_heads h cross join tasks t on t.task_id = h.key
+where h.store = :store and h.key >= :first and h.key < :beyond order by h.key limit 1;
+
+-- name: objects_to_erase
+-- row: VersionToErase
+-- The first versions of the objects in a range of keys.
+select key, version, size, sha256 from objects
+where bucket = :bucket and key >= :first and key < :beyond order by key, version limit :limit;
+
+-- name: count_objects_to_erase
+-- row: KeyTotals
+-- Count the objects in a range of keys, and their versions.
+select count(distinct key) as keys, count(*) as versions from objects
+where bucket = :bucket and key >= :first and key < :beyond;
+
+-- name: object_heads_to_erase
+-- row: VersionToErase
+-- The latest versions of objects, given a JSON array of keys.
+select o.key, o.version, o.size, o.sha256
+from json_each(:keys) j cross join object_heads h on h.bucket = :bucket and h.key = j.value
+  cross join objects o on o.bucket = h.bucket and o.key = h.key and o.version = h.version;
+
+-- name: blob_uses
+-- row: BlobUse
+-- How the given blobs (a JSON array of hashes) are used, in all and outside a range of keys.
+select b.sha256, b.upload, (select count(*) from (select 1 from objects x where x.sha256 = b.sha256 limit :limit) u) as versions,
+  case when b.stands_alone = 1
+  or exists (select 1 from objects x where x.sha256 = b.sha256 and (x.bucket, x.key) < (:bucket, :first))
+  or exists (select 1 from objects x where x.sha256 = b.sha256 and (x.bucket, x.key) >= (:bucket, :beyond))
+  then 1 else 0 end as is_shared
+from json_each(:hashes) j cross join blobs b on b.sha256 = j.value;
+
+-- name: shared_blobs
+-- row: Text
+-- The blobs of the objects in a range of keys that are also used outside it.
+select b.sha256 as value from blobs b
+where b.sha256 in (select sha256 from objects where bucket = :bucket and key >= :first and key < :beyond) and (b.stands_alone = 1
+  or exists (select 1 from objects x where x.sha256 = b.sha256 and (x.bucket, x.key) < (:bucket, :first))
+  or exists (select 1 from objects x where x.sha256 = b.sha256 and (x.bucket, x.key) >= (:bucket, :beyond)))
+order by b.sha256 limit :limit;
+
+-- name: erase_objects
+-- Delete all versions of objects, given a JSON array of keys.
+delete from objects where bucket = :bucket and key in (select value from json_each(:keys));
+
+-- name: erase_object_heads
+-- Delete the heads of objects, given a JSON array of keys.
+delete from object_heads where bucket = :bucket and key in (select value from json_each(:keys));
+
+-- name: erase_blobs
+-- Delete blobs, given a JSON array of hashes.
+delete from blobs where sha256 in (select value from json_each(:hashes));
+
+-- name: erase_chunks
+-- Delete the chunks of uploads, given a JSON array of ids.
+delete from chunks where upload in (select value from json_each(:uploads));
+
+-- name: objects_with_blob
+-- row: Text
+-- Name the objects that have a version with this content.
+select distinct u.name || '/' || o.key as value from objects o cross join buckets u on u.bucket = o.bucket
+where o.sha256 = :sha256 order by 1 limit :limit;
+
+-- name: tasks_with_blob
+-- row: BlobHolder
+-- List the tasks that have a step blob with this content, unfinished ones first.
+select t.task_id, t.state from step_blobs b cross join tasks t on t.serial = b.serial
+where b.sha256 = :sha256 order by t.state, t.serial limit :limit;
+
+-- name: release_blob
+-- Let a blob be deleted with the last object version that uses it.
+update blobs set stands_alone = 0 where sha256 = :sha256;
+
+-- name: forget_sweep_key
+-- Restart a sweep of retention whose position is in a range of keys.
+update retention_progress set place = '' where what = :what and name = :name and place >= :first and place < :beyond;
+
+-- name: event_window_end
+-- row: Scalar
+-- The last of the :events events that follow :after. There is no row if the log ends earlier.
+select seq as value from events where seq > :after order by seq limit 1 offset :events - 1;
+
+-- name: events_with_keys
+-- row: EventWithKeys
+-- The events of one type, in a range of the log, whose data contains a text.
+select seq, data from events where seq > :after and seq <= :until and type = :type and instr(data, :text) > 0
+order by seq limit :limit;
+
+-- name: replace_event_keys
+-- Replace an event's data, unless it has changed since it was read.
+update events set data = :data where seq = :seq and data = :before;
+
+-- name: queue_blockers
+-- row: QueueBlockers
+-- Find the tasks, schedules and undelivered inbox rows of a queue.
+select (select ready + leased + waiting + done + dead + cancelled from counts where queue = :queue) as tasks,
+  (select min(name) from schedules where queue = :queue) as schedule,
+  (select count(*) from inbox where action is not null and payload ->> 'queue' = :name) as inbox;
+
+-- name: count_dead_ends_of_queue
+-- row: Scalar
+-- Count the tombstones that name a queue.
+select count(*) as value from records d
+where d.store glob 'negative.knowledge' and (case when json_valid(d.value) then d.value ->> 'queue' end) = :name;
+
+-- name: queue_contents
+-- row: QueueContents
+-- Count the rows that belong to a queue.
+select
+  (select count(*) from notes where queue = :queue and serial is null) as notes,
+  (select count(*) from instructions where queue = :queue) as instructions,
+  (select count(*) from instructions_shown where queue = :queue) as instructions_shown,
+  (select count(*) from limits where queue = :queue) as limits,
+  (select count(*) from limit_states where queue = :queue) as limit_states,
+  (select count(*) from task_groups where queue = :queue) as task_groups,
+  (select count(*) from queue_turns where queue = :queue) as turns,
+  (select count(*) from unique_keys where queue = :queue) as unique_keys,
+  (select count(*) from budgets where queue = :queue and scope = 'queue') as budgets,
+  (select count(*) from workers where queue = :queue) as workers,
+  (select count(*) from statistics where queue = :queue) as statistics,
+  (select count(*) from retention_terms where name = :name and what in ('tasks', 'outputs', 'transcripts', 'events')) as retention_periods;
+
+-- name: clear_notes
+-- Delete a page of a queue's rows in `notes`.
+delete from notes where note in (
+  select note from notes where queue = :queue and serial is null limit :limit);
+
+-- name: clear_instructions
+-- Delete a page of a queue's rows in `instructions`.
+delete from instructions where (queue, kind, version) in (
+  select queue, kind, version from instructions where queue = :queue limit :limit);
+
+-- name: clear_instructions_shown
+-- Delete a page of a queue's rows in `instructions_shown`.
+delete from instructions_shown where (queue, worker, kind) in (
+  select queue, worker, kind from instructions_shown where queue = :queue limit :limit);
+
+-- name: clear_limits
+-- Delete a page of a queue's rows in `limits`.
+delete from limits where (queue, kind, resource) in (
+  select queue, kind, resource from limits where queue = :queue limit :limit);
+
+-- name: clear_limit_states
+-- Delete a page of a queue's rows in `limit_states`.
+delete from limit_states where (queue, resource, kind) in (
+  select queue, resource, kind from limit_states where queue = :queue limit :limit);
+
+-- name: clear_task_groups
+-- Delete a page of a queue's rows in `task_groups`.
+delete from task_groups where task_group in (
+  select task_group from task_groups where queue = :queue limit :limit);
+
+-- name: clear_turns
+-- Delete a page of a queue's rows in `queue_turns`.
+delete from queue_turns where queue in (
+  select queue from queue_turns where queue = :queue limit :limit);
+
+-- name: clear_unique_keys
+-- Delete a page of a queue's rows in `unique_keys`.
+delete from unique_keys where (queue, unique_key) in (
+  select queue, unique_key from unique_keys where queue = :queue limit :limit);
+
+-- name: clear_budgets
+-- Delete a page of a queue's rows in `budgets`.
+delete from budgets where budget in (
+  select budget from budgets where queue = :queue and scope = 'queue' limit :limit);
+
+-- name: clear_workers
+-- Delete a page of a queue's rows in `workers`.
+delete from workers where (worker, queue) in (
+  select worker, queue from workers where queue = :queue limit :limit);
+
+-- name: clear_statistics
+-- Delete a page of a queue's rows in `statistics`.
+delete from statistics where (span, detail, start, queue, worker, model) in (
+  select span, detail, start, queue, worker, model from statistics where queue = :queue limit :limit);
+
+-- name: clear_retention_periods
+-- Delete a page of a queue's rows in `retention_terms`.
+delete from retention_terms where (what, name) in (
+  select what, name from retention_terms where name = :name and what in ('tasks', 'outputs', 'transcripts', 'events') limit :limit);
+
+-- name: rename_queue_sweeps
+-- Keep retention's totals for a queue under another name. `verify` needs the number of removed events.
+update retention_progress set name = :placeholder where name = :name and what in ('tasks', 'outputs', 'transcripts', 'events');
+
+-- name: exclude_other_transactions
+-- Do nothing. SQLite has one writer, and a transaction on D1 checks its reads when it commits.
+update queues set name = name where false;
+
+-- name: retire_queue
+-- Rename a queue, unless it has gained a task or a schedule.
+update queues set name = :placeholder, limited = 0, has_budgets = 0
+where queue = :queue and name = :name and not exists (select 1 from schedules where queue = :queue)
+  and (select ready + leased + waiting + done + dead + cancelled from counts where queue = :queue) = 0;

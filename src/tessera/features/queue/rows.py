@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.rows import Row
 
 
@@ -22,6 +23,11 @@ class QueueRow(Row, frozen=True):
     limited: int = 0  # 0: no limits; 1: some tasks use resources; 2: the queue or a kind is limited or paused
     max_crashes: int = 0
     has_budgets: int = 0  # see `features/queue/limits/named_budgets.py`
+
+    @property
+    def is_removed(self) -> bool:
+        """True if this row only stands in for a removed queue, in receipts, costs and events."""
+        return self.name.startswith(REMOVED_QUEUE_PREFIX)
 
 
 class CountsRow(Row, frozen=True):

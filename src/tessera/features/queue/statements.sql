@@ -183,13 +183,13 @@ where e.seq >= :first and e.seq < :until and e.task_id = :task_id order by e.seq
 
 -- name: queue_named
 -- row: QueueRow
--- remembered until: define_queue, assign_queue, limit_queue, relax_queue, hold_queue, open_held_queues, flag_budgets
+-- remembered until: define_queue, assign_queue, limit_queue, relax_queue, hold_queue, open_held_queues, flag_budgets, retire_queue
 -- Get a queue by name.
 select * from queues where name = :name;
 
 -- name: queue_numbered
 -- row: QueueRow
--- remembered until: define_queue, assign_queue, limit_queue, relax_queue, hold_queue, open_held_queues, flag_budgets
+-- remembered until: define_queue, assign_queue, limit_queue, relax_queue, hold_queue, open_held_queues, flag_budgets, retire_queue
 -- Get a queue by number.
 select * from queues where queue = :queue;
 
@@ -203,6 +203,7 @@ select * from queues order by name;
 -- List queues by name. An empty `workspace_id` selects queues outside any workspace, and null selects all.
 select * from queues
 where name > :after and (cast(:workspace_id as text) is null or coalesce(workspace_id, '') = :workspace_id)
+  and name not like 'tessera.removed-queue.%'
 order by name limit :limit;
 
 -- name: next_queue

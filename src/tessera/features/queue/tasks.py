@@ -107,7 +107,7 @@ def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str
 def get_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     """Return a queue's row. Raise `NotFound` if it is missing or in a workspace hidden from the caller."""
     queue: QueueRow | None = tx.one("queue_named", name=name)
-    if queue is None or not grants.sees_workspace(caller, queue.workspace_id):
+    if queue is None or queue.is_removed or not grants.sees_workspace(caller, queue.workspace_id):
         raise NotFound(f"no queue {name}: define it first")
     return queue
 
@@ -119,12 +119,12 @@ def accessible_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     return queue
 
 
-def visible_queues(tx: Transaction, caller: Caller) -> list[QueueRow]:
+def visible_queues(tx: Transaction, caller: Caller, *, with_removed: bool = False) -> list[QueueRow]:
     """Return the queues of the caller's tenant, sorted by name. Admin keys get the queues of all tenants.
 
     Callers without a tenant get the queues without one. Per-queue permissions are not checked.
     """
-    queues: list[QueueRow] = tx.all("all_queues")
+    queues: list[QueueRow] = [queue for queue in tx.all("all_queues") if with_removed or not queue.is_removed]
     return [queue for queue in queues if grants.sees_workspace(caller, queue.workspace_id)]
 
 

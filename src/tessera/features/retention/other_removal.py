@@ -6,8 +6,9 @@ from typing import Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import REMOVED_ROWS_PAGE, REMOVED_TASKS_PAGE
-from tessera.core.names import EVENT_NUMBER
+from tessera.core.names import EVENT_NUMBER, TOMBSTONES
 from tessera.core.runtime import Runtime
+from tessera.features.data.records import dead_end_removal
 from tessera.features.retention import sweeps
 from tessera.features.retention.rows import OldEvent, OldFeed, UnreferencedBlob, VersionRange
 from tessera.features.retention.sweeps import Sweep
@@ -123,6 +124,20 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     number = _save_progress(tx, sweep, page, selected)
     runtime.reach("remove_objects.written")
     return number
+
+
+def remove_dead_end_inputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
+    """Scan one page of dead ends, and remove the copy of the input from those whose task is gone.
+
+    Version 0.5 leaves that copy when it removes a task. The dead ends stay, so this returns 0.
+    """
+    page = tx.all("dead_end_owners", store=TOMBSTONES, after=sweep.place, limit=REMOVED_TASKS_PAGE)
+    found = dead_end_removal.find_inputs(tx, [row.task_id for row in page if not row.has_task])
+
+    dead_end_removal.remove_inputs(tx, found)
+    place = page[-1].task_id if page else sweep.place
+    sweeps.save_progress(tx, sweep, place, 0, is_finished=len(page) < REMOVED_TASKS_PAGE)
+    return 0
 
 
 def _select_removable(page: list[VersionRange]) -> list[VersionRange]:

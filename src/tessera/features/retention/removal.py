@@ -13,6 +13,7 @@ from tessera.features.access.grants import Caller
 from tessera.features.retention import sweeps
 from tessera.features.retention.models import Removed
 from tessera.features.retention.other_removal import (
+    remove_dead_end_inputs,
     remove_events,
     remove_items,
     remove_objects,
@@ -25,6 +26,7 @@ from tessera.storage.port import Overdue, Transaction
 _REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, Sweep], int]]] = {
     "tasks": remove_tasks, "outputs": remove_outputs, "events": remove_events, "items": remove_items,
     "records": remove_records, "objects": remove_objects, "transcripts": remove_transcripts,
+    "dead_ends": remove_dead_end_inputs,
 }  # fmt: skip
 
 

@@ -95,13 +95,14 @@ def next_sweep(tx: Transaction) -> Sweep | None:
 
     The returned scan resumes from its saved position.
     """
-    configured = periods(tx)
-    if not configured.data_types:
+    sweeps = list(all_sweeps(tx, periods(tx)))
+    if tx.one("removal_has_begun").value:  # even if the period that removed tasks is no longer set
+        sweeps.append(Sweep("dead_ends", ALL, 0, 0))
+    if not sweeps:
         return None
     progress = {(row.what, row.name): row for row in tx.all("retention_progress")}
     waiting = [
-        (row.look_at if (row := progress.get((sweep.what, sweep.name))) else 0, sweep)
-        for sweep in all_sweeps(tx, configured)
+        (row.look_at if (row := progress.get((sweep.what, sweep.name))) else 0, sweep) for sweep in sweeps
     ]
     look_at, due = min(waiting, key=lambda pair: pair[0], default=(tx.now + 1, None))
     if due is None or look_at > tx.now:

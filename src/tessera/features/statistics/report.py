@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, SECOND_US, STATISTICS_VALUES_MAX
+from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.features.access.grants import Caller
@@ -69,7 +70,8 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
     of_groups = of_series | to_rank if request.totals_only else to_rank
     totals = selection.totals(period.since, period.until, by, of_groups) if by else {}
     if by == "queue" and has_backlog:  # an idle queue may have a backlog
-        totals = {queue: totals.get(queue, Tally()) for queue in names}
+        existing = (queue for queue, name in names.items() if not name.startswith(REMOVED_QUEUE_PREFIX))
+        totals = {queue: totals.get(queue, Tally()) for queue in existing}
     ranked = sorted(totals, key=lambda group: names.get(group) or str(group))
     ranks = _ranks(totals, request)
     ranked.sort(key=ranks.__getitem__, reverse=True)

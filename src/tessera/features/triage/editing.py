@@ -228,6 +228,8 @@ def _where_allowed(
         try:
             if edit.after.queue != edit.before.queue:
                 source, target = tasks.queue_of(tx, edit.before), tasks.queue_of(tx, edit.after)
+                if target.is_removed:
+                    raise InvalidState("the task's previous queue was removed: edit the task instead")
                 grants.require_task_access(caller, target.name, edit.before.kind)
                 if source.workspace_id is not None or target.workspace_id is not None:
                     raise Forbidden(

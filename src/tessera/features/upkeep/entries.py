@@ -70,6 +70,7 @@ LATER_PARTS: Final = {
     "step_inputs": 5,
     "named_budgets": 6,
     "budget_rules": 6,
+    "erased": 7,
 }
 # Every store starts with these buckets. An export includes them only if their description was changed.
 BUILT_IN_BUCKETS: Final = {
@@ -371,6 +372,13 @@ class RecordEntry(Model, frozen=True, tag="record"):
     oldest: bool | UnsetType = UNSET  # retention removed the versions before this one
 
 
+class ErasedEntry(Model, frozen=True, tag="erased"):
+    """The last version of an erased record or object, which a hash of its name identifies."""
+
+    name_hash: Sha256
+    version: Version
+
+
 class EditEntry(Model, frozen=True, tag="edit"):
     """The values that a task had before an edit. `number` counts the task's edits from 1."""
 
@@ -405,7 +413,7 @@ class RemovedReceipt(Model, frozen=True):
 class Tombstone(Model, frozen=True):
     """A searchable summary of a task that failed permanently, kept as a warning to other agents.
 
-    `words` holds search terms from the task's input.
+    `words` is empty. Earlier releases exported search terms from the task's input, which an import ignores.
     """
 
     value: Document
@@ -537,7 +545,7 @@ Recorded = TranscriptLine | StepEntry | StepChunkEntry | GroupsEntry | Extra
 TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry | Recorded
 Setting = BudgetRuleEntry | NamedBudgetEntry | CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
 Sequenced = ItemEntry | FeedHeadEntry | ObjectEntry
-Entry = TaskEntry | TaskPart | RemovedEntry | RecordEntry | Setting | BucketEntry | Sequenced
+Entry = TaskEntry | TaskPart | RemovedEntry | RecordEntry | ErasedEntry | Setting | BucketEntry | Sequenced
 
 _KINDS: Final[dict[str, type[Entry]]] = {kind.__struct_config__.tag: kind for kind in get_args(Entry)}
 

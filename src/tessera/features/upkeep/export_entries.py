@@ -56,6 +56,7 @@ _NEED_STORE_SCOPE: Final[dict[str, Callable[[Transaction, str], Pages]]] = {
     "buckets": export_files.buckets,
     "objects": export_files.objects,
     "blobs": export_files.blobs,
+    "erased": export_files.erased,
 }
 
 
@@ -65,7 +66,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
     page ends after about 4 MiB. Tasks that belong to a workspace (a separate tenant) are never exported.
 
-    `format` is the version of the export format. Use the latest, 6, for a complete export. Use an earlier
+    `format` is the version of the export format. Use the latest, 7, for a complete export. Use an earlier
     version only if an older Tessera must import the data.
     """
     grants.require_admin(caller)
@@ -381,7 +382,8 @@ class _Reader:
 def _queues(tx: Transaction, caller: Caller, names: str | None) -> list[QueueRow]:
     """Return the queues to export, in order of name."""
     if names is None:
-        return [queue for queue in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, queue.name)]
+        visible = tasks.visible_queues(tx, caller, with_removed=True)
+        return [queue for queue in visible if grants.sees_queue(caller, queue.name)]
     found = [tasks.get_queue(tx, caller, name) for name in sorted(set(names.split(",")))]
     for queue in found:
         grants.require_queue_access(caller, queue.name)

@@ -17,6 +17,7 @@ from tessera.core.timestamps import rfc3339
 from tessera.features.upkeep.entries import (
     BUILT_IN_BUCKETS,
     BucketEntry,
+    ErasedEntry,
     FeedHeadEntry,
     ItemEntry,
     ObjectEntry,
@@ -92,6 +93,14 @@ def objects(tx: Transaction, after: str) -> Pages:
             at = rfc3339(row.created_at)
             entry = ObjectEntry(row.name, key, version, row.sha256, row.content_type, at, oldest)
             yield f"{bucket}/{key}/{version}", [entry]
+
+
+def erased(tx: Transaction, after: str) -> Pages:
+    """Yield the last version numbers of erased records and objects."""
+    while rows := tx.all("erased_versions_page", after=after, limit=PAGE_MAX):
+        for row in rows:
+            yield row.name_hash, [ErasedEntry(row.name_hash, row.version)]
+        after = rows[-1].name_hash
 
 
 def cursor_number(cursor: str | None) -> int:

@@ -23,11 +23,13 @@ from tessera.features.upkeep.models import Exported
 HEADER: Final = "tessera"
 # The order matters. Removed tasks follow tasks, so a task that retention removes during the export is still
 # included. Blobs follow everything that can refer to them, so blobs stored during the export are included.
+# Erased versions follow records and objects, so those erased during the export are included.
 # Schedules come last, so the importing store has their earlier tasks before it creates new ones.
 _WHOLE_STORE: Final = ("feeds", "buckets", "blobs", "objects")
+_QUEUE_PARTS: Final = tuple(what for what in LATER_PARTS if what != "erased")
 _PARTS: Final = (
-    "queues", "pauses", "tasks", *LATER_PARTS, "removed", "costs", "notes", "records", *_WHOLE_STORE,
-    "schedules",
+    "queues", "pauses", "tasks", *_QUEUE_PARTS, "removed", "costs", "notes", "records", *_WHOLE_STORE,
+    "erased", "schedules",
 )  # fmt: skip
 _HASH: Final = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 _SEEN_HASHES_MAX: Final = 100_000  # the set is then cleared, because exporting a blob twice is harmless
@@ -51,7 +53,8 @@ def exported(
                 "the queues by name with `tessera export QUEUE`, which omits records"
             ) from error
     lowest = store.export_entries("notes", names, limit=1).format_needed or FORMAT_MIN
-    format = max([lowest, *(needed for what, needed in LATER_PARTS.items() if _has(store, what, names))])
+    later = tuple(LATER_PARTS) if records or names is None else _QUEUE_PARTS
+    format = max([lowest, *(LATER_PARTS[what] for what in later if _has(store, what, names))])
     yield {
         "type": HEADER,
         "format": format,
@@ -68,7 +71,7 @@ def exported(
     )
     wanted = dict.fromkeys(_WHOLE_STORE, names is None) | {
         "records": records,
-        **{what: format >= needed for what, needed in LATER_PARTS.items()},
+        **{what: what in later and format >= needed for what, needed in LATER_PARTS.items()},
     }
     if not blobs:
         wanted |= {"blobs": False, "objects": False}
@@ -81,7 +84,7 @@ def exported(
         for page in all_pages(store.export_entries, what, names, format=format):
             left_out |= page.left_out
             not_exported |= page.not_exported
-            if blobs and names is not None and what not in ("removed", "transcripts"):
+            if blobs and names is not None and what not in ("removed", "transcripts", "erased"):
                 for blob in reader.referred_to(page.entries):
                     yield blob
                     lines += 1

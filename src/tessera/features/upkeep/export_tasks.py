@@ -295,9 +295,7 @@ def removed(
     keys = {item.leaf: item.key.hex() for item in tx.all("exported_leaf_keys", leaves=json_text(keyed))}
     dead = json_text([task_id for task_id, rows in receipts_by_task.items() if rows[-1].state == DEAD])
     tombstones = {
-        item.task_id: Tombstone(
-            raw(item.value), rfc3339(item.created_at), (item.text or "").rpartition("\n")[2]
-        )
+        item.task_id: Tombstone(raw(item.value), rfc3339(item.created_at), words="")
         for item in tx.all("exported_tombstones", task_ids=dead, tombstones=TOMBSTONES)
     }
     return {

@@ -30,6 +30,7 @@ from tessera.features.upkeep.entries import (
     CostEntry,
     EditEntry,
     Entry,
+    ErasedEntry,
     FeedHeadEntry,
     GroupsEntry,
     InputEntry,
@@ -131,6 +132,8 @@ class _Batch:
             return self.parts.take_removed(entry)
         if isinstance(entry, RecordEntry):
             return self._records.take(entry)
+        if isinstance(entry, ErasedEntry):
+            return self._records.take_erased(entry)
         if isinstance(entry, ItemEntry | FeedHeadEntry):
             return self._feeds.take(entry)
         if isinstance(entry, BucketEntry):
@@ -173,6 +176,8 @@ def _name(entry: Entry) -> str:
             return f"{entry.store}/{entry.key}/{entry.version}"
         case ItemEntry() | FeedHeadEntry() | ObjectEntry():
             return conflict_name(entry)
+        case ErasedEntry():
+            return "erased versions"
         case BucketEntry():
             return f"bucket {entry.name}"
         case InputEntry():

@@ -14,6 +14,7 @@ from tessera.features.access import grants
 from tessera.features.data.files.rows import BlobRow, BucketRow, ObjectRow
 from tessera.features.data.files.stored_blobs import Publication, Staged
 from tessera.features.data.recall import index
+from tessera.features.data.records import erased_versions
 from tessera.features.upkeep.entries import BUILT_IN_BUCKETS, BucketEntry, Entry, ObjectEntry, conflict_name
 from tessera.features.upkeep.import_plan import Conflict, LeftOut, Plan, instant, instant_or_none
 
@@ -39,6 +40,8 @@ class Objects:
             )
             if (row := tx.one("object_head", bucket=self._buckets[name].bucket, key=key))
         }
+        missing = {(entry.bucket, entry.key) for entry in objects} - self._read.keys()
+        self._erased = erased_versions.read(tx, "object", missing)
         self._new: dict[Name, dict[int, ObjectRow]] = {}
         self._blobs: dict[str, BlobRow | None] = {
             sha256: tx.one("blob_named", sha256=sha256)
@@ -92,6 +95,8 @@ class Objects:
                 "cannot add older versions to an object that already has newer ones; "
                 "to keep them, import the file into an empty store instead"
             )
+        if row.version <= self._erased.get(name, 0):
+            raise LeftOut("the object was erased from this store: to recover it, import into a new store")
         if head and (row.version != head + 1 or entry.oldest):
             raise Conflict(
                 f"cannot add version {row.version} of the object: the store is at version {head}, and "

@@ -34,7 +34,7 @@ _STATEMENTS: Final = (
     "insert_instructions", "save_schedule", "import_feed", "add_feed_item", "set_meta", "add_bucket",
     "describe_bucket", "import_object", "import_object_head", "import_bucket_totals",
     "import_transcript_entry", "import_step", "import_waits", "add_statistics_change", "insert_named_budget",
-    "save_budget_rule", "keep_removed_label_cost",
+    "save_budget_rule", "keep_removed_label_cost", "save_erased_version",
 )  # fmt: skip
 
 
@@ -74,7 +74,7 @@ class Plan:
         self.tx, self.caller = tx, caller
         self.conflicts = set(conflicts)
         self.passed_over: dict[str, str] = {}
-        self._queues = {queue.name: queue for queue in tasks.visible_queues(tx, caller)}
+        self._queues = {queue.name: queue for queue in tasks.visible_queues(tx, caller, with_removed=True)}
         self._rows: dict[str, list[Any]] = {name: [] for name in _STATEMENTS}
         self._relatives: dict[str, Relatives] = {}
         self._incomplete: dict[str, int] = {}

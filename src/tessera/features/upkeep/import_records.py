@@ -13,9 +13,9 @@ from tessera.core.limits import RECORD_BYTES_MAX
 from tessera.core.names import TOMBSTONES
 from tessera.features.access import grants
 from tessera.features.data.recall import index
-from tessera.features.data.records import versions
+from tessera.features.data.records import erased_versions, versions
 from tessera.features.data.records.rows import RecordRow
-from tessera.features.upkeep.entries import Entry, RecordEntry
+from tessera.features.upkeep.entries import Entry, ErasedEntry, RecordEntry
 from tessera.features.upkeep.import_plan import Conflict, LeftOut, Plan, instant
 from tessera.features.upkeep.rows import StoredVersion
 
@@ -27,7 +27,10 @@ class Records:
         self._plan = plan
         given = [(item.store, item.key, item.version) for item in entries if isinstance(item, RecordEntry)]
         names = sorted({(store, key) for store, key, _ in given})
-        self._read = versions.Heads(plan.tx, names).read if names else {}
+        self._read = versions.latest_numbers(plan.tx, names) if names else {}
+        self._erased = erased_versions.read(plan.tx, "record", set(names) - self._read.keys())
+        hashes = {item.name_hash for item in entries if isinstance(item, ErasedEntry)}
+        self._erased_hashes = erased_versions.read_hashed(plan.tx, hashes)
         stored: list[StoredVersion] = (
             plan.tx.all("stored_versions", versions=json_text(given)) if self._read else []
         )
@@ -56,6 +59,8 @@ class Records:
             )
         if row.version <= head:
             return False
+        if row.version <= self._erased.get(name, 0):
+            raise LeftOut("the record was erased from this store: to recover it, import into a new store")
         if head and (row.version != head + 1 or entry.oldest):
             raise LeftOut(
                 f"cannot add version {row.version} of the record: the store is at version {head}, and "
@@ -66,6 +71,15 @@ class Records:
         self._plan.add("insert_record", row)
         self._latest[name] = row
         self._stored[*name, row.version] = identity
+        return True
+
+    def take_erased(self, entry: ErasedEntry) -> bool:
+        """Add an erased version number to the import plan. Return False if the store already has it."""
+        grants.require_store_scope(self._plan.caller)
+        if entry.version <= self._erased_hashes.get(entry.name_hash, 0):
+            return False
+        self._plan.add("save_erased_version", entry)
+        self._erased_hashes[entry.name_hash] = entry.version
         return True
 
     def close(self) -> None:

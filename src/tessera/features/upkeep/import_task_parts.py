@@ -157,7 +157,7 @@ class TaskParts:
         if entry.tombstone is not None and STATE_NUMBER[entry.receipts[-1].state] == DEAD:
             value = canonical(entry.tombstone.value, "tombstone.value", RECORD_BYTES_MAX)
             created_at = instant(entry.tombstone.created_at, "tombstone.created_at")
-            add_tombstone(plan, task_id, value, created_at, entry.tombstone.words)
+            add_tombstone(plan, task_id, value, created_at, words="")
         lane = plan.tx.one(
             "lane_of", queue=queue.queue, kind=entry.kind, effect=EFFECT_RANK[entry.effect_class]
         )

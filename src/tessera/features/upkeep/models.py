@@ -163,6 +163,7 @@ class ExportEntries(Model, frozen=True):
     - 4: `steps` and `shared_limits`.
     - 5: `groups`, `messages`, `budgets` and `step_inputs`.
     - 6: `named_budgets` and `budget_rules`. Tasks get labels, questions their purpose, and notes their kind.
+    - 7: `erased`. Queues get `turns_by`.
 
     Notes on a task come with `tasks`, so `notes` covers only notes on queues. `removed` and `costs` describe
     deleted tasks. `blobs` returns only hashes; use `get_blob` for the content.
@@ -190,13 +191,14 @@ class ExportEntries(Model, frozen=True):
         "step_inputs",
         "named_budgets",
         "budget_rules",
+        "erased",
     ] = "tasks"
     queues: Annotated[str, Meta(max_length=6_500)] | None = None
     """Comma-separated queue names. Default: all queues."""
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None
     format: Annotated[int, Meta(ge=1, le=7)] = 1
-    """6 for a complete export. Earlier formats omit what their readers would reject."""
+    """7 for a complete export. Earlier formats omit what their readers would reject."""
 
 
 class Exported(Answer, frozen=True):

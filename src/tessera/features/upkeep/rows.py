@@ -271,15 +271,11 @@ class LeafKey(Row, frozen=True):
 
 
 class ExportedTombstone(Row, frozen=True):
-    """A searchable summary of a task that failed permanently, kept as a warning to other agents.
-
-    `text` is the summary's text in the search index.
-    """
+    """The tombstone (failure record) of a removed task."""
 
     task_id: str
     value: str
     created_at: int
-    text: str | None
 
 
 class ExportedPause(Row, frozen=True):

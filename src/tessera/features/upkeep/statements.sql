@@ -236,7 +236,8 @@ select 'record ' || v.store || '/' || v.key as thing,
 from (select store, key, count(*) as versions, min(version) as first, max(version) as last
       from records group by store, key) v
   left join record_heads h on h.store = v.store and h.key = v.key
-where (v.first <> 1 and not exists (select 1 from retention_progress p where p.what = 'records' and p.removed > 0))
+where (v.first <> 1 and v.first - 1 not in (select version from erased_versions)
+    and not exists (select 1 from retention_progress p where p.what = 'records' and p.removed > 0))
    or v.last - v.first + 1 <> v.versions or h.version is null or h.version <> v.last
 union all
 select 'record ' || h.store || '/' || h.key, 'has a head but no versions' from record_heads h
@@ -335,7 +336,8 @@ from (select bucket, key, count(*) as versions, min(version) as first, max(versi
       from objects group by bucket, key) v
   join buckets q on q.bucket = v.bucket
   left join object_heads h on h.bucket = v.bucket and h.key = v.key
-where (v.first <> 1 and not exists (select 1 from retention_progress p where p.what = 'objects' and p.removed > 0))
+where (v.first <> 1 and v.first - 1 not in (select version from erased_versions)
+    and not exists (select 1 from retention_progress p where p.what = 'objects' and p.removed > 0))
    or v.last - v.first + 1 <> v.versions or h.version is null or h.version <> v.last
 union all
 select 'object ' || q.name || '/' || h.key, 'has a head but no versions'
@@ -599,9 +601,8 @@ select k.leaf, k.key from json_each(:leaves) j cross join removed_keys k on k.le
 -- name: exported_tombstones
 -- row: ExportedTombstone
 -- The tombstones of the given tasks (a JSON array of ids).
-select r.key as task_id, r.value, r.created_at, x.text
-from json_each(:task_ids) j cross join records r on r.store = :tombstones and r.key = j.value
-  left join nouns n on n.in_bucket = 0 and n.place = r.store and n.key = r.key left join reflexes x on x.noun = n.noun;
+select r.key as task_id, r.value, r.created_at
+from json_each(:task_ids) j cross join records r on r.store = :tombstones and r.key = j.value;
 
 -- name: exported_costs
 -- row: CostRow

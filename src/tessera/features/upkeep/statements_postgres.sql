@@ -379,10 +379,9 @@ select k.leaf, k.key from json_array_elements_text(cast(:leaves as json)) j (val
 -- name: exported_tombstones
 -- row: ExportedTombstone
 -- The tombstones of the given tasks (a JSON array of ids).
-select r.key as task_id, r.value, r.created_at, x.text
+select r.key as task_id, r.value, r.created_at
 from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join records r on r.store = :tombstones and r.key = j.value
-  left join nouns n on n.in_bucket = 0 and n.place = r.store and n.key = r.key left join reflexes x on x.noun = n.noun;
+  join records r on r.store = :tombstones and r.key = j.value;
 
 -- name: exported_costs
 -- row: CostRow

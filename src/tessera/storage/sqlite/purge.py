@@ -19,7 +19,7 @@ import apsw
 from tessera.core import disk_sync
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BUSY_SECONDS_MAX
-from tessera.storage.sqlite.connection import HELD, Busy, connect, translate_error
+from tessera.storage.sqlite.connection import HELD, connect, translate_error
 from tessera.storage.sqlite.lasting_locks import LastingLocks, block_checkpoints, hold, release_locks
 from tessera.storage.store_files import translate_os_errors
 
@@ -97,7 +97,7 @@ def _writing(connection: apsw.Connection, locks: LastingLocks, wait_ms: int) -> 
     connection.set_busy_handler(poll)
     try:
         if not locks.writing.take(connection, _LOCK_WAIT_MS):
-            raise Busy(HELD, definite=True)
+            raise Unavailable(HELD, definite=True)
         yield
     finally:
         locks.writing.leave(connection)

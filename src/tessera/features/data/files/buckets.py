@@ -7,6 +7,7 @@ from tessera.core.errors import NotFound
 from tessera.core.timestamps import rfc3339
 from tessera.features.data.files.models import BucketInfo, ObjectMeta
 from tessera.features.data.files.rows import BucketRow, ObjectRow
+from tessera.features.data.records import erased_versions
 from tessera.storage.port import Transaction
 
 
@@ -26,7 +27,11 @@ def check_version(
     Raises `VersionConflict` if the latest version is not the expected one.
     """
     head: ObjectRow | None = tx.one("object_head", bucket=bucket.bucket, key=key)
-    return head, compare_and_set.next_version(None if head is None else head.version, expected, "object")
+    if head is not None:
+        return head, compare_and_set.next_version(head.version, expected, "object")
+    name = bucket.name, key
+    erased = erased_versions.read(tx, "object", [name]).get(name, 0)
+    return None, compare_and_set.next_version(None, expected, "object", erased)
 
 
 def require_version(tx: Transaction, bucket: BucketRow, key: str, version: int | None) -> ObjectRow:

@@ -176,7 +176,7 @@ def _add_version(tx: Transaction, bucket: int, head: ObjectRow | None, version: 
     """
     tx.write("add_object", bucket=bucket, now=version.created_at, **asdict(version))
     if head is None:
-        tx.write("add_object_head", bucket=bucket, key=version.key)
+        tx.write("add_object_head", bucket=bucket, key=version.key, version=version.version)
         tx.write("change_bucket", bucket=bucket, objects=1, bytes=version.size)
     else:
         tx.write("move_object_head", bucket=bucket, key=version.key, version=version.version)

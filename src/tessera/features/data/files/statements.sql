@@ -124,7 +124,7 @@ values (:bucket, :key, :version, :sha256, :size, :content_type, :now);
 
 -- name: add_object_head
 -- Create the head of a new object.
-insert into object_heads (bucket, key, version) values (:bucket, :key, 1);
+insert into object_heads (bucket, key, version) values (:bucket, :key, :version);
 
 -- name: move_object_head
 -- Advance an object's head to the next version, unless another transaction already did.

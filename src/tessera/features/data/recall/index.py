@@ -101,6 +101,11 @@ def needs_backfill(tx: Transaction) -> bool:
     return tx.one("catch_up_from") is not None
 
 
+def restart_backfill(tx: Transaction) -> None:
+    """Forget the key at which the backfill continues. It then skips what it has already indexed."""
+    _save_progress(tx, IN_STORE, "", "")
+
+
 def catch_up(tx: Transaction, runtime: Runtime) -> int:
     """Backfill the search index with one batch of data that an older version of Tessera stored.
 

@@ -19,8 +19,8 @@ def find(tx: Transaction, task_ids: Sequence[str]) -> list[str]:
     """Return those of `task_ids` that have a dead end, for `remove`."""
     if not task_ids:
         return []
-    heads = versions.Heads(tx, [(TOMBSTONES, task_id) for task_id in task_ids])
-    return [task_id for _, task_id in heads.read]
+    heads = versions.latest_numbers(tx, [(TOMBSTONES, task_id) for task_id in task_ids])
+    return [task_id for _, task_id in heads]
 
 
 def remove(tx: Transaction, found: Sequence[str]) -> None:

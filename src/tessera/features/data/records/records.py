@@ -125,7 +125,7 @@ def _prepare(
     for index, write in enumerate(_writes(request)):
         try:
             name = (write.store, write.key)
-            row = _row(tx, write, staged.get(name, heads.now.get(name)))
+            row = _row(tx, write, staged.get(name, heads.now.get(name)), heads.erased.get(name, 0))
         except TesseraError as error:
             if isinstance(request, PutRecord):
                 raise
@@ -137,10 +137,10 @@ def _prepare(
     return rows
 
 
-def _row(tx: Transaction, write: PutRecord, current: int | None) -> RecordRow:
+def _row(tx: Transaction, write: PutRecord, current: int | None, erased: int) -> RecordRow:
     versions.reject_reserved_store(write.store)
     value = canonical(write.value, "value", RECORD_BYTES_MAX)
-    version = compare_and_set.next_version(current, write.expected_version, "record")
+    version = compare_and_set.next_version(current, write.expected_version, "record", erased)
     return RecordRow(write.store, write.key, version, value, tx.now)
 
 

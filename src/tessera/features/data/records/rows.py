@@ -30,6 +30,20 @@ class RecordSizeRow(Row, frozen=True):
     size: int
 
 
+class ErasedVersion(Row, frozen=True):
+    """The last erased version of the record or object whose name has this hash."""
+
+    name_hash: str
+    version: int
+
+
+class DeadEndOwner(Row, frozen=True):
+    """The task that a dead end describes. `has_task` is 0 if the task was removed."""
+
+    task_id: str
+    has_task: int
+
+
 class FeedRow(Row, frozen=True):
     """A feed (an append-only stream of JSON documents). `head` is the position of its latest item."""
 

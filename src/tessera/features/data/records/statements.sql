@@ -129,3 +129,25 @@ delete from records where store = :store and key in (select value from json_each
 -- name: remove_record_heads
 -- Delete the heads of records, given a JSON array of keys.
 delete from record_heads where store = :store and key in (select value from json_each(:keys));
+
+-- name: erased_versions
+-- row: ErasedVersion
+-- Read the last erased versions for a JSON array of hashed names.
+select e.name_hash, e.version from json_each(:hashes) j cross join erased_versions e on e.name_hash = j.value;
+
+-- name: erased_versions_page
+-- row: ErasedVersion
+-- List the last erased versions by hash.
+select name_hash, version from erased_versions where name_hash > :after order by name_hash limit :limit;
+
+-- name: save_erased_version
+-- Record an erased version, unless a later one is recorded.
+insert into erased_versions (name_hash, version) values (:name_hash, :version)
+on conflict (name_hash) do update set
+  version = case when excluded.version > erased_versions.version then excluded.version else erased_versions.version end;
+
+-- name: dead_end_owners
+-- row: DeadEndOwner
+-- List the ids of tasks that have a tombstone, and whether each still exists.
+select h.key as task_id, (select count(*) from tasks t where t.task_id = h.key) as has_task
+from record_heads h where h.store = :store and h.key > :after order by h.key limit :limit;

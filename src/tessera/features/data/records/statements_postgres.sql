@@ -29,3 +29,8 @@ select r.store, r.key, r.version, r.value, r.created_at
 from json_array_elements_text(cast(:keys as json)) j (value)
   join records r on r.store = :store and r.key = j.value and r.version = 1
 order by r.key;
+
+-- name: erased_versions
+-- row: ErasedVersion
+-- Read the last erased versions for a JSON array of hashed names.
+select e.name_hash, e.version from json_array_elements_text(cast(:hashes as json)) j (value) join erased_versions e on e.name_hash = j.value;

@@ -13,6 +13,7 @@ from tessera.core.models import raw
 from tessera.core.names import REFLEXES, RESERVED_STORE_PREFIX, TOMBSTONES
 from tessera.core.timestamps import rfc3339
 from tessera.features.data.recall import index
+from tessera.features.data.records import erased_versions
 from tessera.features.data.records.models import RecordVersion
 from tessera.features.data.records.rows import RecordHeadRow, RecordRow
 from tessera.storage.port import Transaction
@@ -26,11 +27,13 @@ class Heads:
     Attributes:
         read: The version numbers in the database before the batch.
         now: The version numbers after the writes that have been validated so far.
+        erased: The last version numbers of the records that do not exist because they were erased.
     """
 
     def __init__(self, tx: Transaction, names: Sequence[Name]) -> None:
-        self.read = _heads(tx, names)
+        self.read = latest_numbers(tx, names)
         self.now = dict(self.read)
+        self.erased = erased_versions.read(tx, "record", set(names) - self.read.keys())
 
 
 def reject_reserved_store(store: str) -> None:
@@ -74,7 +77,8 @@ def to_model(row: RecordRow) -> RecordVersion:
     )
 
 
-def _heads(tx: Transaction, names: Sequence[Name]) -> dict[Name, int]:
+def latest_numbers(tx: Transaction, names: Sequence[Name]) -> dict[Name, int]:
+    """Return the latest version number of each named record that exists."""
     if len(names) == 1:
         store, key = names[0]
         head: RecordHeadRow | None = tx.one("record_head", store=store, key=key)

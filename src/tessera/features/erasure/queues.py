@@ -1,0 +1,167 @@
+"""The `remove_queue` operation.
+
+Receipts, costs and events refer to a queue by its number. So its row stays, under a placeholder name that
+listings omit. That frees the name, and the number is never reused. The row is renamed last, so an interrupted
+removal still finds it.
+
+Why: docs/decisions/files-and-search.md#a-removed-queue-leaves-a-placeholder
+"""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from tessera.core import key_prefixes
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidState
+from tessera.core.limits import (
+    ERASED_VERSIONS_PAGE,
+    ERASURE_TRANSACTIONS_MAX,
+    REMOVED_ROWS_PAGE,
+)
+from tessera.core.names import REMOVED_QUEUE_PREFIX
+from tessera.core.runtime import Runtime
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.access.guard import Guarded
+from tessera.features.data.records import dead_end_removal
+from tessera.features.erasure import purging
+from tessera.features.erasure.models import (
+    RemovedQueue,
+    RemoveQueue,
+)
+from tessera.features.erasure.rows import (
+    QueueBlockers,
+)
+from tessera.features.queue.rows import QueueRow
+from tessera.features.statistics import rollup
+from tessera.storage.operations import Operation, ReadStep, VerbStep
+from tessera.storage.port import Transaction
+
+# For each field of `QueueContents`, the statement that deletes its rows.
+_CLEAR: Final = {
+    "notes": "clear_notes",
+    "instructions": "clear_instructions",
+    "instructions_shown": "clear_instructions_shown",
+    "limits": "clear_limits",
+    "limit_states": "clear_limit_states",
+    "task_groups": "clear_task_groups",
+    "turns": "clear_turns",
+    "unique_keys": "clear_unique_keys",
+    "budgets": "clear_budgets",
+    "workers": "clear_workers",
+    "statistics": "clear_statistics",
+    "retention_periods": "clear_retention_periods",
+}
+
+
+class _Removal(Struct, frozen=True):
+    """A removal in progress."""
+
+    name: str
+    begun_at: int
+
+
+def remove_queue(request: RemoveQueue, log: object = None) -> Operation[RemovedQueue]:
+    """Remove a queue that has no tasks or schedules, with its notes, settings, statistics and dead ends.
+
+    The ids and receipts of its former tasks stay. Repeat the request while `more` is true.
+    """
+    response, now = yield ReadStep(Guarded(_preview), request)
+    if response.existed and not request.dry_run:
+        is_done = yield from _remove_rows(_Removal(request.name, now))
+        response = replace(response, more=not is_done)
+    return (yield from purging.finish(request, response))
+
+
+def _preview(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: RemoveQueue
+) -> tuple[RemovedQueue, int]:
+    queue = _removable(tx, caller, request.name)
+    if queue is None:
+        return RemovedQueue(existed=False), tx.now
+    contents = _contents(tx, queue)
+    if dead_ends := tx.one("count_dead_ends_of_queue", name=queue.name).value:
+        contents["dead_ends"] = dead_ends
+    return RemovedQueue(existed=True, contents=contents), tx.now
+
+
+def _remove_rows(removal: _Removal) -> Operation[bool]:
+    for _ in range(ERASURE_TRANSACTIONS_MAX):
+        if (yield VerbStep(Guarded(_remove_page), removal)):
+            return True
+    return False
+
+
+def _remove_page(tx: Transaction, runtime: Runtime, caller: Caller, removal: _Removal) -> bool:
+    """Delete a page of each kind of row, and with the last page the queue. Return True if it is gone."""
+    queue = _removable(tx, caller, removal.name)
+    if queue is None:
+        return True
+    if rollup.is_behind(tx, removal.begun_at):  # uncounted events would bring its statistics back
+        rollup.count_page(tx, runtime)
+        return False
+    if dead_ends := _dead_ends(tx, queue):
+        dead_end_removal.remove(tx, dead_ends)
+        return False
+    contents = _contents(tx, queue)
+    # The settings go with the queue itself, so that a removal that fails leaves them in force.
+    large = [kind for kind, number in contents.items() if number > REMOVED_ROWS_PAGE]
+    runtime.reach("remove_queue.read")
+
+    for kind in large or contents:
+        tx.write(_CLEAR[kind], queue=queue.queue, name=queue.name, limit=REMOVED_ROWS_PAGE)
+    if not large:
+        _retire(tx, caller, queue)
+    runtime.reach("remove_queue.written")
+    return not large
+
+
+def _retire(tx: Transaction, caller: Caller, queue: QueueRow) -> None:
+    placeholder = f"{REMOVED_QUEUE_PREFIX}{queue.queue}.{tx.now}"  # differs from those of imported stores
+    names = SimpleNamespace(queue=queue.queue, name=queue.name, placeholder=placeholder)
+    tx.save_any("rename_queue_sweeps", [names])
+    tx.save_any("exclude_other_transactions", [names])
+    tx.save("retire_queue", names)
+    caller.record(tx, "removed", queue.queue, what="queues", number=1, erased=True)
+
+
+def _dead_ends(tx: Transaction, queue: QueueRow) -> list[str]:
+    every_key = key_prefixes.page("", None)
+    rows = tx.all("dead_ends_page", queues=json_text([queue.name]), limit=ERASED_VERSIONS_PAGE, **every_key)
+    return [row.key for row in rows]
+
+
+def _contents(tx: Transaction, queue: QueueRow) -> dict[str, int]:
+    counts = asdict(tx.one("queue_contents", queue=queue.queue, name=queue.name))
+    return {kind: number for kind, number in counts.items() if number}
+
+
+def _removable(tx: Transaction, caller: Caller, name: str) -> QueueRow | None:
+    """Return the named queue, or None if there is none. Raise an error if it cannot be removed."""
+    grants.require_admin(caller)
+    grants.require_queue_access(caller, name)
+    queue: QueueRow | None = tx.one("queue_named", name=name)
+    if queue is None or queue.is_removed:
+        return None
+    if reason := _reason_to_stay(queue, tx.one("queue_blockers", queue=queue.queue, name=name)):
+        raise InvalidState(f"cannot remove queue {name}, because {reason}")
+    return queue
+
+
+def _reason_to_stay(queue: QueueRow, blockers: QueueBlockers) -> str | None:
+    if queue.workspace_id is not None:
+        return "it belongs to a workspace: pause it instead"
+    if queue.paused > 1:
+        return "an import into it has not finished: run that again first"
+    if blockers.tasks:
+        return f"it has tasks ({blockers.tasks:,}): erase them, or let retention remove them"
+    if blockers.schedule:
+        return f"the schedule {blockers.schedule} adds tasks to it: remove that first"
+    if blockers.inbox:
+        return f"the inbox has tasks for it ({blockers.inbox:,}): erase them once they have been delivered"
+    return None

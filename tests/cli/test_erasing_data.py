@@ -1,0 +1,24 @@
+"""The commands that erase records, objects, blobs and queues."""
+
+from __future__ import annotations
+
+from tessera.features.erasure import purging
+
+
+def test_erasing_needs_confirmation(cli, store) -> None:
+    store.put_record("s", "acme:1", 1)
+
+    assert "exactly one" in cli("records", "erase", "s", "--prefix", "", "--yes", code=2).stderr
+    assert "Would erase 1 record" in cli("records", "erase", "s", "--all", "--dry-run").stdout
+    assert "--yes" in cli("records", "erase", "s", "acme:1", code=2).stderr
+    assert "Erased 1 record with 1 version." in cli("records", "erase", "s", "acme:1", "--yes").stdout
+
+
+def test_what_stays_is_reported(cli, store, monkeypatch) -> None:
+    monkeypatch.setattr(purging, "PURGE_BYTES_MAX", 1)
+    sha256 = store.put_blob(b"common")
+    store.put_object("kits", "a", b"common")
+
+    assert "kits/a" in cli("blobs", "erase", sha256, "--dry-run").stdout
+    assert sha256 in cli("objects", "erase", "kits", "a", "--yes").stdout
+    assert "tessera purge" in cli("queues", "remove", "q", "--yes").stderr
