@@ -24,7 +24,7 @@ HOT = (
     "record_head", "record_latest", "record_version", "record_versions",
     "record_versions_sizes", "records_page", "records_page_sizes", "feed_named", "feed_items",
     "feed_items_sizes", "head_to_win", "claim_named", "contest_starts_after", "request_keyed", "agent_named",
-    "topic_messages",
+    "topic_messages", "record_versions_before", "object_versions_before", "feed_items_before", "objects_page",
 )  # fmt: skip
 
 

@@ -27,10 +27,11 @@ from tessera.service.routes import Route, RoutedOperation
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine
 
+SANDBOX: Final = (b"content-security-policy", b"default-src 'none'; sandbox")
 _DOWNLOAD_HEADERS: Final[Pairs] = [
     NOSNIFF,
     (b"content-disposition", b"attachment"),
-    (b"content-security-policy", b"default-src 'none'; sandbox"),
+    SANDBOX,
     (b"accept-ranges", b"bytes"),
 ]
 _IMMUTABLE: Final = (b"cache-control", b"private, max-age=31536000, immutable")  # blobs never change
@@ -82,7 +83,7 @@ class BlobRoutes:
                 params = replace(params, range=None)  # the client's partial copy is out of date
         content: Content = await self._engine.read(target.run, caller, params)
         self._bodies.check_budget(content.length)
-        return _ContentResponse(content, _caching(params), self._bodies)
+        return StreamedContent(content, _content_headers(content, _caching(params)), self._bodies)
 
     async def _meta(
         self, route: Route, caller: Caller, path_params: dict[str, str], fields: dict[str, str]
@@ -94,26 +95,11 @@ class BlobRoutes:
         return await self._engine.read(target.run, caller, params)
 
 
-class _ContentResponse(Response):
+class StreamedContent(Response):
     """A response that streams the bytes of a blob or object in chunks."""
 
-    def __init__(self, content: Content, caching: tuple[bytes, bytes], bodies: BodyReader) -> None:
+    def __init__(self, content: Content, headers: Pairs, bodies: BodyReader) -> None:
         status = HTTPStatus.PARTIAL_CONTENT if content.partial else HTTPStatus.OK
-        headers = [
-            *_DOWNLOAD_HEADERS,
-            caching,
-            _etag(content.sha256),
-            (b"x-sha256", content.sha256.encode()),
-            (b"content-type", content.content_type.encode()),
-        ]
-        if content.partial:
-            last = content.first + content.length - 1
-            headers.append((b"content-range", b"bytes %d-%d/%d" % (content.first, last, content.size)))
-        if content.version is not None and content.created_at is not None:
-            headers += [
-                (b"x-version", b"%d" % content.version),
-                (b"x-created-at", content.created_at.encode()),
-            ]
         super().__init__(status, headers)
         self._content = content
         self._bodies = bodies
@@ -125,6 +111,25 @@ class _ContentResponse(Response):
             for piece in self._content.pieces:
                 await exchange.write(piece)
             await exchange.end()
+
+
+def _content_headers(content: Content, caching: tuple[bytes, bytes]) -> Pairs:
+    headers = [
+        *_DOWNLOAD_HEADERS,
+        caching,
+        _etag(content.sha256),
+        (b"x-sha256", content.sha256.encode()),
+        (b"content-type", content.content_type.encode()),
+    ]
+    if content.partial:
+        last = content.first + content.length - 1
+        headers.append((b"content-range", b"bytes %d-%d/%d" % (content.first, last, content.size)))
+    if content.version is not None and content.created_at is not None:
+        headers += [
+            (b"x-version", b"%d" % content.version),
+            (b"x-created-at", content.created_at.encode()),
+        ]
+    return headers
 
 
 def _etag(sha256: str) -> tuple[bytes, bytes]:

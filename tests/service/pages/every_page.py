@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
@@ -25,11 +26,19 @@ Values = Mapping[str, Sequence[str]]  # for each path parameter, and for each ro
 MARKUP = "\"'><x-y> https://agent.example/"
 QUERIES: Values = {
     "/admin/charts": ("by=queue", "by=worker&within=1h", "by=model&within=30d", "queue=secret"),
+    "/admin/store/search": ("text=error",),
     "/admin/swarm": ("stage=landed", "queue=secret"),
     "/admin/tasks": ("text=title", "state=dead", "queue=secret"),
     "/work": ("queue=secret",),
 }
 WORKFLOW_QUERIES = ("state=done", "under=own-parent")
+STORED: Values = {
+    "store": ["shared", "negative.knowledge"],
+    "bucket": ["shared"],
+    "feed": ["shared"],
+    "key": ["a.b:c"],
+    "sha256": [hashlib.sha256(b"bytes").hexdigest()],
+}
 ABSENT: Values = {"task_id": ["none"], "question_id": ["none"], "queue": ["none"], "number": ["1"]}
 _PARAMETER = re.compile(r"\{(\w+)\}")
 _URL = re.compile(r'\s(?:href|src|action|formaction)="([^"]*)"')
@@ -51,12 +60,14 @@ def paths(route: PageRoute, values: Values) -> Iterator[str]:
 
 def read_all(ui: UiClient, values: Values) -> dict[str, httpx.Response]:
     """Return every page by path. Check that none fails, and that none has markup or a URL from a task."""
-    wanted = [path for route in routes() if route.get for path in paths(route, values)]
+    wanted = [path for route in routes() if route.get for path in paths(route, STORED | values)]
     wanted += [f"{path}?{query}" for path, queries in QUERIES.items() for query in queries]
     wanted += [f"/admin/tasks/own-parent/workflow?{query}" for query in WORKFLOW_QUERIES]
     responses = {path: ui.http.get(path) for path in wanted}
     for path, response in responses.items():
         assert response.status_code in (200, 303, 403, 404, 409), path
+        if "content-disposition" in response.headers:
+            continue
         assert "<x-y" not in response.text, path
         assert [url for url in _URL.findall(response.text) if not re.match(r"/(?!/)|[#?]", url)] == [], path
     return responses
@@ -74,6 +85,7 @@ def fill(store: tessera.Tessera) -> Values:
 
     Only `secret` has about 640 tasks, $7,777 in costs and 9,870,000 tokens.
     """
+    fill_stored_data(store)
     _fill_queue(store, "secret", 7_777, 9_870_000, [])
     _fill_queue(store, "own", 1, 10, ["secret-1"])
     store.enqueue(queue="secret", kind="code", brief={"title": "secret"}, depends_on=["own-parent"])
@@ -93,7 +105,7 @@ def fill(store: tessera.Tessera) -> Values:
 def signed_in(url: str, directory: Path) -> Iterator[UiClient]:
     """Serve a store, and sign in as an admin. Check afterwards that the service logged no traceback."""
     with tessera.open(url) as store:
-        key = store.issue_key(scopes=["admin"], effect_classes=["read", "write-repo"]).key
+        key = store.issue_key(scopes=["admin", "store"], effect_classes=["read", "write-repo"]).key
     with serving(directory, "--store", url) as service, closing(UiClient(service)) as ui:
         ui.sign_in(key)
         try:
@@ -116,6 +128,15 @@ def check_lifetime(url: str, directory: Path) -> None:
             read_all(ui, values)
 
 
+def fill_stored_data(store: tessera.Tessera) -> None:
+    """Store what `STORED` names."""
+    store.put_record("shared", "a.b:c", {"title": f"error{MARKUP}"})
+    store.put_record("tessera.reflexes", "r", {"trigger": "error", "step": MARKUP})
+    store.define_bucket("shared", MARKUP)
+    store.put_object("shared", "a.b:c", b"bytes")
+    store.publish_feed("shared", MARKUP)
+
+
 def _fill_queue(store: tessera.Tessera, queue: str, usd: float, tokens: int, after: list[str]) -> None:
     """Fill a queue with tasks in which every text has the queue's name and markup."""
 
@@ -123,7 +144,7 @@ def _fill_queue(store: tessera.Tessera, queue: str, usd: float, tokens: int, aft
         return f"{queue} {field}{MARKUP}"
 
     def begin(name: str, **fields: object) -> tuple[str, int]:
-        brief = {"title": text("title"), text("field"): text("value")}
+        brief = {"title": text("title"), text("field"): text("value"), "file": "a.b:c"}
         store.enqueue(queue=queue, kind="code", brief=brief, task_id=f"{queue}-{name}", **fields)
         return claim()
 

@@ -18,7 +18,7 @@ from tests.service.running import RunningService
 # The count, costs and tokens of the queue `secret`, alone or in a sum. No other amount has these digits.
 AMOUNTS = r"[>\s]6[4-6]\d(?:<| (?!ms)[a-z])|\$7,?7\d\d|[,[]77\d\d\.|[>,[]9,?87\d,?\d{3}[]<,]|>9\.[89]\d? ?M"
 TEXTS = r"secret \w+(?:&#34;|\\)"
-OWN = {"queues": ["own", "own.landing"]}
+OWN = {"queues": ["own", "own.landing"], "scopes": ["store"]}
 
 
 @pytest.fixture(scope="module")

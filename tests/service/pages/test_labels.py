@@ -2,6 +2,7 @@
 
 import tessera
 from tests.service.pages.test_workflow import links
+from tests.service.pages.ui_client import parked
 
 
 def test_a_label_links_to_its_tasks_and_has_costs_and_a_budget(service, queue, ui_client):
@@ -21,3 +22,12 @@ def test_a_label_links_to_its_tasks_and_has_costs_and_a_budget(service, queue, u
     costs = ui.get(f"/admin/costs?by_label={queue}")
     assert (costs.text.count(f"{queue}=<a&b>"), question in links(costs)) == (2, True)
     assert "$1.50 of $1.00" in costs.text
+
+
+def test_lists_of_tasks_and_questions_show_labels(service, queue, ui_client):
+    task_id = parked(service, queue, labels={"tenant": "<acme>"})
+    ui = ui_client(service.admin)
+    for path in ("/admin/tasks", "/admin", "/work", f"/work/tasks/{task_id}"):
+        page = ui.get(path)
+        assert "tenant=<acme>" in page.text, path
+        assert "/admin/tasks?labels=tenant%3D%3Cacme%3E" in links(page), path

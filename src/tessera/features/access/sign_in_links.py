@@ -30,7 +30,7 @@ from tessera.storage.port import Transaction
 
 PREFIX: Final = "link_"  # of a token, and of the values that stand in for hashes in the store
 _PAGE: Final = re.compile(r"/(?:(?:work|admin)(?:/[\w.:~%-]+)*(?:\?[\w.:~%=&+-]*)?)?", re.ASCII)
-_GRANT: Final = ApprovalBody(effect_classes=list(EFFECT_CLASSES), scopes=["admin"])
+_GRANT: Final = ApprovalBody(effect_classes=list(EFFECT_CLASSES), scopes=["admin", "store"])
 
 
 class Recipient(Struct, frozen=True):
@@ -122,7 +122,9 @@ def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> tuple[Call
             "For a link that anyone can open, run `tessera sign-in --any-user`."
         )
     name = f"{recipient.user} (web UI)"
-    key: KeyRow | None = tx.one("key_of_links", name=name, until=tx.now + SESSION_SECONDS * SECOND_US)
+    grant_json = msgspec.json.encode(_GRANT).decode()
+    until = tx.now + SESSION_SECONDS * SECOND_US
+    key: KeyRow | None = tx.one("key_of_links", name=name, grant_json=grant_json, until=until)
     caller = grants.caller_of(runtime.new_id("k_") if key is None else key.key_id, _GRANT)
     if key is None:
         tx.write(
@@ -130,7 +132,7 @@ def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> tuple[Call
             key_id=caller.key_id,
             key_sha256=f"{PREFIX}{caller.key_id}",  # not a hash, so no secret matches it
             name=name,
-            grant_json=msgspec.json.encode(_GRANT).decode(),
+            grant_json=grant_json,
             now=tx.now,
             expires_at=tx.now + _GRANT.days * DAY_SECONDS * SECOND_US,
         )

@@ -59,5 +59,5 @@ delete from approvals where approval_sha256 > :prefix and expires_at <= :now;
 select key_id, name, grant_json, created_at, expires_at, revoked_at,
   case when key_sha256 like '%.view' then 1 else 0 end as is_view
 from keys
-where key_sha256 > 'link' and name = :name and revoked_at is null and expires_at > :until
+where key_sha256 > 'link' and name = :name and grant_json = :grant_json and revoked_at is null and expires_at > :until
 order by key_sha256 limit 1;

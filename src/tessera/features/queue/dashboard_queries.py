@@ -9,6 +9,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
 from tessera.core.limits import (
@@ -128,15 +129,25 @@ def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked
 
 def task_titles(tx: Transaction, runtime: Runtime, caller: Caller, task_ids: list[str]) -> dict[str, str]:
     """Return the title of each task, keyed by id. Tasks that the caller cannot see are omitted."""
+    visible = _visible_tasks(tx, caller, task_ids)
+    titles = handover.titles_of(tx, [row.serial for row in visible])
+    return {row.task_id: titles.get(row.serial, "") for row in visible}
+
+
+def task_labels(
+    tx: Transaction, runtime: Runtime, caller: Caller, task_ids: list[str]
+) -> dict[str, dict[str, str]]:
+    """Return the labels of each task that has any, keyed by id. Omit tasks that the caller cannot see."""
+    visible = _visible_tasks(tx, caller, task_ids) if task_ids else []
+    return {row.task_id: label_text.decode(row.labels) for row in visible if row.labels}
+
+
+def _visible_tasks(tx: Transaction, caller: Caller, task_ids: list[str]) -> list[TaskRow]:
     queues = {
         row.queue for row in task_rows.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)
     }
     rows = task_rows.tasks_by_id(tx, task_ids).values()
-    visible = [
-        row for row in rows if row.queue in queues and (caller.kinds is None or row.kind in caller.kinds)
-    ]
-    titles = handover.titles_of(tx, [row.serial for row in visible])
-    return {row.task_id: titles.get(row.serial, "") for row in visible}
+    return [row for row in rows if row.queue in queues and (caller.kinds is None or row.kind in caller.kinds)]
 
 
 def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> ParkedTask:

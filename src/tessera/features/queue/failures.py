@@ -99,7 +99,7 @@ def tombstone(
 ) -> str:
     """Build a tombstone: the JSON record that describes a dead-lettered task.
 
-    Tombstones are not private: any API key with the `store` scope can read them. So if `queue` is private to
+    Any API key with the `store` scope and the queue can read a tombstone. So if `queue` is private to
     a tenant, the record omits `error` and the input hash `sha256`. The hash would let a reader confirm a
     guess at the input.
     """

@@ -32,6 +32,8 @@ from tessera.service.responses import Response
 CALLERS_MAX: Final = 1_000  # maximum number of cached summaries
 PARKED = Guarded(dashboard_queries.parked, None)
 QUEUES = Guarded(dashboard_queries.every_queue, None)
+TITLES = Guarded(dashboard_queries.task_titles, None)
+LABELS = Guarded(dashboard_queries.task_labels, None)
 ROOT_CAUSES = Guarded(root_causes, None)
 SETTLED_DEAD = Guarded(resolved_dead, None)
 

@@ -19,9 +19,9 @@ _LINK: Final = re.compile(rb'\s(?:href|src|action)="(?=/(?!/))')
 def applied(request: Request, response: Response, session_prefix: str) -> Response:
     """Return `response` with the request's base path and `session_prefix` in its links and its redirect."""
     prefix = (request.base_path + session_prefix).encode()
-    if not prefix:
-        return response
     known, body = dict(response.headers), response.body
+    if not prefix or b"content-disposition" in known:  # a download has no links, and may be streamed
+        return response
     if known.get(b"content-type", b"").startswith(b"text/html"):
         is_gzipped = b"content-encoding" in known
         body = _LINK.sub(lambda link: link[0] + prefix, gzip.decompress(body) if is_gzipped else body)

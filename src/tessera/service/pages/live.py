@@ -139,4 +139,6 @@ class LiveUpdates:
 
 
 def _sees(caller: Caller, queue: str | None) -> bool:
-    return caller.admin if queue is None else grants.sees_queue(caller, queue)
+    if queue is None:  # the events of keys, records, files and feeds
+        return caller.admin or "store" in caller.scopes
+    return grants.sees_queue(caller, queue)

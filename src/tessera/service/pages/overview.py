@@ -7,7 +7,7 @@ from typing import Final
 
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX, helper_queues
 from tessera.service.pages import swarm
-from tessera.service.pages.attention import ROOT_CAUSES, totals_by_state
+from tessera.service.pages.attention import LABELS, ROOT_CAUSES, totals_by_state
 from tessera.service.pages.chart_page import overview_charts
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
@@ -42,11 +42,14 @@ class Overview(Handlers):
         plain = totals_by_state(
             {name: each for name, each in attention.health.queues.items() if name not in hidden}
         )
+        asking = [task.task_id for task in attention.questions.tasks]
+        asking += [question.task_id for question in attention.open_questions]
         return await self._attention.page(
             request,
             "overview.html",
             sums={state: count + counted[state] for state, count in plain.items()},
             plain=plain,
+            labels=await self._actions.read(request, LABELS, asking),
             causes=await self._actions.read(request, ROOT_CAUSES, attention.failures),
             swarm=board,
             statistics=found,

@@ -195,6 +195,7 @@ def render(
         live_version=request.version if status == HTTPStatus.OK else "",
         admin=session is not None and session.caller.admin,
         viewer=session is not None and session.caller.is_viewer,
+        sees_store=session is not None and "store" in session.caller.scopes,
         key_id=None if session is None else session.caller.key_id,
         key_name=None if session is None else session.key_name,
         form_token="" if session is None else session.form_token,
@@ -244,6 +245,6 @@ def check_query(fields: Mapping[str, str], *known: str) -> None:
 def query_number(fields: Mapping[str, str], name: str) -> int | None:
     """Return a parameter as a whole number, or None if it is missing. Raise `InvalidRequest` if invalid."""
     text = fields.get(name)
-    if text is not None and not (text.isascii() and text.isdigit() and len(text) <= 15):
+    if text is not None and not (text.isascii() and text.isdigit() and len(text) <= 16):
         raise InvalidRequest(f"{name}: must be a whole number")
     return None if text is None else int(text)

@@ -20,14 +20,13 @@ from tessera.features.access.guard import Guarded
 from tessera.features.queue import dashboard_queries, input_schema
 from tessera.features.queue.models import Resume, TaskRef
 from tessera.service.pages import form_answers, question_list, reviews, schema_form
-from tessera.service.pages.attention import PARKED
+from tessera.service.pages.attention import LABELS, PARKED, TITLES
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of, seconds_between
 from tessera.service.responses import Response
 
 _PARKED_TASK = Guarded(dashboard_queries.parked_task, None)
-_TITLES = Guarded(dashboard_queries.task_titles, None)
 _MODES = ("fields", "text", "json")
 
 
@@ -55,7 +54,8 @@ class Work(Handlers):
             "work.html",
             found=found,
             rows=rows,
-            titles=await self._actions.read(request, _TITLES, [answered, *(row.task_id for row in rows)]),
+            titles=await self._actions.read(request, TITLES, [answered, *(row.task_id for row in rows)]),
+            labels=await self._actions.read(request, LABELS, [row.task_id for row in rows]),
             split=question_list.heading_and_rest,
             queue=queue,
             answered=answered,
@@ -191,7 +191,8 @@ class Work(Handlers):
             heading=heading,
             rest=rest,
             task_id=task_id,
-            task_title=(await self._actions.read(request, _TITLES, [task_id])).get(task_id),
+            task_title=(await self._actions.read(request, TITLES, [task_id])).get(task_id),
+            labels=(await self._actions.read(request, LABELS, [task_id])).get(task_id),
             schema=schema,
             fields=fields or [],
             buttons=schema_form.button_field(fields) if mode == "fields" else None,

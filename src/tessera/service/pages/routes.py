@@ -33,6 +33,7 @@ from tessera.service.pages.changes import Changes
 from tessera.service.pages.chart_page import ChartsPage
 from tessera.service.pages.cookies import Cookies
 from tessera.service.pages.costs import CostsPage
+from tessera.service.pages.downloads import Downloads
 from tessera.service.pages.limits import LimitPages
 from tessera.service.pages.live import LiveUpdates
 from tessera.service.pages.overview import Overview
@@ -47,6 +48,7 @@ from tessera.service.pages.schedules import SchedulePages
 from tessera.service.pages.sessions import split_prefix
 from tessera.service.pages.sign_in import SignIn
 from tessera.service.pages.steps import StepPages
+from tessera.service.pages.store import StorePages
 from tessera.service.pages.swarm import SwarmPages
 from tessera.service.pages.task_page import TaskPage
 from tessera.service.pages.tasks import Tasks
@@ -123,6 +125,7 @@ class Pages:
         schedules, retention = SchedulePages(*shared), RetentionPage(*shared)
         swarm, workflow = SwarmPages(*shared), WorkflowPage(*shared)
         alerts = AlertPages(actions, self._attention, notifier)
+        store, downloads = StorePages(*shared), Downloads(actions, bodies)
         routes = [
             PageRoute("/", get=self._home, open=True),
             PageRoute("/board", get=board.show, open=True),
@@ -187,6 +190,18 @@ class Pages:
             PageRoute("/admin/workers", get=WorkersPage(*shared).show),
             PageRoute("/admin/queues", get=QueuesPage(*shared).show),
             PageRoute("/admin/costs", get=CostsPage(*shared).show),
+            PageRoute("/admin/store", get=store.stores),
+            PageRoute("/admin/store/records/{store}", get=store.records),
+            PageRoute("/admin/store/records/{store}/{key}", get=store.record),
+            PageRoute("/admin/store/records/{store}/{key}/download", get=downloads.record),
+            PageRoute("/admin/store/buckets", get=store.buckets),
+            PageRoute("/admin/store/buckets/{bucket}", get=store.files),
+            PageRoute("/admin/store/buckets/{bucket}/{key}", get=store.file),
+            PageRoute("/admin/store/buckets/{bucket}/{key}/download", get=downloads.file),
+            PageRoute("/admin/store/blobs/{sha256}/download", get=downloads.blob),
+            PageRoute("/admin/store/feeds", get=store.feeds),
+            PageRoute("/admin/store/feeds/{feed}", get=store.feed),
+            PageRoute("/admin/store/search", get=store.search),
             *map(_static, static_names()),
         ]
         self._fixed = {route.template: route for route in routes if "{" not in route.template}

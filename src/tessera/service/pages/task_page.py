@@ -12,6 +12,7 @@ from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
 from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LITE, STOP_MAILBOX
 from tessera.features.access.guard import Guarded
+from tessera.features.data.recall.rows import NamedFileRow
 from tessera.features.queue import dashboard_queries
 from tessera.features.queue.models import TaskRef
 from tessera.features.triage.task_details import About, about
@@ -24,6 +25,7 @@ from tessera.service.pages import reviews, timeline
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, query_number
 from tessera.service.pages.steps import HISTORY
+from tessera.service.pages.store import FILES_NAMED
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.transcripts import RECENT, by_attempt
 from tessera.service.pages.workflow import DETAILS, WORKFLOW, head_of
@@ -66,6 +68,7 @@ class TaskPage(Handlers):
             traceback=(traceback or "").strip().removesuffix(error or "").rstrip(),
             result=result,
             review_path=await reviews.path_for_task(self._actions, request, task),
+            files=await self._files(request, task),
             history=history,
             doubted=await self._doubts(request),
             total=await read(request, "workflow_cost", models.WorkflowRef(ref.task_id)),
@@ -85,6 +88,11 @@ class TaskPage(Handlers):
             **await self._messages(request),
             **await self._relatives(request, ref),
         )
+
+    async def _files(self, request: PageRequest, task: models.TaskView) -> list[NamedFileRow]:
+        if "store" not in request.caller.scopes:
+            return []
+        return await self._actions.read(request, FILES_NAMED, bytes(task.brief).decode())
 
     async def _doubts(self, request: PageRequest) -> models.Doubts | None:
         try:

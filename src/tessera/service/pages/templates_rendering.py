@@ -82,6 +82,7 @@ def _environment() -> Environment:
         lasted=lasted,
         span=span,
         number=number,
+        size=byte_size,
         plural=plural,
         money=money,
         figure=figure,
@@ -132,6 +133,14 @@ def _one_unit(seconds: float) -> str:
 def number(count: int) -> str:
     """Format a number with thousands separators."""
     return f"{count:,}"
+
+
+def byte_size(count: int) -> str:
+    """Format a number of bytes, such as `12 bytes` or `1.5 MiB`."""
+    for unit, size in (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
+        if count >= size:
+            return f"{count / size:,.1f} {unit}"
+    return plural(count, "byte")
 
 
 def plural(count: int, noun: str) -> str:

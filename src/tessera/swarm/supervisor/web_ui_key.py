@@ -35,7 +35,7 @@ def renew(store: Tessera, checkout: Checkout, runtime: Runtime) -> bool:
         store.as_key(path.read_text()).queues()
         if int(expiry.read_text()) > now_us + RENEW_DAYS * DAY_SECONDS * SECOND_US:
             return False
-    issued = store.issue_key(name=_label(checkout), scopes=["admin"])
+    issued = store.issue_key(name=_label(checkout), scopes=["admin", "store"])
     with atomic_write(path) as file:
         file.write(issued.key.encode())
     expiry.write_text(str(instant_us(issued.grant.expires_at)))

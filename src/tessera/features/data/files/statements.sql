@@ -110,6 +110,12 @@ where bucket = :bucket and key = :key and version = :version;
 select key, version, sha256, size, content_type, created_at from objects
 where bucket = :bucket and key = :key and version > :after order by version limit :limit;
 
+-- name: object_versions_before
+-- row: ObjectRow
+-- List an object's versions below a number, newest first.
+select key, version, sha256, size, content_type, created_at from objects
+where bucket = :bucket and key = :key and version < :before order by version desc limit :limit;
+
 -- name: objects_page
 -- row: ObjectRow
 -- List the latest versions of a bucket's objects within a key range, in byte order.

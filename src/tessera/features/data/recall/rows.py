@@ -56,6 +56,14 @@ class VersionRow(Row, frozen=True):
     created_at: int
 
 
+class NamedFileRow(Row, frozen=True):
+    """The latest version of an object, or a blob. A blob's `bucket` is empty, and its `key` is its hash."""
+
+    bucket: str
+    key: str
+    size: int
+
+
 class SliceRow(Row, frozen=True):
     """A byte range of a record's value, with the value's total size."""
 

@@ -22,6 +22,22 @@ where r.warns = 0 and r.text = :text order by n.key limit :limit;
 -- Read the indexed title of a record or object.
 select title as value from nouns where in_bucket = :in_bucket and place = :place and key = :key;
 
+-- name: files_named
+-- row: NamedFileRow
+-- Find the blobs whose hash is in `names` (a JSON array), and the objects whose key is. Look in the buckets that
+-- `names` has, and in the first `buckets` others.
+with given (name) as (select value from json_each(:names)),
+searched (bucket, name) as (
+  select u.bucket, u.name from given g cross join buckets u on u.name = g.name
+  union
+  select f.bucket, f.name from (select bucket, name from buckets order by name limit :buckets) f)
+select s.name as bucket, o.key, o.size
+from searched s cross join given g cross join object_heads h on h.bucket = s.bucket and h.key = g.name
+  cross join objects o on o.bucket = h.bucket and o.key = h.key and o.version = h.version
+union all
+select '', b.sha256, b.size from given g cross join blobs b on b.sha256 = g.name
+order by 1, 2;
+
 -- name: record_lasts
 -- row: VersionRow
 -- List a record's recent versions, newest first.

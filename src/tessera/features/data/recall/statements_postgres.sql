@@ -155,3 +155,20 @@ delete from nouns where in_bucket = :in_bucket and place = :place and key in (se
 -- Read the texts that reflexes or tombstones are matched by, given a JSON array of keys.
 select n.key, r.text from json_array_elements_text(cast(:keys as json)) j (value)
   join nouns n on n.in_bucket = 0 and n.place = :store and n.key = j.value join reflexes r on r.noun = n.noun;
+
+-- name: files_named
+-- row: NamedFileRow
+-- Find the blobs whose hash is in `names` (a JSON array), and the objects whose key is. Look in the buckets that
+-- `names` has, and in the first `buckets` others.
+with given (name) as (select json_array_elements_text(cast(:names as json))),
+searched (bucket, name) as (
+  select u.bucket, u.name from given g join buckets u on u.name = g.name
+  union
+  select f.bucket, f.name from (select bucket, name from buckets order by name limit :buckets) f)
+select s.name as bucket, l.key, l.size from searched s, given g, lateral (
+  select o.key, o.size
+  from object_heads h join objects o on o.bucket = h.bucket and o.key = h.key and o.version = h.version
+  where h.bucket = s.bucket and h.key = g.name limit 1) l
+union all
+select '', b.sha256, b.size from given g join blobs b on b.sha256 = g.name
+order by 1, 2;

@@ -44,6 +44,14 @@ class DeadEndOwner(Row, frozen=True):
     has_task: int
 
 
+class RecordVersionRow(Row, frozen=True):
+    """One version of a record, with the size of its value in bytes."""
+
+    version: int
+    size: int
+    created_at: int
+
+
 class FeedRow(Row, frozen=True):
     """A feed (an append-only stream of JSON documents). `head` is the position of its latest item."""
 
@@ -51,6 +59,20 @@ class FeedRow(Row, frozen=True):
     name: str
     head: int
     updated_at: int
+
+
+class FeedExcerptRow(Row, frozen=True):
+    """The start of a feed item's payload, and the size of the whole payload in bytes."""
+
+    cursor: int
+    excerpt: str
+    size: int
+    published_at: int
+
+    @property
+    def is_whole(self) -> bool:
+        """True if the excerpt is the whole payload."""
+        return len(self.excerpt.encode()) >= self.size
 
 
 class FeedItemRow(Row, frozen=True):

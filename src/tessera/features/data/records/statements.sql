@@ -20,6 +20,13 @@ order by cursor limit :limit;
 select octet_length(payload) as value from feed_items where feed = :feed and cursor > :after
 order by cursor limit :limit;
 
+-- name: feed_items_before
+-- row: FeedExcerptRow
+-- List a feed's items before a cursor, newest first, with the first `chars` characters of each payload.
+select cursor, substr(payload, 1, cast(:chars as integer)) as excerpt, octet_length(payload) as size, published_at
+from feed_items where feed = :feed and cursor < :before
+order by cursor desc limit :limit;
+
 -- name: add_feed
 -- Create a feed, ahead of inserting its first item.
 insert into feeds (name, head, updated_at) values (:name, :head, :now);
@@ -68,6 +75,12 @@ where store = :store and key = :key and version > :after order by version limit 
 -- List the value sizes for `record_versions`, without reading the values.
 select octet_length(value) as value from records
 where store = :store and key = :key and version > :after order by version limit :limit;
+
+-- name: record_versions_before
+-- row: RecordVersionRow
+-- List a record's versions below a number, newest first, without their values.
+select version, octet_length(value) as size, created_at from records
+where store = :store and key = :key and version < :before order by version desc limit :limit;
 
 -- name: records_page
 -- row: RecordRow
