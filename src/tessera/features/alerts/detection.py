@@ -44,8 +44,8 @@ from tessera.features.queue.rows import HealthRow
 from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
 
-# Events that may resolve an alert about dead tasks.
-_RESOLVING_EVENTS: Final = frozenset({EVENT_NUMBER["requeued"], EVENT_NUMBER["dismissed"]})
+# Events that may resolve an alert about tasks.
+_RESOLVING_EVENTS: Final = frozenset(EVENT_NUMBER[name] for name in ("requeued", "dismissed", "removed"))
 _WATCHED_EVENTS: Final = json_text(sorted({*stalled.ACTIVITY, *_RESOLVING_EVENTS}))
 # After start-up, give workers this long to reconnect before reporting a stalled queue.
 _GRACE_US: Final = 60 * SECOND_US
@@ -121,7 +121,9 @@ def detect(
         )
         last_activity |= _latest_activity(events)
         if known.place is None or any(event.type in _RESOLVING_EVENTS for event in events):
-            closed |= _resolved_deaths(tx, alerts, changes)
+            sizes = {row.alert_id: row.tasks for row in tx.all("open_alert_sizes")}
+            closed |= _erased_questions(alerts, sizes)
+            closed |= _resolved_deaths(tx, alerts, sizes, changes)
     has_more = len([change for change in changes if change.about == QUESTION]) == ALERTS_PER_CHECK
     if check_stalled:
         _check_stalled(tx, rules, alerts, last_activity, since, changes, closed)
@@ -178,6 +180,13 @@ def _closed_questions(tx: Transaction) -> dict[str, str]:
     return {row.alert_id: _outcome(row) for row in rows}
 
 
+def _erased_questions(alerts: list[AlertRow], sizes: Mapping[str, int]) -> dict[str, str]:
+    """Return the reason to close each alert whose question has been erased, keyed by alert id."""
+    return {
+        row.alert_id: "erased" for row in alerts if row.about == QUESTION and sizes.get(row.alert_id) == 0
+    }
+
+
 def _outcome(row: ClosedQuestion) -> str:
     if row.answered_at is not None and row.closed_as != "withdrawn":
         return f"answered by {row.answered_by or 'the owner of the store'}"
@@ -217,11 +226,13 @@ def _new_deaths(
     return changes
 
 
-def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[AlertChange]) -> dict[str, str]:
-    """Find the alerts whose dead tasks have all been requeued or dismissed.
+def _resolved_deaths(
+    tx: Transaction, alerts: list[AlertRow], sizes: Mapping[str, int], changes: list[AlertChange]
+) -> dict[str, str]:
+    """Find the alerts whose dead tasks have all been requeued, dismissed or erased.
 
     Return the reason for closing each of these alerts, keyed by alert id. For the alerts that stay open,
-    record in `changes` how many of their tasks have been requeued or dismissed so far.
+    record in `changes` how many of their tasks have been resolved so far. `sizes` counts their tasks.
     """
     by_id = {alert.alert_id: alert for alert in alerts if alert.about == DEAD}
     rows: list[HandledAlertTask] = tx.all("handled_alert_tasks") if by_id else []
@@ -236,8 +247,12 @@ def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[Aler
     closed = {}
     for alert_id, alert in by_id.items():
         index, resolutions = change_index.get(alert_id), resolved[alert_id]
-        details = details_of(alert) if index is None else changes[index].details
+        stored = details_of(alert)
+        details = stored if index is None else changes[index].details
+        assert isinstance(stored, Dead)
         assert isinstance(details, Dead)
+        if erased := stored.died - sizes.get(alert_id, stored.died):
+            resolutions["erased"] = erased
         updated = replace(details, requeued=resolutions.total())
         if index is not None:
             changes[index] = replace(changes[index], details=updated)

@@ -12,3 +12,7 @@ select pg_advisory_xact_lock(1413829459, 6);
 -- name: alert_named
 -- Lock all alerts and the sender role.
 select pg_advisory_xact_lock(1413829459, 6);
+
+-- name: alerts_of_tasks
+-- Lock all alerts and the sender role.
+select pg_advisory_xact_lock(1413829459, 6);

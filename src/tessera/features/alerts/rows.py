@@ -118,3 +118,10 @@ class HandledAlertTask(Row, frozen=True):
     alert_id: str
     serial: int
     cancel_reason: str | None
+
+
+class AlertSize(Row, frozen=True):
+    """The number of an alert's tasks that have not been erased."""
+
+    alert_id: str
+    tasks: int

@@ -141,3 +141,25 @@ insert into alert_messages (alert_id, channel, sends, ends, sent_at, told_at, is
 values (:alert_id, :channel, :sends, :ends, :sent_at, :told_at, :is_over)
 on conflict (alert_id, channel) do update set sends = excluded.sends, ends = excluded.ends,
   sent_at = excluded.sent_at, told_at = excluded.told_at, is_over = excluded.is_over;
+
+-- name: alerts_of_tasks
+-- row: AlertRow
+-- The alerts about the given tasks (a JSON array of serials).
+select a.* from alerts a where a.alert_id in (
+  select m.alert_id from alert_tasks m where m.serial in (select value from json_each(:serials)))
+order by a.alert_id;
+
+-- name: rewrite_alert
+-- Replace the details of an open or closed alert.
+update alerts set details = :details where alert_id = :alert_id;
+
+-- name: open_alert_sizes
+-- row: AlertSize
+-- The number of existing tasks that each open alert is about.
+select a.alert_id, (select count(*) from alert_tasks m where m.alert_id = a.alert_id) as tasks
+from alerts a where a.closed_at is null;
+
+-- name: existing_tasks
+-- row: Scalar
+-- Those of the given tasks (a JSON array of serials) that still exist.
+select serial as value from tasks where serial in (select value from json_each(:serials)) order by serial;

@@ -80,3 +80,15 @@ with changed as (
   on conflict (alert_id, channel) do update set sends = excluded.sends, ends = excluded.ends,
     sent_at = excluded.sent_at, told_at = excluded.told_at, is_over = excluded.is_over)
 select 1 as all_of_them;
+
+-- name: alerts_of_tasks
+-- row: AlertRow
+-- The alerts about the given tasks (a JSON array of serials).
+select a.* from alerts a where a.alert_id in (
+  select m.alert_id from alert_tasks m where m.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)))
+order by a.alert_id;
+
+-- name: existing_tasks
+-- row: Scalar
+-- Those of the given tasks (a JSON array of serials) that still exist.
+select serial as value from tasks where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) order by serial;

@@ -8,10 +8,12 @@ from msgspec.structs import replace
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
 from tessera.features.alerts import bulk
-from tessera.features.alerts.detection import AlertTask, PollResult
+from tessera.features.alerts.detection import AlertChange, AlertTask, PollResult
 from tessera.features.alerts.due_messages import Messages
 from tessera.features.alerts.node_role import holds_role
+from tessera.features.alerts.removed_tasks import quoted_task, without_quotes
 from tessera.features.alerts.rows import AlertMessageRow, AlertRow
+from tessera.features.queue import tasks
 from tessera.storage.port import Transaction
 
 
@@ -38,6 +40,7 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
     `holder` identifies this process. Return False, and save nothing, if another process is now in charge of
     alerts, or if an alert in `found` has been closed since the poll.
     """
+    changes = _without_removed_tasks(tx, found.changes)
     if not holds_role(tx, holder):
         return False
     alert_ids = {
@@ -51,7 +54,7 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
     added: list[AlertRow] = []
     changed: list[AlertRow] = []
     members: list[AlertTask] = []
-    for change in found.changes:
+    for change in changes:
         alert_id = change.alert_id or runtime.new_id("al_")
         row = AlertRow(alert_id, change.about, change.subject, json_text(change.details), tx.now, None, None)
         (added if change.alert_id is None else changed).append(row)
@@ -63,6 +66,23 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
     tx.write("set_meta", name="alerts_place", value=found.place)
     runtime.reach("alerts.written")
     return True
+
+
+def _without_removed_tasks(tx: Transaction, changes: list[AlertChange]) -> list[AlertChange]:
+    """Drop the quotes of, and the links to, the tasks that were removed since the poll."""
+    quoted = tasks.named(tx, (quoted_task(change.details) for change in changes))
+    members = json_text([serial for change in changes for serial in change.members])
+    existing = {row.value for row in tx.all("existing_tasks", serials=members)} if changes else set()
+    return [
+        replace(
+            change,
+            details=change.details
+            if quoted_task(change.details) in quoted
+            else without_quotes(change.details),
+            members=[serial for serial in change.members if serial in existing],
+        )
+        for change in changes
+    ]
 
 
 def begin_delivery(

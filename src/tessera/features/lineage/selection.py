@@ -31,7 +31,7 @@ from tessera.features.queue.waits import suspensions
 from tessera.storage.port import Transaction
 
 _INPUTS_REMOVED: Final = (
-    "retention has removed a required child, dependency or output, or an import left it out: "
+    "erasure or retention has removed a required child, dependency or output, or an import left it out: "
     "enqueue the work again"
 )
 _NO_PLAN: Final = (

@@ -133,7 +133,8 @@ from results where idempotency_key in (select value from json_each(:keys));
 insert into results (result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at,
                      state)
 values (1 + max(coalesce((select max(result) from results), 0),
-                coalesce((select value from meta where name = 'epoch'), 0)),
+                coalesce((select value from meta where name = 'epoch'), 0),
+                coalesce((select value from meta where name = 'last_result'), 0)),
         :idempotency_key, :serial, :fencing_token, :worker, :ok, :output, :error, :sha256, :submitted_at, :state);
 
 -- name: results_of
@@ -469,10 +470,12 @@ select serial, sha256 from briefs where serial in (select value from json_each(:
 
 -- name: insert_task
 -- Insert a task. Its fencing tokens start above the store's epoch, and so above every token from before a restore.
-insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
+-- The serial is automatic, unless the newest task was erased.
+insert into tasks (serial, task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
                    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
                    budget, labels, fencing_token)
-values (:task_id, :queue, (select lane from lanes where queue = :queue and kind = :kind and effect = :effect),
+values ((select value + 1 from meta where name = 'last_serial' and value >= coalesce((select max(serial) from tasks), 0)),
+        :task_id, :queue, (select lane from lanes where queue = :queue and kind = :kind and effect = :effect),
         :state, :priority, :now, :now, :due, :not_before, :parent, :depth, :dependencies, :pending_deps,
         :wait_reason, :requeued_from, :requirement, :cancel_at, :uses, :budget, :labels,
         coalesce((select value from meta where name = 'epoch'), 0));

@@ -12,10 +12,12 @@ from given_rows j where tasks.serial = :serial and tasks.revision = :revision - 
 -- rows: as arrays
 -- Insert ready or waiting tasks, numbered in the order given. Their fencing tokens start above the store's
 -- epoch.
-insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
+-- The serial is automatic, unless the newest task was erased.
+insert into tasks (serial, task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
                    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
                    budget, labels, fencing_token)
-select :task_id, :queue, l.lane, :state, :priority, :now, :now, :due, :not_before, :parent, :depth,
+select (select value + 1 + j.key from meta where name = 'last_serial' and value >= coalesce((select max(serial) from tasks), 0)),
+  :task_id, :queue, l.lane, :state, :priority, :now, :now, :due, :not_before, :parent, :depth,
   :dependencies, :pending_deps, :wait_reason, :requeued_from, :requirement, :cancel_at, :uses, :budget, :labels,
   coalesce((select value from meta where name = 'epoch'), 0)
 from given_rows j cross join lanes l on l.queue = :queue and l.kind = :kind and l.effect = :effect
@@ -54,7 +56,8 @@ from given_rows j where leases.serial = :serial and leases.fencing_token = :fenc
 insert into results (result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at,
                      state)
 select 1 + j.key + max(coalesce((select max(result) from results), 0),
-                       coalesce((select value from meta where name = 'epoch'), 0)),
+                       coalesce((select value from meta where name = 'epoch'), 0),
+                       coalesce((select value from meta where name = 'last_result'), 0)),
   :idempotency_key, :serial, :fencing_token, :worker, :ok, :output, :error, :sha256, :submitted_at, :state
 from given_rows j order by j.key;
 

@@ -208,3 +208,10 @@ class UnreferencedBlob(Row, frozen=True):
 
     sha256: str
     upload: str | None
+
+
+class Owner(Row, frozen=True):
+    """A label or relative of a removed task. `owners.py` describes the format."""
+
+    task_id: str
+    owner: str

@@ -488,3 +488,42 @@ delete from budgets where budget in (
 -- row: Text
 -- The output of the step that names the original task, for each of the given clean-up tasks (a JSON array of serials).
 select s.output as value from json_each(:serials) j cross join steps s on s.serial = j.value and s.key = 'cancelled';
+
+-- name: with_remains
+-- row: Text
+-- The given tasks (a JSON array of ids) that have a dead end, an event with text, or an owner.
+select key as value from record_heads where store = :tombstones and key in (select value from json_each(:task_ids))
+union select task_id from events where ((type = 52 and data is not null) or data like '{"from_step":%')
+  and task_id in (select value from json_each(:task_ids))
+union select task_id from removed_owners where task_id in (select value from json_each(:task_ids));
+
+-- name: labels_and_ancestors
+-- row: Owner
+-- The labels and ancestors of the given tasks (a JSON array of ids), in the format of owners.py.
+with recursive chain (task_id, serial, is_ancestor) as (
+  select task_id, serial, 0 from tasks where task_id in (select value from json_each(:task_ids))
+  union all
+  select c.task_id, (select t.parent from tasks t where t.serial = c.serial), 1 from chain c where c.serial is not null
+)
+select c.task_id, 'label ' || l.label as owner from chain c cross join task_labels l on l.serial = c.serial where c.is_ancestor = 0
+union all
+select c.task_id, 'ancestor ' || t.task_id from chain c cross join tasks t on t.serial = c.serial where c.is_ancestor = 1;
+
+-- name: add_owner
+-- Insert an owner of a removed task.
+insert into removed_owners (task_id, owner) values (:task_id, :owner);
+
+-- name: owners_of
+-- row: Owner
+-- The owners of the given removed tasks (a JSON array of ids).
+select task_id, owner from removed_owners where task_id in (select value from json_each(:task_ids)) order by task_id, owner;
+
+-- name: expire_unused_step_blobs
+-- Expire the uploads of the given tasks (a JSON array of serials) that no step refers to.
+update uploads set expires_at = :now where upload in (
+  select b.upload from step_blobs b where b.is_used = 0 and b.serial in (select value from json_each(:serials)));
+
+-- name: any_owner
+-- row: Text
+-- One removed task that has an owner, if there is any.
+select task_id as value from removed_owners order by task_id limit 1;

@@ -14,3 +14,8 @@ from given_rows j order by j.key;
 -- rows: as arrays
 -- Insert the hashed idempotency key of a removed task's result, given in hex.
 insert into removed_keys (key, leaf) select unhex(:key), :leaf from given_rows j order by j.key;
+
+-- name: add_owner
+-- rows: as arrays
+-- Insert an owner of a removed task.
+insert into removed_owners (task_id, owner) select :task_id, :owner from given_rows j;

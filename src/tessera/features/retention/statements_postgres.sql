@@ -349,3 +349,33 @@ delete from budgets where budget = any (array(
 -- The output of the step that names the original task, for each of the given clean-up tasks (a JSON array of serials).
 select s.output as value from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
   join lateral (select output from steps where serial = j.value and key = 'cancelled' offset 0) s on true;
+
+-- name: with_remains
+-- row: Text
+-- The given tasks (a JSON array of ids) that have a dead end, an event with text, or an owner.
+select key as value from record_heads where store = :tombstones and key = any (array(select json_array_elements_text(cast(:task_ids as json))))
+union select task_id from events where ((type = 52 and data is not null) or data like '{"from_step":%')
+  and task_id = any (array(select json_array_elements_text(cast(:task_ids as json))))
+union select task_id from removed_owners where task_id = any (array(select json_array_elements_text(cast(:task_ids as json))));
+
+-- name: labels_and_ancestors
+-- row: Owner
+-- The labels and ancestors of the given tasks (a JSON array of ids), in the format of owners.py.
+with recursive chain (task_id, serial, is_ancestor) as (
+  select task_id, serial, 0 from tasks where task_id = any (array(select json_array_elements_text(cast(:task_ids as json))))
+  union all
+  select c.task_id, (select t.parent from tasks t where t.serial = c.serial), 1 from chain c where c.serial is not null
+)
+select c.task_id, 'label ' || l.label as owner from chain c cross join task_labels l on l.serial = c.serial where c.is_ancestor = 0
+union all
+select c.task_id, 'ancestor ' || t.task_id from chain c cross join tasks t on t.serial = c.serial where c.is_ancestor = 1;
+
+-- name: owners_of
+-- row: Owner
+-- The owners of the given removed tasks (a JSON array of ids).
+select task_id, owner from removed_owners where task_id = any (array(select json_array_elements_text(cast(:task_ids as json)))) order by task_id, owner;
+
+-- name: expire_unused_step_blobs
+-- Expire the uploads of the given tasks (a JSON array of serials) that no step refers to.
+update uploads set expires_at = :now where upload in (
+  select b.upload from step_blobs b where b.is_used = 0 and b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)));

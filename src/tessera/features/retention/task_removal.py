@@ -5,36 +5,17 @@ See docs/decisions/retention.md#what-is-removed-with-a-task
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from types import SimpleNamespace
-from typing import Final
-
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import REMOVED_STEPS_PAGE, REMOVED_TASKS_PAGE, REMOVED_TRANSCRIPTS_PAGE
 from tessera.core.runtime import Runtime
-from tessera.core.states import ENDED
-from tessera.features.queue import removed_tasks
-from tessera.features.queue.lineages import Lineages
-from tessera.features.retention import sweeps
+from tessera.features.retention import owners, sweeps, task_deletion
 from tessera.features.retention.needed_tasks import NeededTasks
 from tessera.features.retention.receipt_log import ReceiptWriter
-from tessera.features.retention.rows import CostRow, EndedTask, KeptResult, Neighbour, TaskRowCounts
+from tessera.features.retention.rows import EndedTask, KeptResult
 from tessera.features.retention.sweeps import Sweep
+from tessera.features.retention.task_deletion import TaskDeletion, add_receipt, serials_of
 from tessera.features.statistics import rollup
 from tessera.storage.port import Transaction
-
-# The tables to clear when tasks are removed, each with its statement. Referenced tables come last.
-_TASK_TABLES: Final = {
-    "briefs": "remove_briefs", "task_inputs": "remove_task_inputs", "park_schemas": "remove_park_schemas",
-    "jobs": "remove_jobs", "notes": "remove_notes", "questions": "remove_questions",
-    "progress": "remove_progress", "alert_tasks": "remove_alert_tasks", "unique_keys": "remove_unique_keys",
-    "task_edits": "remove_task_edits", "task_keys": "remove_task_keys",
-    "missing_inputs": "remove_missing_inputs", "transcripts": "remove_transcripts",
-    "steps": "remove_steps", "step_blobs": "remove_step_blobs",
-    "task_waits": "remove_task_waits", "group_members": "remove_group_members",
-    "task_messages": "remove_task_messages", "task_labels": "remove_task_labels",
-    "results": "remove_results", "dependents": "remove_dependents", "dependencies": "remove_dependencies",
-}  # fmt: skip
 
 
 def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
@@ -49,7 +30,9 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     crashed = needs.crashed_originals(roots)
     to_remove: list[EndedTask] = []
     removed: set[int] = set()
-    steps = {row.serial: row.steps for row in tx.all("step_counts", serials=_serials(page))} if roots else {}
+    steps = (
+        {row.serial: row.steps for row in tx.all("step_counts", serials=serials_of(page))} if roots else {}
+    )
     room = REMOVED_STEPS_PAGE
     for root in roots:
         if root.serial in needed or (root.task_id in crashed and crashed[root.task_id] not in removed):
@@ -68,43 +51,18 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
         if root not in family and family:
             place, is_finished = _within_family(root), False  # continue this large family on the next page
             break
-    receipts, serials = ReceiptWriter(tx), _serials(to_remove)
-    if to_remove and rollup.is_behind(tx, max(task.updated_at for task in to_remove), serials):
+    if task_deletion.is_uncounted(tx, to_remove):
         rollup.count_page(tx, runtime)  # the sweep stays due, and tries again
         return 0
-    results: list[KeptResult] = tx.all("results_to_remove", serials=serials) if to_remove else []
-    emptied = _save_receipts(receipts, to_remove, results)
-    row_counts: TaskRowCounts | None = tx.one("belongings_of_tasks", serials=serials) if to_remove else None
-    costs: list[CostRow] = tx.all("costs_to_keep", serials=serials) if row_counts and row_counts.jobs else []
-    neighbours: list[Neighbour] = tx.all("neighbours_of_removed", serials=serials) if to_remove else []
-    uploads = tx.all("uploads_of_removed", serials=serials) if row_counts and row_counts.step_blobs else []
+    deletion = TaskDeletion(tx, to_remove, needs.lineages) if to_remove else None
+    kept_owners = owners.plan(tx, to_remove, needs.lineages)
     runtime.reach("remove_tasks.read")
 
-    if row_counts is not None:
-        receipts.write(tx)
-        for task_id in emptied:
-            tx.write(
-                "date_removed_task",
-                task=removed_tasks.packed(task_id).hex(),
-                day=tx.now // removed_tasks.DAY_US,
-            )
-        for cost in costs:
-            tx.save(cost.statement, cost)
-        for table, statement in _TASK_TABLES.items():
-            if getattr(row_counts, table):
-                tx.write(statement, serials=serials)
-        if row_counts.budgets:
-            tx.save_any("remove_budgets", [SimpleNamespace(serials=serials)])
-        if uploads:  # the cleanup of expired uploads deletes their chunks
-            tx.save_all(
-                "begin_upload",
-                [SimpleNamespace(upload=row.value, chunks=0, size=0, expires_at=tx.now) for row in uploads],
-            )
-        _unlink(tx, neighbours, needs.lineages, removed)
-        tx.save_all("remove_task", to_remove)
-        for task in to_remove:
-            tx.count(task.queue, task.state, None)
-        sweeps.log_removal(tx, sweep, len(to_remove), **receipts.event_data)
+    if deletion is not None:
+        deletion.write(tx)
+        if kept_owners:
+            tx.save_all("add_owner", kept_owners)
+        sweeps.log_removal(tx, sweep, len(to_remove), **deletion.receipts.event_data)
     sweeps.save_progress(tx, sweep, place, len(to_remove), is_finished=is_finished)
     runtime.reach("remove_tasks.written")
     return len(to_remove)
@@ -119,12 +77,12 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     needed = NeededTasks(tx, sweep).outputs(page)
     removable = {task.serial: task for task in page if task.serial not in needed}
     found: list[KeptResult] = (
-        tx.all("results_to_remove", serials=_serials(removable.values())) if removable else []
+        tx.all("results_to_remove", serials=serials_of(removable.values())) if removable else []
     )
     results = [result for result in found if not result.is_empty]
     receipts = ReceiptWriter(tx)
     for result in results:
-        _add_receipt(receipts, removable[result.serial], result)
+        add_receipt(receipts, removable[result.serial], result)
     runtime.reach("remove_outputs.read")
 
     if results:
@@ -194,66 +152,6 @@ def _descendants(tx: Transaction, parent: EndedTask, limit: int) -> list[EndedTa
         if len(found) < limit:
             found.append(child)
     return found
-
-
-def _save_receipts(
-    receipts: ReceiptWriter, to_remove: Sequence[EndedTask], results: Sequence[KeptResult]
-) -> list[str]:
-    """Record the result hashes and final states of the tasks in `to_remove` in `receipts`.
-
-    Return the ids of the tasks that already have a receipt because their output was deleted earlier. The
-    caller must set the removal date of those receipts to today.
-    """
-    by_task: dict[int, list[KeptResult]] = {}
-    for result in results:
-        by_task.setdefault(result.serial, []).append(result)
-    emptied = []
-    for task in to_remove:
-        assert task.state in ENDED
-        task_results = by_task.get(task.serial, [])
-        for result in task_results:
-            if not result.is_empty:
-                _add_receipt(receipts, task, result)
-        if any(result.is_empty for result in task_results):
-            emptied.append(task.task_id)
-        if not task_results or task_results[-1].state != task.state:
-            receipts.add(task.task_id, task.lane, task.fencing_token, task.state, task.updated_at)
-    return emptied
-
-
-def _add_receipt(receipts: ReceiptWriter, task: EndedTask, result: KeptResult) -> None:
-    receipts.add(
-        task.task_id,
-        task.lane,
-        result.fencing_token,
-        result.state,
-        result.submitted_at,
-        result.sha256,
-        result.idempotency_key,
-    )
-
-
-def _unlink(tx: Transaction, neighbours: Sequence[Neighbour], lineages: Lineages, removed: set[int]) -> None:
-    """Remove the references that surviving tasks hold to deleted tasks.
-
-    For example, a task's count of dependencies is reduced, and `requeued_from` no longer names a deleted
-    task.
-    """
-    if not neighbours:
-        return
-    tx.save_all("unlink_task", neighbours)
-    for neighbour in neighbours:
-        if neighbour.may_rerun and (neighbour.children or neighbour.dependencies):
-            tx.write("note_missing_input", serial=neighbour.serial)
-        if neighbour.is_orphaned:
-            earlier = [
-                s for s in lineages.serials(neighbour.serial) if s < neighbour.serial and s not in removed
-            ]
-            tx.write("relink_successor", serial=neighbour.serial, requeued_from=max(earlier, default=None))
-
-
-def _serials(tasks: Iterable[EndedTask]) -> str:
-    return json_text([task.serial for task in tasks])
 
 
 def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:

@@ -106,7 +106,7 @@ class _Reader:
         self.format_needed = self._format_needed() if request.what == "notes" else UNSET
 
     def _format_needed(self) -> int | UnsetType:
-        if self._names.keys() & turns.labels_by_queue(self._tx):
+        if self._names.keys() & turns.labels_by_queue(self._tx) or self._tx.one("any_owner"):
             return TURNS_FORMAT
         return MEANINGS_FORMAT if self._tx.one("has_declared_meanings", queues=self._numbers) else UNSET
 
@@ -202,7 +202,7 @@ class _Reader:
         """Yield what remains of tasks that the retention policy deleted: their ids and result hashes."""
         first = cursor_number(self._request.after)
         while leaves := self._tx.all("exported_leaves", first=first, limit=PAGE_MAX):
-            found = export_tasks.removed(self._tx, leaves, self._names)
+            found = export_tasks.removed(self._tx, leaves, self._names, self._request.format)
             for row in leaves:
                 first = row.leaf + 1
                 yield str(first), [found[row.leaf]] if row.leaf in found else []

@@ -24,6 +24,7 @@ from tessera.features.queue.waits import suspensions
 from tessera.features.upkeep.entries import (
     LATER_PARTS,
     MEANINGS_FORMAT,
+    TURNS_FORMAT,
     EditEntry,
     Entry,
     InputEntry,
@@ -278,7 +279,7 @@ def note_entry(row: ExportedNote, queue: str, task_id: str | None, format: int) 
 
 
 def removed(
-    tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str]
+    tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str], version: int
 ) -> dict[int, RemovedEntry]:
     """Build the export entries of deleted tasks from their receipts (records of their results).
 
@@ -298,6 +299,10 @@ def removed(
         item.task_id: Tombstone(raw(item.value), rfc3339(item.created_at), words="")
         for item in tx.all("exported_tombstones", task_ids=dead, tombstones=TOMBSTONES)
     }
+    owners: dict[str, list[str]] = {}
+    if version >= TURNS_FORMAT:
+        for item in tx.all("owners_of", task_ids=json_text(list(receipts_by_task))):
+            owners.setdefault(item.task_id, []).append(item.owner)
     return {
         rows[-1].leaf: RemovedEntry(
             task_id=task_id,
@@ -316,6 +321,7 @@ def removed(
                 for row in rows
             ],
             tombstone=tombstones.get(task_id),
+            owners=owners.get(task_id, UNSET),
         )
         for task_id, rows in receipts_by_task.items()
     }

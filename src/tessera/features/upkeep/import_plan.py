@@ -34,7 +34,7 @@ _STATEMENTS: Final = (
     "insert_instructions", "save_schedule", "import_feed", "add_feed_item", "set_meta", "add_bucket",
     "describe_bucket", "import_object", "import_object_head", "import_bucket_totals",
     "import_transcript_entry", "import_step", "import_waits", "add_statistics_change", "insert_named_budget",
-    "save_budget_rule", "keep_removed_label_cost", "save_erased_version",
+    "save_budget_rule", "keep_removed_label_cost", "add_owner", "save_erased_version",
 )  # fmt: skip
 
 

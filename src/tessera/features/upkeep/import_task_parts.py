@@ -172,6 +172,8 @@ class TaskParts:
             self.receipts.add_kept(
                 task_id, lane.value, item.fencing_token, state, at, item.sha256, key_hash, removed_on
             )
+        for owner in sorted(set(entry.owners or ())):
+            plan.add("add_owner", task_id=task_id, owner=owner)
         self._removed_now.add(task_id)
         return True
 

@@ -503,10 +503,12 @@ update queues set paused = paused - 2 where queue = :queue and paused >= 2;
 -- name: import_task
 -- Insert a task without its relatives. Its next fencing token exceeds that of every lease it had in either
 -- store.
-insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
+-- The serial is automatic, unless the newest task was erased.
+insert into tasks (serial, task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
                    failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses,
                    labels)
-values (:task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
+values ((select value + 1 from meta where name = 'last_serial' and value >= coalesce((select max(serial) from tasks), 0)),
+        :task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
         :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses,
         :labels);
 
@@ -520,7 +522,8 @@ values ((select serial from tasks where task_id = :task_id), :park, :input_schem
 insert into results (result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at,
                      state)
 values (1 + max(coalesce((select max(result) from results), 0),
-                coalesce((select value from meta where name = 'epoch'), 0)),
+                coalesce((select value from meta where name = 'epoch'), 0),
+                coalesce((select value from meta where name = 'last_result'), 0)),
         :idempotency_key, (select serial from tasks where task_id = :task_id), :fencing_token, :worker, :ok, :output,
         :error, :sha256, :submitted_at, :state);
 

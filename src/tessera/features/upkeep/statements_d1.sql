@@ -7,10 +7,12 @@ pragma quick_check;
 -- name: import_task
 -- rows: as arrays
 -- Insert tasks, numbered in the order given.
-insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
+-- The serial is automatic, unless the newest task was erased.
+insert into tasks (serial, task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
                    failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses,
                    labels)
-select :task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
+select (select value + 1 + j.key from meta where name = 'last_serial' and value >= coalesce((select max(serial) from tasks), 0)),
+  :task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
   :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses,
   :labels
 from given_rows j order by j.key;
@@ -38,6 +40,7 @@ from given_rows j cross join tasks o on o.task_id = :other_id cross join tasks t
 insert into results (result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at,
                      state)
 select 1 + j.key + max(coalesce((select max(result) from results), 0),
-                       coalesce((select value from meta where name = 'epoch'), 0)),
+                       coalesce((select value from meta where name = 'epoch'), 0),
+                       coalesce((select value from meta where name = 'last_result'), 0)),
   :idempotency_key, t.serial, :fencing_token, :worker, :ok, :output, :error, :sha256, :submitted_at, :state
 from given_rows j cross join tasks t on t.task_id = :task_id order by j.key;

@@ -249,10 +249,11 @@ class PostgresTarget(_Endpoint):
             self.connection.execute("analyze")  # otherwise there are no statistics for up to a minute
 
     def _advance_sequence(self, table: str, column: str) -> None:
-        epoch = "(select value from meta where name = 'epoch')" if table == "results" else "null"
+        names = {"results": "'epoch', 'last_result'", "tasks": "'last_serial'"}.get(table, "null")
+        used = f"(select max(value) from meta where name in ({names}))"
         self._scalar(
             f"select setval(pg_get_serial_sequence('{table}', '{column}'), "
-            f"coalesce(greatest(max({column}), {epoch}), 1), greatest(max({column}), {epoch}) is not null) "
+            f"coalesce(greatest(max({column}), {used}), 1), greatest(max({column}), {used}) is not null) "
             f"from {table}"
         )
 
