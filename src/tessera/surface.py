@@ -474,6 +474,10 @@ _ROWS: tuple[Row, ...] = (
         _QUEUE, "retention proof", "GET",
     ),
     Row(
+        "erasure.tasks.erase_tasks", "EraseTasks", "ErasedTasks", "/v1/erase/tasks",
+        "admin", "tasks erase", takes_steps=True, idempotent=True,
+    ),
+    Row(
         "erasure.records.erase_records", "EraseRecords", "ErasedKeys", "/v1/erase/records",
         "admin with store scope", "records erase", takes_steps=True, idempotent=True,
     ),

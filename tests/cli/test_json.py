@@ -104,6 +104,7 @@ SCRIPT: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("put_records", ("records", "put-batch", "writes.json")),
     ("erase_records", ("records", "erase", "s", "other", "--yes")),
     ("erase_objects", ("objects", "erase", "nouns", "other", "--yes")),
+    ("erase_tasks", ("tasks", "erase", "--label", "tenant=nobody", "--yes")),
     ("erase_blob", ("blobs", "erase", "0" * 64, "--yes")),
     ("remove_queue", ("queues", "remove", "other", "--yes")),
     ("purge", ("purge",)),

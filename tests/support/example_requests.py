@@ -90,6 +90,7 @@ REQUESTS: dict[str, dict[str, Any]] = {name: {} for name in SURFACE} | {
     "removed_task": {"task_id": "t"},
     "erase_records": {"store": "notes", "key": "erased"},
     "erase_objects": {"bucket": "nouns", "key": "erased"},
+    "erase_tasks": {"labels": {"tenant": "nobody"}},
     "erase_blob": {"sha256": "0" * 64},
     "remove_queue": {"name": "removed"},
     "put_record": {"store": "notes", "key": "i", "value": 1},

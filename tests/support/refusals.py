@@ -127,6 +127,7 @@ REFUSALS: dict[str, set[str]] = {
     "put_record": {"invalid_request", "forbidden", "version_conflict"},
     "erase_records": {"invalid_request", "scope_denied", "forbidden", "invalid_state"},
     "erase_objects": {"invalid_request", "scope_denied", "forbidden", "not_found"},
+    "erase_tasks": {"invalid_request", "scope_denied", "forbidden", "not_found", "invalid_state"},
     "erase_blob": {"invalid_request", "scope_denied", "forbidden", "invalid_state"},
     "remove_queue": {"invalid_request", "scope_denied", "forbidden", "invalid_state"},
     "purge": {"scope_denied"},

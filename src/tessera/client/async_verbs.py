@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, BinaryIO, Unpack
 
 from msgspec import UNSET, UnsetType, structs
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from tessera import models
 from tessera.core import limits, old_markers
@@ -3883,6 +3883,46 @@ class AsyncVerbs:
             NotFound: No task with this id was removed.
         """
         return await self._call("removed_task", task_id=task_id, size=size)
+
+    async def erase_tasks(
+        self,
+        task_ids: Sequence[str] | None = None,
+        *,
+        labels: Mapping[str, str] | None = None,
+        dry_run: bool = False,
+        purge: bool = True,
+        progress: ProgressCallback = ignore_progress,
+    ) -> models.ErasedTasks:
+        """Permanently erase finished tasks, with their children, retries, reruns and clean-up tasks.
+
+        Their ids, receipts and costs remain. If the call is interrupted, repeat it. Requires admin permission
+        for all queues.
+
+        Args:
+            task_ids: The ids of up to 1,000 tasks.
+            labels: Instead of ids, erase the tasks that have all of these labels.
+            dry_run: Report what would be erased, and change nothing.
+            purge: Finish by rewriting a SQLite store's file. In a series of erasures, only the last needs to.
+            progress: Called with "tasks", the number erased so far and the total.
+
+        Returns:
+            The numbers of tasks found (`total`) and `erased`, and the `related` parents and dependents that
+            stay. `warning` is set if bytes may remain in a SQLite file.
+
+        Raises:
+            NotFound: No task has ever had one of the ids.
+            InvalidState: A task is unfinished, or unfinished work needs it.
+        """
+        request = dict(task_ids=task_ids, labels=labels, dry_run=dry_run, purge=purge)
+        first = response = await self._call("erase_tasks", **request)
+        erased = first.erased
+        while response.more:
+            progress("tasks", erased, max(erased, first.total))
+            response = await self._call("erase_tasks", after=response.next, **request)
+            erased += response.erased
+        return replace(
+            first, erased=erased, more=False, next=None, purged=response.purged, warning=response.warning
+        )
 
     async def export_entries(
         self,

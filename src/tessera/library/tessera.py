@@ -39,6 +39,7 @@ from tessera.library.retention import RetentionMethods
 from tessera.library.schedules import ScheduleMethods
 from tessera.library.statistics import StatisticsMethods
 from tessera.library.steps import StepMethods
+from tessera.library.task_erasure import TaskErasureMethods
 from tessera.library.transcripts import TranscriptMethods
 from tessera.library.triage import TriageMethods
 from tessera.library.typed_arguments import QueueSettings, TaskFields
@@ -93,6 +94,7 @@ class Tessera(
     RecallMethods,
     TriageMethods,
     RetentionMethods,
+    TaskErasureMethods,
     ExportMethods,
     MaintenanceMethods,
 ):

@@ -147,7 +147,10 @@ class Scenario:
         self.submit(labelled)
         self.submit(lease, "first-try", error="flaky")
         self.submit(self.claim("removed", "gone"))
-        self.submit(self.lease("buried", "removed", brief={"goal": "rotate the signing keys"}), error="no")
+        self.submit(
+            self.lease("buried", "removed", brief={"goal": "rotate the signing keys"}, labels={"a": "b"}),
+            error="no",
+        )
         self.submit(self.claim("removed", "buried"), error="permission denied")
         self.ids["generated"] = store.enqueue(queue="removed", kind="k", brief={})
         store.cancel(self.ids["generated"], "not needed")

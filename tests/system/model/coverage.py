@@ -29,6 +29,7 @@ EXEMPT = {
     "claimable": "tests/features/queue/test_claimable.py compares it with claims, in random histories",
     "announce_worker": "it changes no task, and tests/features/queue/test_crashes.py "
     "checks its effect on claims",
+    "erase_tasks": "it deletes as retention does, and tests/features/erasure checks what it selects",
     "record_costs": "it changes no task, and charges as record_steps does",
     "check_budget": "it changes no task, and tests/features/queue/waits/test_budgets.py "
     "checks it on each engine",

@@ -147,6 +147,17 @@ def retention_of_records(fixture: QueueFixture, size: int) -> None:
     fixture.store.set_retention("records", fixture.queue, None)
 
 
+@case("erase_tasks")
+def erasure_of_tasks(fixture: QueueFixture, size: int) -> None:
+    """Even the store's newest task goes. The ids stay taken."""
+    ids = fixture.submit(fixture.leased(size))
+    for start in range(0, size, 1_000):
+        some = ids[start : start + 1_000]
+        assert fixture.store.erase_tasks(some, purge=False).erased == len(some)
+    assert fixture.ready(size) == ids
+    assert fixture.counts() == {}
+
+
 @case("remove_expired", "removed_task", "enqueue_batch")
 def retention_of_tasks(fixture: QueueFixture, size: int) -> None:
     """Outputs, events and tasks are removed in turn. The ids stay taken."""

@@ -11,7 +11,7 @@ import click
 
 from tessera import models
 from tessera.cli.common import answers, options
-from tessera.cli.tasks import bulk, handled_failures, landing_hints, logs, search
+from tessera.cli.tasks import bulk, erase, handled_failures, landing_hints, logs, search
 from tessera.cli.tasks.waiting_hints import hint_at_agents
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
@@ -423,5 +423,6 @@ for _command in (
     bulk.dismiss,
     bulk.edit,
     bulk.undo,
+    erase.erase,
 ):
     tasks.add_command(_command)

@@ -8,7 +8,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from tessera.core.limits import INTEGER_MAX, PAGE_MAX
-from tessera.core.models import Answer, Key, Model, Name
+from tessera.core.models import Answer, Key, KnownId, Labels, Model, Name
 from tessera.features.data.files.models import Sha256
 
 
@@ -102,3 +102,29 @@ class RemovedQueue(Erasure, frozen=True):
     existed: bool
     contents: dict[str, int] = {}
     """How many notes, instructions, limits and other entries the queue had when the request began."""
+
+
+class EraseTasks(EraseOptions, frozen=True, kw_only=True):
+    """Request for `erase_tasks`. Set either `task_ids` or `labels`."""
+
+    task_ids: Annotated[list[KnownId], Meta(min_length=1, max_length=PAGE_MAX)] | None = None
+    labels: Labels | None = None
+    """Erase the tasks that have all of these labels."""
+    after: Annotated[int, Meta(ge=0, le=INTEGER_MAX)] | None = None
+    """The `next` of the previous response. Omit it in the first request."""
+
+
+class ErasedTasks(Erasure, frozen=True, kw_only=True):
+    """The result of `erase_tasks`. Only a first request reports `total`, `sample` and the related tasks."""
+
+    erased: int = 0
+    """The number of tasks erased, which is 0 in a dry run."""
+    total: int = 0
+    """The number of tasks to erase, including those of which retention has left a dead end."""
+    sample: list[str] = []
+    """The ids of a few of them."""
+    related: list[str] = []
+    """Up to 100 parents and dependents that stay. They may have recorded an erased task's input or result."""
+    related_total: int = 0
+    next: int | None = None
+    """If `more` is true, repeat the request with this as `after`."""

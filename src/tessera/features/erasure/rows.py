@@ -72,3 +72,11 @@ class QueueContents(Row, frozen=True):
     workers: int
     statistics: int
     retention_periods: int
+
+
+class Dependent(Row, frozen=True):
+    """A parent or dependent of the task with the row id `serial`."""
+
+    serial: int
+    task_id: str
+    state: int

@@ -213,3 +213,93 @@ update queues set name = name where false;
 update queues set name = :placeholder, limited = 0, has_budgets = 0
 where queue = :queue and name = :name and not exists (select 1 from schedules where queue = :queue)
   and (select ready + leased + waiting + done + dead + cancelled from counts where queue = :queue) = 0;
+
+-- name: tasks_to_erase
+-- row: EndedTask
+-- The given tasks (a JSON array of ids), in any state.
+select serial, revision, task_id, queue, lane, state, fencing_token, created_at, updated_at, parent, children,
+  dependencies, dependents, depth as generation
+from tasks where task_id in (select value from json_each(:task_ids));
+
+-- name: removed_retries
+-- row: Owner
+-- The links between removed tasks and their retries that start at `task_ids` or end at `owners` (JSON arrays).
+select task_id, owner from removed_owners where owner like 'retry %' and task_id in (select value from json_each(:task_ids))
+union select task_id, owner from removed_owners where owner in (select value from json_each(:owners));
+
+-- name: copies_of_tasks
+-- row: Text
+-- Any `limit` of each: the children, inherited children, removed descendants and reruns of some tasks.
+select task_id as value from (select task_id from tasks where parent in (select value from json_each(:serials)) limit :limit) own
+union select task_id from (
+  select distinct (select task_id from tasks where serial = d.dependency) as task_id from task_deps d
+  where d.is_child = 1 and d.dependent in (select value from json_each(:serials)) limit :limit) inherited
+union select task_id from (
+  select distinct task_id from removed_owners where owner in (select value from json_each(:owners)) limit :limit) removed
+union select task_id from (
+  select task_id from events where data like '{"from_step":%' and data ->> 'rerun_of' in (select value from json_each(:task_ids))
+  limit :limit) reruns;
+
+-- name: dependents_of_erased
+-- row: Dependent
+-- The parents and dependents of the given tasks (a JSON array of serials).
+select w.serial, t.task_id, t.state from (
+  select serial, parent as dependent from tasks where serial in (select value from json_each(:serials))
+  union all
+  select dependency, dependent from task_deps where dependency in (select value from json_each(:serials))
+) w cross join tasks t on t.serial = w.dependent;
+
+-- name: removed_with_owners
+-- row: Text
+-- Removed tasks that have all `count` of `owners` (a JSON array), of which `first` is one.
+select r.task_id as value from removed_owners r where r.owner = :first and :count = (
+  select count(*) from removed_owners o where o.task_id = r.task_id and o.owner in (select value from json_each(:owners)))
+order by r.task_id limit :limit;
+
+-- name: erased_sizes
+-- row: StepCount
+-- The number of steps of the given tasks (a JSON array of serials). A kilobyte of transcript counts as one.
+select t.serial, coalesce((select max(number) from steps s where s.serial = t.serial), 0)
+  + coalesce((select max(position) from transcripts s where s.serial = t.serial), 0) / 1000 as steps
+from tasks t where t.serial in (select value from json_each(:serials));
+
+-- name: remove_owners
+-- Delete the owners of the given removed tasks (a JSON array of ids).
+delete from removed_owners where task_id in (select value from json_each(:task_ids));
+
+-- name: clear_event_text
+-- Clear the names of mailboxes and steps in the events of the given tasks (a JSON array of ids).
+update events set data = null where ((type = 52 and data is not null) or data like '{"from_step":%')
+  and task_id in (select value from json_each(:task_ids));
+
+-- name: remove_idle_group
+-- Delete a task group, unless it has a claimable task.
+delete from task_groups where lane = :lane and priority = :priority and uses = :uses and not exists (
+  select 1 from tasks t where t.lane = :lane and t.uses = :uses and t.priority = :priority and t.state = 0
+    and t.due is null and t.uses is not null);
+
+-- name: remove_idle_usage
+-- Delete the usage row of a resource, unless a group waits for it.
+delete from limit_states where queue = :queue and resource = :resource and kind = '' and not exists (
+  select 1 from task_groups g where g.queue = :queue and g.held >= :resource and g.held < :resource || '+' and g.held > '');
+
+-- name: undeliverable_tasks
+-- row: InboxRow
+-- The rows of the inbox that will never enter a queue.
+select number, task_id, payload, key_id, created_at, action, problem from inbox where action is null order by number;
+
+-- name: alerts_of_removed_tasks
+-- row: AlertRow
+-- Alerts that quote a task which no longer exists. `removed` is the text that replaces a quote.
+select a.* from alerts a where a.about in ('dead', 'question') and instr(a.details, :removed) = 0 and not exists (
+  select 1 from tasks t where t.task_id = coalesce(a.details ->> 'task_id', a.details -> 'first' ->> 0))
+limit :limit;
+
+-- name: remove_permits_of_removed
+-- Delete the permits of removed tasks that have not counted against a limit after `since`.
+delete from permits where coalesce(ended_at, held_until, started_at) <= :since
+  and not exists (select 1 from tasks t where t.serial = permits.serial);
+
+-- name: remove_places_of_removed
+-- Delete the places that removed tasks held in the lines for limits.
+delete from places where not exists (select 1 from tasks t where t.serial = places.serial);

@@ -53,3 +53,74 @@ do $$ begin set local lock_timeout = 500; lock table generation in access exclus
 -- Count the tombstones that name a queue.
 select count(*) as value from records d
 where d.store = 'negative.knowledge' and substring(d.value from '"queue":"([^"]*)"') = :name;
+
+-- name: tasks_to_erase
+-- row: EndedTask
+-- The given tasks (a JSON array of ids), in any state.
+select serial, revision, task_id, queue, lane, state, fencing_token, created_at, updated_at, parent, children,
+  dependencies, dependents, depth as generation
+from tasks where task_id = any (array(select json_array_elements_text(cast(:task_ids as json))));
+
+-- name: removed_retries
+-- row: Owner
+-- The links between removed tasks and their retries that start at `task_ids` or end at `owners` (JSON arrays).
+select task_id, owner from removed_owners where owner like 'retry %' and task_id = any (array(select json_array_elements_text(cast(:task_ids as json))))
+union select task_id, owner from removed_owners where owner = any (array(select json_array_elements_text(cast(:owners as json))));
+
+-- name: copies_of_tasks
+-- row: Text
+-- Any `limit` of each: the children, inherited children, removed descendants and reruns of some tasks.
+select task_id as value from (select task_id from tasks where parent = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) limit :limit) own
+union select task_id from (
+  select distinct (select task_id from tasks where serial = d.dependency) as task_id from task_deps d
+  where d.is_child = 1 and d.dependent = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) limit :limit) inherited
+union select task_id from (
+  select distinct task_id from removed_owners where owner = any (array(select json_array_elements_text(cast(:owners as json)))) limit :limit) removed
+union select task_id from (
+  select task_id from events where data like '{"from_step":%' and split_part(data, '"', -2) = any (array(select json_array_elements_text(cast(:task_ids as json))))
+  limit :limit) reruns;
+
+-- name: dependents_of_erased
+-- row: Dependent
+-- The parents and dependents of the given tasks (a JSON array of serials).
+select w.serial, t.task_id, t.state from (
+  select serial, parent as dependent from tasks where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
+  union all
+  select dependency, dependent from task_deps where dependency = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
+) w join lateral (select task_id, state from tasks where serial = w.dependent offset 0) t on true;
+
+-- name: removed_with_owners
+-- row: Text
+-- Removed tasks that have all `count` of `owners` (a JSON array), of which `first` is one.
+select r.task_id as value from removed_owners r where r.owner = :first and :count = (
+  select count(*) from removed_owners o where o.task_id = r.task_id and o.owner = any (array(select json_array_elements_text(cast(:owners as json)))))
+order by r.task_id limit :limit;
+
+-- name: erased_sizes
+-- row: StepCount
+-- The number of steps of the given tasks (a JSON array of serials). A kilobyte of transcript counts as one.
+select t.serial, coalesce((select max(number) from steps s where s.serial = t.serial), 0)
+  + coalesce((select max(position) from transcripts s where s.serial = t.serial), 0) / 1000 as steps
+from tasks t where t.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
+
+-- name: remove_owners
+-- Delete the owners of the given removed tasks (a JSON array of ids).
+delete from removed_owners where task_id = any (array(select json_array_elements_text(cast(:task_ids as json))));
+
+-- name: clear_event_text
+-- Clear the names of mailboxes and steps in the events of the given tasks (a JSON array of ids).
+update events set data = null where ((type = 52 and data is not null) or data like '{"from_step":%')
+  and task_id = any (array(select json_array_elements_text(cast(:task_ids as json))));
+
+-- name: remove_idle_group
+-- Delete a task group, unless it has a claimable task.
+delete from task_groups where lane = :lane and priority = :priority and (md5(uses), uses) = (md5(:uses), :uses) and not exists (
+  select 1 from tasks t where t.lane + 0 = :lane and (md5(t.uses), t.uses) = (md5(:uses), :uses) and t.priority = :priority and t.state = 0
+    and t.due is null and t.uses is not null);
+
+-- name: alerts_of_removed_tasks
+-- row: AlertRow
+-- Alerts that quote a task which no longer exists. `removed` is the text that replaces a quote.
+select a.* from alerts a where a.about in ('dead', 'question') and instr(a.details, :removed) = 0 and not exists (
+  select 1 from tasks t where t.task_id = (regexp_match(a.details, '"(task_id":|first":\[)"([^"]+)'))[2] collate "C")
+limit :limit;

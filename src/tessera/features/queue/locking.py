@@ -31,7 +31,7 @@ def _add_locks(locks: Locks, planner: Planner, operation: str, request: Any) -> 
         locks.others.add(Lock(Kind.REQUEUES))
     parts = [request, *(part for name in _LISTS for part in getattr(request, name, ()))]
     ids = {part.task_id for part in parts if isinstance(getattr(part, "task_id", None), str)}
-    ids.update(getattr(request, "task_ids", ()))
+    ids.update(getattr(request, "task_ids", None) or ())
     if operation in ("cancel", "cancel_tasks"):
         locks.families |= ids
     elif operation in _SUBMITS:

@@ -186,7 +186,7 @@ def was_removed(error: TesseraError) -> bool:
 def removal_message(row: RemovedTask) -> str:
     """Return the error message for a removed task."""
     return (
-        f"the task finished and was removed by retention on {day_text(row.removed_on)}: "
+        f"the task finished and was erased or removed by retention on {day_text(row.removed_on)}: "
         "only its id, idempotency keys and receipts remain"
     )
 

@@ -71,21 +71,6 @@ class NeededTasks:
                 needed.add(task.serial)
         return needed
 
-    def crashed_originals(self, tasks: Sequence[EndedTask]) -> dict[str, int]:
-        """Map the ids of the clean-up tasks among `tasks` to the serials of the dead tasks they belong to.
-
-        Such a clean-up must stay as long as its task, because it shows whether a plain retry is safe.
-        """
-        serials = [task.serial for task in tasks if task.task_id.startswith(CLEANUP_PREFIX)]
-        if not serials:
-            return {}
-        task_ids = set()
-        for row in self._tx.all("cleanup_markers", serials=json_text(serials)):
-            with suppress(DecodeError):  # any client can record a step with that key
-                task_ids.add(json.decode(row.value, type=_CleanupMarker).task_id)
-        originals = named(self._tx, task_ids).values()
-        return {id_for(row.task_id): row.serial for row in originals if row.state == DEAD}
-
     def resolves_remaining_task(self, serial: int, removed: Collection[int]) -> bool:
         """Return True if task `serial` must be kept as evidence that an earlier task was retried.
 
@@ -113,3 +98,19 @@ class NeededTasks:
     def has_expired(self, queue: int, ended_at: int) -> bool:
         """Return True if a task that ended at this time is past its queue's retention period."""
         return queue in self.cutoffs and ended_at <= self.cutoffs[queue]
+
+
+def crashed_originals(tx: Transaction, tasks: Sequence[EndedTask]) -> dict[str, int]:
+    """Map the ids of the clean-up tasks among `tasks` to the serials of the dead tasks they belong to.
+
+    Such a clean-up must stay as long as its task, because it shows whether a plain retry is safe.
+    """
+    serials = [task.serial for task in tasks if task.task_id.startswith(CLEANUP_PREFIX)]
+    if not serials:
+        return {}
+    task_ids = set()
+    for row in tx.all("cleanup_markers", serials=json_text(serials)):
+        with suppress(DecodeError):  # any client can record a step with that key
+            task_ids.add(json.decode(row.value, type=_CleanupMarker).task_id)
+    originals = named(tx, task_ids).values()
+    return {id_for(row.task_id): row.serial for row in originals if row.state == DEAD}

@@ -527,3 +527,9 @@ update uploads set expires_at = :now where upload in (
 -- row: Text
 -- One removed task that has an owner, if there is any.
 select task_id as value from removed_owners order by task_id limit 1;
+
+-- name: remember_last_numbers
+-- Save the highest task and result numbers. Cursors hold them, and SQLite would reuse those of deleted rows.
+insert into meta (name, value) values ('last_serial', (select coalesce(max(serial), 0) from tasks)),
+  ('last_result', (select coalesce(max(result), 0) from results))
+on conflict (name) do update set value = case when excluded.value > meta.value then excluded.value else meta.value end;

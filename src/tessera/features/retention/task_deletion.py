@@ -46,7 +46,7 @@ class TaskDeletion:
         task_ids = {task.task_id for task in tasks}
         counts: TaskRowCounts = tx.one("belongings_of_tasks", serials=serials)
         self.receipts = ReceiptWriter(tx)
-        self.neighbours: list[Neighbour] = tx.all("neighbours_of_removed", serials=serials)
+        self._neighbours: list[Neighbour] = tx.all("neighbours_of_removed", serials=serials)
         self._tasks = tasks
         self._lineages = lineages
         self._row_counts = counts
@@ -55,11 +55,13 @@ class TaskDeletion:
         self._uploads = tx.all("uploads_of_removed", serials=serials) if counts.step_blobs else []
         self._alerts = alerts.of_tasks(tx, serials, task_ids) if counts.alert_tasks else []
 
-    def write(self, tx: Transaction) -> None:
-        """Delete the tasks."""
+    def write(self, tx: Transaction, *, may_be_newest: bool = False) -> None:
+        """Delete the tasks. Set `may_be_newest` if they can include the store's last task or result."""
         serials = serials_of(self._tasks)
         today = tx.now // removed_tasks.DAY_US
         self.receipts.write(tx)
+        if may_be_newest:
+            tx.write("remember_last_numbers")
         for task_id in self._emptied:
             tx.write("date_removed_task", task=removed_tasks.packed(task_id).hex(), day=today)
         for cost in self._costs:
@@ -72,7 +74,7 @@ class TaskDeletion:
                 tx.write(statement, serials=serials)
         if self._row_counts.budgets:
             tx.save_any("remove_budgets", [SimpleNamespace(serials=serials)])
-        _unlink(tx, self.neighbours, self._lineages, {task.serial for task in self._tasks})
+        _unlink(tx, self._neighbours, self._lineages, {task.serial for task in self._tasks})
         tx.save_all("remove_task", self._tasks)
         for task in self._tasks:
             tx.count(task.queue, task.state, None)

@@ -8,8 +8,10 @@ from __future__ import annotations
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import REMOVED_STEPS_PAGE, REMOVED_TASKS_PAGE, REMOVED_TRANSCRIPTS_PAGE
 from tessera.core.runtime import Runtime
+from tessera.core.states import DEAD
+from tessera.features.data.records import dead_end_removal
 from tessera.features.retention import owners, sweeps, task_deletion
-from tessera.features.retention.needed_tasks import NeededTasks
+from tessera.features.retention.needed_tasks import NeededTasks, crashed_originals
 from tessera.features.retention.receipt_log import ReceiptWriter
 from tessera.features.retention.rows import EndedTask, KeptResult
 from tessera.features.retention.sweeps import Sweep
@@ -27,7 +29,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     roots = [task for task in page if task.parent is None]
     needs = NeededTasks(tx, sweep)
     needed = needs.tasks(roots)
-    crashed = needs.crashed_originals(roots)
+    crashed = crashed_originals(tx, roots)
     to_remove: list[EndedTask] = []
     removed: set[int] = set()
     steps = (
@@ -56,10 +58,12 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
         return 0
     deletion = TaskDeletion(tx, to_remove, needs.lineages) if to_remove else None
     kept_owners = owners.plan(tx, to_remove, needs.lineages)
+    dead_ends = dead_end_removal.find_inputs(tx, [task.task_id for task in to_remove if task.state == DEAD])
     runtime.reach("remove_tasks.read")
 
     if deletion is not None:
         deletion.write(tx)
+        dead_end_removal.remove_inputs(tx, dead_ends)
         if kept_owners:
             tx.save_all("add_owner", kept_owners)
         sweeps.log_removal(tx, sweep, len(to_remove), **deletion.receipts.event_data)

@@ -573,3 +573,13 @@ from steps s join lateral (select task_id, queue from tasks where serial = s.ser
 where (s.serial, s.number) > (:serial, :number) and s.input is not null
   and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 order by s.serial, s.number limit :limit;
+
+-- name: import_task
+-- Insert a task without its relatives. Its next fencing token exceeds that of every lease it had in either
+-- store.
+insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
+                   failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses,
+                   labels)
+values (:task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
+        :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses,
+        :labels);

@@ -49,6 +49,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "erase_blob": "Forbidden InvalidState ScopeDenied Unavailable",
     "erase_objects": "Forbidden NotFound ScopeDenied Unavailable",
     "erase_records": "Forbidden InvalidState ScopeDenied Unavailable",
+    "erase_tasks": "Forbidden InvalidState NotFound ScopeDenied Unavailable",
     "events": "ScopeDenied",
     "expired": "InvalidState NotFound ScopeDenied",
     "export_entries": "Forbidden NotFound ScopeDenied",

@@ -97,7 +97,7 @@ POSTGRES = Hints(
         "shared_states": _shared_resources,
         "charge_named_budgets": charge_locks,
         "save_budget": _budget,
-        "open_groups": _group,
+        **dict.fromkeys(("open_groups", "remove_idle_group"), _group),
         **dict.fromkeys(("queue_states", "limit_state"), _usage),
         **dict.fromkeys(("free_resource", "note_lane_claimed", "pause_starts"), _usage),
         **dict.fromkeys(("resource_states", "flag_lines"), _usages),

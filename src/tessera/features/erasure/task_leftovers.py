@@ -1,0 +1,86 @@
+"""Erase the rows that hold a task's text, but are not deleted with the task's own rows."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection
+from contextlib import suppress
+from types import SimpleNamespace
+
+from msgspec import DecodeError, Struct, json
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import REMOVED_TASKS_PAGE
+from tessera.core.runtime import Runtime
+from tessera.features.alerts import removed_tasks as alerts
+from tessera.features.erasure.models import EraseTasks
+from tessera.features.inbox.rows import InboxRow
+from tessera.features.queue.limits import resources
+from tessera.features.queue.limits.rows import LimitStateRow
+from tessera.features.queue.limits.rules import MINUTE_US, recent_starts
+from tessera.features.queue.rows import TaskRow
+from tessera.storage.port import Transaction
+
+
+class _Labelled(Struct):
+    labels: dict[str, str] | None = None
+
+
+class ResourceRows:
+    """The groups and usage counters that name some tasks' resources, such as `customer:ada`.
+
+    Idle ones can be deleted, because the next task that needs them creates them again.
+    """
+
+    def __init__(self, tx: Transaction, tasks: Collection[TaskRow]) -> None:
+        self._groups = list({(row.lane, row.priority, row.uses): row for row in tasks if row.uses}.values())
+        names: defaultdict[int, set[str]] = defaultdict(set)
+        for row in self._groups:
+            names[row.queue].update(name for _, name in resources.marked(str(row.uses)))
+        self._usages: list[LimitStateRow] = []
+        for queue in sorted(names):
+            rows = tx.all("resource_states", queue=queue, resources=json_text(sorted(names[queue])))
+            self._usages += [row for row in rows if _is_idle(row, tx.now)]
+
+    def remove_idle(self, tx: Transaction) -> None:
+        """Delete the rows that no other task is using."""
+        if self._groups:
+            tx.save_any("remove_idle_group", self._groups)
+        if self._usages:
+            tx.save_any("remove_idle_usage", self._usages)
+
+
+def _is_idle(row: LimitStateRow, now: int) -> bool:
+    is_paused = (row.paused_until or 0) > now
+    return not (row.leased or row.alone or row.inside or is_paused or recent_starts(row.started, now))
+
+
+def undeliverable(tx: Transaction, request: EraseTasks) -> list[InboxRow]:
+    """Return the selected tasks that stay in the inbox because they could not enter a queue."""
+    return [row for row in tx.all("undeliverable_tasks") if _is_selected(row, request)]
+
+
+def _is_selected(row: InboxRow, request: EraseTasks) -> bool:
+    if request.labels:
+        with suppress(DecodeError):
+            labels = json.decode(row.payload, type=_Labelled).labels or {}
+            return request.labels.items() <= labels.items()
+    return row.task_id in (request.task_ids or ())
+
+
+def erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> bool:
+    """Erase a page of the rows that no index links to a task. Return True if there may be more.
+
+    These include the alerts of the tasks that version 0.5 removed.
+    """
+    stuck = undeliverable(tx, request)[:REMOVED_TASKS_PAGE]
+    quoting = tx.all("alerts_of_removed_tasks", removed=alerts.REMOVED_TEXT, limit=REMOVED_TASKS_PAGE)
+    runtime.reach("erase_tasks.read")
+
+    if stuck:
+        tx.save_all("remove_inbox_row", stuck)
+    alerts.remove_quotes(tx, quoting)
+    for statement in ("remove_permits_of_removed", "remove_places_of_removed"):
+        tx.save_any(statement, [SimpleNamespace(since=tx.now - MINUTE_US)])
+    runtime.reach("erase_tasks.written")
+    return bool(stuck or quoting)

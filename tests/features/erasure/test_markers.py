@@ -1,0 +1,121 @@
+"""Erasing one of two tenants leaves its marker nowhere, and the other tenant as it was."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import tessera
+from tessera.storage.transfer_tables import tables
+from tessera.testing import World
+from tests.features.erasure.tenants import Tenant, rows_with
+from tests.support import raw_sql
+from tests.system.model.engines import D1, Postgres, Sqlite
+
+GONE, KEPT = "qzxerasedqzx", "wvykeptwvy"
+ENGINES = ["sqlite", *(pytest.param(name, marks=pytest.mark.external) for name in ("postgres", "d1"))]
+
+# Every other table must get a marker from `Tenant`. So a new table fails until it is covered or listed.
+WITHOUT_MARKERS = {
+    "only numbers, ids, hashes and the names of queues, kinds, workers and models": """
+        migrations meta counts lanes task_deps missing_inputs import_links step_blobs blobs uploads workers
+        alert_tasks alert_messages node_roles instructions_shown retention_progress removed_tasks removed_keys
+        removed_costs receipt_log receipt_nodes statistics statistics_cursor statistics_marks
+        statistics_changes key_uses erased_versions""",
+    "settings": """
+        queues queue_turns keys approvals instructions limits shared_limits schedules retention_terms buckets
+        budget_rules""",
+    "the spending of labels, which remains": "budgets removed_label_costs",
+    "rows of unfinished tasks": "leases lock_requests places shared_turns inbox",
+    "filled by retention, which has its own test below": "removed_owners",
+    "feeds, which have only retention": "feeds feed_items",
+    "workspaces, whose tasks cannot be erased": """
+        workspaces roles agents requirements claims claim_requests usage_events topics topic_messages""",
+}
+
+
+@pytest.fixture
+def url(request):
+    name = getattr(request, "param", "sqlite")
+    engine = D1() if name == "d1" else Sqlite()
+    with Postgres(request.getfixturevalue("postgres")) if name == "postgres" else engine as stores:
+        yield stores.new_store()
+
+
+@pytest.fixture
+def tenants(url):
+    world = World()
+    with tessera.open(url, runtime=world.runtime()) as store:
+        store.define_queue("q", max_attempts=1)
+        store.define_budget("tenant", usd=5)
+        store.define_shared_limit("provider:*", at_once=4)
+        kept = Tenant(store, world, "kept", KEPT).fill()
+        yield Tenant(store, world, "gone", GONE).fill(), kept
+
+
+def without_search_indexes(found):
+    names = {table.name for table in tables()}
+    return {name: rows for name, rows in found.items() if name in names}
+
+
+@pytest.mark.parametrize("url", ENGINES, indirect=True)
+def test_one_tenant_is_gone_and_the_other_is_intact(url, tenants):
+    gone, kept = tenants
+    store, world = gone.store, gone.world
+    kept.use_resources()
+    gone.use_resources()
+    world.pass_seconds(61)  # until then, a step counts against rate limits
+    store.update_statistics()
+    before = without_search_indexes(rows_with(url, world, KEPT))
+    assert {table.name for table in tables()} - before.keys() == set(
+        " ".join(WITHOUT_MARKERS.values()).split()
+    )
+    assert store.search_nouns(GONE)
+
+    erased = gone.erase()
+
+    assert erased.erased == erased.total == store.count_tasks()
+    if Path(url).exists():
+        assert erased.purged
+        files = b"".join(path.read_bytes() for path in Path(url).parent.iterdir())
+        assert GONE.encode() not in files
+        assert KEPT.encode() in files
+    assert rows_with(url, world, GONE) == {}
+    assert without_search_indexes(rows_with(url, world, KEPT)) == before
+    assert GONE not in str(list(store.export()))
+    assert not store.search_nouns(GONE)
+    assert store.search_nouns(KEPT)
+    assert store.verify().findings == []
+    assert store.budget("tenant", "gone").spent_usd == 0.25
+    assert store.removed_task(gone.receipt.task_id).receipts[0].sha256 == gone.receipt.sha256
+
+
+@pytest.mark.parametrize("url", ENGINES[:2], indirect=True)
+def test_erasing_finds_what_retention_has_left(url, tenants):
+    gone, kept = tenants
+    store, world = gone.store, gone.world
+    kept.use_resources()  # retention keeps the newest task
+    for alert in store.alerts().alerts:
+        store.dismiss_alert(alert.alert_id)
+    world.pass_seconds(61)
+    store.set_retention("tasks", "q", 0)
+    store.remove_expired()
+    assert store.count_tasks(labels={"tenant": "gone"}) == 0
+    assert "alerts" not in rows_with(url, world, GONE)
+    dead_end = store.get_record("negative.knowledge", "kept-child")
+
+    gone.erase()
+
+    assert rows_with(url, world, GONE) == {}
+    assert store.get_record("negative.knowledge", "kept-child") == dead_end
+    assert store.verify().findings == []
+
+
+def test_the_search_finds_a_copy_in_a_new_table(url, tenants):
+    gone, _ = tenants
+    with closing(raw_sql.connect(url)) as file:
+        file.execute("create table drafts as select brief from briefs")
+    gone.erase()
+    assert list(rows_with(url, gone.world, GONE)) == ["drafts"]
