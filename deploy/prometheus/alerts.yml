@@ -114,6 +114,13 @@ groups:
         annotations:
           summary: The system clock is behind the store's clock. Until it is corrected, leases do not expire and delayed tasks do not start.
 
+      - alert: TesseraKeyExpiring
+        expr: max by (job) (tessera_keys_expiring) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: An API key that is in use expires soon. Run `tessera keys expiring` to see which, and rotate it.
+
       - alert: TesseraWakesStuck
         expr: tessera_wake_oldest_pending_seconds > 900
         for: 5m

@@ -620,6 +620,10 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row("access.keys.keys", "ListNames", "Keys", "/v1/admin/keys", "admin", "keys list", "GET"),
     Row(
+        "access.key_expiry.expiring_keys", "AskExpiringKeys", "ExpiringKeys", "/v1/keys/expiring", _ANY,
+        "keys expiring", "GET",
+    ),
+    Row(
         "access.keys.revoke_key", "KeyRef", "KeyGrant", "/v1/admin/keys/{key_id}/revoke", "admin",
         "keys revoke", idempotent=True,
     ),

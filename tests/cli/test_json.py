@@ -132,6 +132,7 @@ SCRIPT: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("match_reflex", ("reflex", "match", "turn keys")),
     ("issue_key", ("keys", "issue", "--name", "n")),
     ("keys", ("keys", "list")),
+    ("expiring_keys", ("keys", "expiring")),
     ("issue_approval", ("approvals", "issue", "--effect", "public")),
     ("define_queue", ("queues", "define", "drafts")),
     ("define_workspace", ("lite", "workspace", "define", "ws_a", "--name", "A")),

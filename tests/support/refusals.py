@@ -154,6 +154,7 @@ REFUSALS: dict[str, set[str]] = {
     "noun": {"invalid_request", "forbidden", "not_found"},
     "read_noun": {"invalid_request", "forbidden", "not_found"},
     "match_reflex": {"invalid_request", "forbidden"},
+    "expiring_keys": {"invalid_request"},
     "keys": {"invalid_request", "scope_denied"},
     "revoke_key": {"invalid_request", "not_found", "scope_denied"},
     "issue_approval": {"invalid_request", "scope_denied"},

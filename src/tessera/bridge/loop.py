@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.bridge.events import EventWakes
+from tessera.bridge.key_reminder import KeyReminder
 from tessera.bridge.ready_work import ReadyWork
 from tessera.bridge.rules import READY, Rule
 from tessera.core.errors import NotFound, RateLimited, Unavailable
@@ -58,6 +59,7 @@ class Bridge:
         self._events = EventWakes(store, client, rules, directory, from_start) if has_events else None
         self._report = bridge_problems.path(directory, repr([source, *(rule.name for rule in rules)]))
         self._problems: list[str] = []
+        self._key_reminder = KeyReminder(store, runtime)
 
     def run(self) -> None:
         """Apply the rules until interrupted. Only an error that needs a restart is raised."""
@@ -81,6 +83,7 @@ class Bridge:
                     problems += [f"rule {rule.name}: {trouble}" for trouble in work.step(live)]
         has_more = self._events is not None and self._events.step(problems)
         self._note(list(dict.fromkeys(problems)))
+        self._key_reminder.check()
         return has_more
 
     def _note(self, problems: list[str]) -> None:

@@ -2416,6 +2416,17 @@ class AsyncVerbs:
         """
         return await self._call("keys", limit=limit, after=after)
 
+    async def expiring_keys(self, *, own: bool = False) -> models.ExpiringKeys:
+        """List the API keys in use that expire within three days, or expired within the last day.
+
+        Args:
+            own: Check only the caller's key. Without admin permission, that is always so.
+
+        Returns:
+            The `keys`, each with its `seconds_left` and a `warning` for people.
+        """
+        return await self._call("expiring_keys", own=own)
+
     async def put_record(
         self, store: str, key: str, value: Any, expected_version: int | None = None
     ) -> models.RecordVersion:

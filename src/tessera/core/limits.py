@@ -71,6 +71,7 @@ QUESTION_SECONDS_MAX: Final = 36_500 * DAY_SECONDS  # a question with a later de
 EXPIRY_SECONDS_MAX: Final = 366 * DAY_SECONDS  # the longest time after which a task can be set to expire
 BACKOFF_SECONDS_MAX: Final = 30 * DAY_SECONDS
 KEY_DAYS_MAX: Final = 14
+KEY_REMINDER_SECONDS: Final = 3_600  # between the warnings of a process whose API key expires soon
 APPROVAL_SECONDS: Final = 3_600
 RETRY_AFTER_SECONDS_MAX: Final = 30
 RETRY_HELD_SECONDS: Final = 5  # suggested retry delay when limits block tasks until a lease ends

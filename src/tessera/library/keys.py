@@ -112,3 +112,14 @@ class KeyMethods:
             The `keys` and the `next` cursor, which is None on the last page.
         """
         return self._call("keys", limit=limit, after=after)
+
+    def expiring_keys(self, *, own: bool = False) -> models.ExpiringKeys:
+        """List the API keys in use that expire within three days, or expired within the last day.
+
+        Args:
+            own: Check only the caller's key. Without admin permission, that is always so.
+
+        Returns:
+            The `keys`, each with its `seconds_left` and a `warning` for people.
+        """
+        return self._call("expiring_keys", own=own)

@@ -20,7 +20,9 @@ async def run(execute: Execute, tool: Tool, arguments: dict[str, Any]) -> Any:
     """Run a tool's operation, under a new lease if the caller's has expired and can be reclaimed."""
     try:
         return await execute(tool, arguments)
-    except StaleLease as stale:
+    except (StaleLease, ScopeDenied) as stale:  # the second follows a rotation of the API key
+        if isinstance(stale, ScopeDenied) and arguments.get("fencing_token") is None:
+            raise
         try:
             lease = await _reclaim(execute, tool, arguments)
         except Unavailable:  # a proxy's refusal of an upload is also an `InvalidRequest`

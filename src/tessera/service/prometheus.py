@@ -23,8 +23,10 @@ from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
+from tessera.features.access import key_expiry
 from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
+from tessera.features.access.models import ExpiringKey
 from tessera.features.queue.dashboard_queries import every_queue
 from tessera.features.queue.models import Health, QueueConfig
 from tessera.features.upkeep import figures
@@ -69,6 +71,7 @@ class Snapshot(Struct, frozen=True):
     queues: list[QueueConfig]
     times: TimeFigures
     limit: int
+    expiring_keys: list[ExpiringKey]
 
 
 class PrometheusExporter:
@@ -94,7 +97,8 @@ class PrometheusExporter:
         health: Health = await self._engine.read(self._health, caller, Nothing())
         queues: list[QueueConfig] = await self._engine.read(self._queues, caller, Nothing())
         times: TimeFigures = await self._engine.read(figures.of_time)
-        snapshot = Snapshot(health, queues, times, self._admission.limit)
+        keys: list[ExpiringKey] = await self._engine.read(key_expiry.in_use)
+        snapshot = Snapshot(health, queues, times, self._admission.limit, keys)
         return await self._engine.compute(partial(self._render, snapshot, accept))
 
     def _extra_gauges(self) -> Iterator[Gauge]:
@@ -122,6 +126,7 @@ class PrometheusExporter:
             *_engine_metrics(meter),
             _gauge("tessera_streams", "Open event streams.", self._streams()),
             *_store_metrics(snapshot, files),
+            *_key_metrics(snapshot.expiring_keys),
             *map(_extra_metric, self._extra_gauges()),
         ]
 
@@ -221,6 +226,14 @@ def _store_metrics(snapshot: Snapshot, files: FileFigures | None) -> Iterator[An
         yield _gauge("tessera_wal_bytes", "Size of the write-ahead log.", files.wal_bytes)
         if (free := files.disk_free_bytes) is not None:
             yield _gauge("tessera_disk_free_bytes", "Free space on the store's disk.", free)
+
+
+def _key_metrics(keys: list[ExpiringKey]) -> Iterator[Any]:
+    """Yield metrics without the keys' names, because the loopback port needs no key."""
+    yield _gauge("tessera_keys_expiring", "API keys in use that expire soon or have just expired.", len(keys))
+    if keys:
+        help_text = "Time until the first of the expiring API keys expires."
+        yield _gauge("tessera_key_expiry_seconds", help_text, keys[0].seconds_left)
 
 
 def _extra_metric(gauge: Gauge) -> Any:

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
-from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, SECOND_US
+from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, KEY_REMINDER_SECONDS, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.trace_context import carrying, current
 from tessera.features.queue.models import Empty, Lease, Leases, QueueCounts
@@ -107,6 +107,7 @@ class WorkerRun:
         self._has_reported_waits = False
         self._is_single = settings.once or settings.claim_once
         self._loop, self._timer = asyncio.get_running_loop(), SharedTimer()
+        self._next_key_warning_us = 0
         self._announcing: asyncio.Task[None] | None = None
         on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
         results, heartbeats = ResultBatcher(async_store, self._refill), HeartbeatBatcher(async_store)
@@ -212,11 +213,13 @@ class WorkerRun:
         """Tell the store that this worker is alive. Return the seconds until that is due again."""
         settings, slots = self._settings, sum(slots.size for slots in self._dispatched)
         try:
-            return (
-                await self._async_store.announce_worker(settings.name, settings.queues, slots)
-            ).interval_seconds
+            announced = await self._async_store.announce_worker(settings.name, settings.queues, slots)
         except TesseraError as error:  # an older service, or an error that the claims will report
             return RETRY_SECONDS if isinstance(error, TRANSIENT_ERRORS) else ANNOUNCE_SECONDS
+        if announced.key_warning and (now_us := self._runtime.elapsed_us()) >= self._next_key_warning_us:
+            self._next_key_warning_us = now_us + KEY_REMINDER_SECONDS * SECOND_US
+            log.warning("%s", announced.key_warning)
+        return announced.interval_seconds
 
     async def _keep_announcing(self, seconds: float) -> None:
         while True:

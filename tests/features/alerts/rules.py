@@ -16,7 +16,7 @@ from tests.features.alerts.receiver import SECRET, Receiver
 EVERYTHING = Rules(
     "alerts.toml",
     {"desk": Channel("desk")},
-    tuple(Rule(about, ("*",), ("desk",), None, 0, None) for about in ("question", "dead", "stalled")),
+    tuple(Rule(about, ("*",), ("desk",), None, 0, None) for about in ("question", "dead", "stalled", "key")),
     None,
 )
 

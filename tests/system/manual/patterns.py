@@ -76,6 +76,14 @@ INVOICE = Pattern(guide("applications"), "def invoice", [], "overdue", ("invoice
 
 PATTERNS = [
     Pattern(
+        guide("steps"),
+        "fetch_orders",
+        ["sync"],
+        6,
+        setup="import types; os, fetch_orders = types.SimpleNamespace(environ={'ACME_TOKEN': 'secret'}), len",
+        returns="orders",
+    ),
+    Pattern(
         "README.md",
         "# pipeline.py",
         ["ask"] * 2,

@@ -79,6 +79,21 @@ def list_(store: Tessera, emit: Any, **page: Any) -> None:
 
 
 @keys.command()
+@options.prints
+@options.takes_store
+def expiring(store: Tessera, emit: Any) -> None:
+    """List the API keys in use that expire soon.
+
+    Without an admin key, this checks only your own key.
+
+    \b
+    Example:
+      tessera keys expiring --json
+    """
+    emit(store.expiring_keys())
+
+
+@keys.command()
 @click.argument("key_id", metavar="ID")
 @options.prints
 @options.takes_store

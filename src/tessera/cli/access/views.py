@@ -44,3 +44,9 @@ def issued(response: models.IssuedKey) -> Renderable:
 def approval(response: models.Approval) -> Renderable:
     """Render the single-use token printed by `tessera key-approvals issue`, and its expiry time."""
     return Group(Text(response.approval, "bold"), Text(f"Valid for one key until {response.expires_at}."))
+
+
+@view
+def expiring(response: models.ExpiringKeys) -> Renderable:
+    """Render a warning for each API key that expires soon."""
+    return Text("\n".join(key.warning for key in response.keys) or "No API key in use expires soon.")

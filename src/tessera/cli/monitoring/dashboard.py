@@ -10,6 +10,7 @@ import sys
 import textwrap
 from collections import Counter
 from collections.abc import Collection, Container, Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -30,6 +31,7 @@ from tessera.cli.common.text_layout import (
 from tessera.cli.handover.views import answer_command
 from tessera.cli.monitoring.agents import Agents, Reason, problem_of
 from tessera.cli.queues.limit_views import timed_pause
+from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.money import total_text
 from tessera.core.safe_text import shortened, visible
@@ -65,7 +67,7 @@ _TEXT_CHARS: Final = 200
 class Problem(Struct, frozen=True):
     """A problem that needs the user's attention, and the command to run for it."""
 
-    type: str  # question, review, blocked, idle, dead, stalled, paused, session, agent or killed
+    type: str  # question, review, blocked, idle, dead, stalled, paused, session, agent, killed or key
     summary: str
     command: str
     queue: str | None = None
@@ -196,6 +198,7 @@ def read_dashboard(
 
     problems = [
         *_killed(root),
+        *islice(_expiring_keys(store), ROWS_MAX),
         *_questions(questions[:ROWS_MAX], now_us),
         *(_idle(each, now_us) for each in silent[:ROWS_MAX]),
         *islice(_blocked(blocked, now_us), ROWS_MAX),
@@ -267,6 +270,13 @@ def _killed(root: Path | None) -> Iterator[Row]:
     if root is not None and supervisor.was_killed(root / CONTROL_DIRECTORY / supervisor.LOCK):
         problem = Problem("killed", "`tessera up` was killed: run it again", "tessera up")
         yield Row("killed", ("failed", problem.summary, "", "", ""), problem=problem)
+
+
+def _expiring_keys(store: Tessera) -> Iterator[Row]:
+    with suppress(NotFound):  # an older service
+        for key in store.expiring_keys().keys:
+            problem = Problem("key", key.summary, "tessera keys expiring")
+            yield Row(key.key_id, ("key", problem.summary, "", "", ""), problem=problem)
 
 
 def _open_questions(store: Tessera) -> tuple[list[models.Question], list[models.Question], bool]:

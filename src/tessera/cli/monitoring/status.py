@@ -20,9 +20,9 @@ if TYPE_CHECKING:
 def status(store: Tessera, emit: Any) -> None:
     """Show what needs attention or is running.
 
-    Lists open questions, failures, and stalled or paused queues, each with the command that deals with it.
-    Also lists the agents that have joined a queue, and explains why tasks wait for an agent.
-    Use `tessera top` for a live view.
+    Lists open questions, failures, expiring API keys, and stalled or paused queues, each with the command
+    that deals with it. Also lists the agents that have joined a queue, and explains why tasks wait for an
+    agent. Use `tessera top` for a live view.
 
     \b
     Example:

@@ -21,6 +21,7 @@ from msgspec import Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
 from tessera.core.names import ADMIN_EFFECTS, ALL, DELEGATE, EFFECT_CLASSES, EFFECT_RANK, SCOPES, VIEW
+from tessera.core.timestamps import rfc3339
 from tessera.features.access.models import ApprovalBody
 
 if TYPE_CHECKING:
@@ -180,8 +181,13 @@ def require_owner(caller: Caller) -> None:
 
 def require_unexpired(expires_at: int, revoked_at: int | None, now: int) -> None:
     """Raise `Unauthorized` if an API key has expired or was revoked."""
-    if revoked_at is not None or expires_at <= now:
+    if revoked_at is not None:
         raise Unauthorized
+    if expires_at <= now:
+        raise Unauthorized(
+            f"the API key expired at {rfc3339(expires_at)[:19]}Z: get a new one with `tessera keys issue` on "
+            "the store's machine, and put it in the key's file or in TESSERA_KEY"
+        )
 
 
 class ClaimFilters(Protocol):

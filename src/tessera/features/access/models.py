@@ -82,3 +82,31 @@ class Keys(Answer, frozen=True):
 
     keys: list[KeyGrant]
     next: str | None
+
+
+class AskExpiringKeys(Model, frozen=True):
+    """A request for the API keys that expire soon."""
+
+    own: bool = False
+    """Check only the caller's key, even for an admin."""
+
+
+class ExpiringKey(Answer, frozen=True):
+    """An API key that is in use, and expires soon or has just expired."""
+
+    key_id: str
+    name: str | None
+    expires_at: str
+    seconds_left: int
+    """The time until the key expires. Negative if it has expired."""
+    summary: str
+    """Which key expires when, for people."""
+    warning: str
+    """The summary, followed by what to do."""
+
+
+class ExpiringKeys(Answer, frozen=True):
+    """The API keys that need to be rotated."""
+
+    keys: list[ExpiringKey]
+    """The keys, in the order in which they expire."""

@@ -30,3 +30,27 @@ class ApprovalRow(Row, frozen=True):
     grant_json: str
     expires_at: int
     key_id: str | None
+
+
+class KeyLifetime(Row, frozen=True):
+    """When an API key was issued, and when it expires."""
+
+    key_id: str
+    name: str | None
+    created_at: int
+    expires_at: int
+
+
+class KeyUsage(KeyLifetime, frozen=True):
+    """The signs that an API key is still needed. A time of 0 means never."""
+
+    has_lease: int
+    used_at: int  # by a worker
+    replaced_at: int  # by a key with the same name that expires later
+
+
+class KeyEvent(Row, frozen=True):
+    """The time of the latest event that an API key has caused."""
+
+    key_id: str
+    at: int

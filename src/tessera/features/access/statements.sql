@@ -61,3 +61,39 @@ select key_id, name, grant_json, created_at, expires_at, revoked_at,
 from keys
 where key_sha256 > 'link' and name = :name and grant_json = :grant_json and revoked_at is null and expires_at > :until
 order by key_sha256 limit 1;
+
+-- name: key_lifetime
+-- row: KeyLifetime
+-- Read when an API key was issued, and when it expires.
+select key_id, name, created_at, expires_at from keys where key_id = :key_id;
+
+-- name: keys_expiring
+-- row: KeyUsage
+-- List the API keys that expire in a period, earliest first. The keys of sign-in links renew themselves. Keys of one
+-- name that expire within :margin of each other were issued together, so neither replaces the other.
+select k.key_id, k.name, k.created_at, k.expires_at,
+  case when k.key_id in (select h.key_id from leases h where h.expires_at > :now) then 1 else 0 end as has_lease,
+  coalesce(u.used_at, 0) as used_at, coalesce(n.created_at, 0) as replaced_at
+from keys k left join key_uses u on u.key_id = k.key_id
+  left join (
+    select name, max(created_at) as created_at, max(expires_at) as expires_at from keys
+    where revoked_at is null group by name) n on n.name = k.name and n.expires_at > k.expires_at + :margin
+where k.revoked_at is null and k.expires_at > :after and k.expires_at <= :until and k.key_sha256 < 'link'
+order by k.expires_at, k.key_id;
+
+-- name: event_before_latest
+-- row: Scalar
+-- The time of the event before the latest :count events.
+select e.at as value from events e where e.seq <= (select max(seq) from events) - :count order by e.seq desc limit 1;
+
+-- name: last_events_of_keys
+-- row: KeyEvent
+-- When each API key in a JSON array last appears in the latest :count events.
+select e.key_id, max(e.at) as at from events e
+where e.seq > (select max(seq) from events) - :count and e.key_id in (select value from json_each(:key_ids))
+group by e.key_id;
+
+-- name: note_key_use
+-- Record that a worker uses an API key.
+insert into key_uses (key_id, used_at) values (:key_id, :now)
+on conflict (key_id) do update set used_at = excluded.used_at;

@@ -16,6 +16,7 @@ from tessera.core import old_markers
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
 from tessera.core.redaction import Redactor, excerpt, redact
 from tessera.features.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
+from tessera.features.alerts.rules_file import KEY
 from tessera.features.queue import titles
 from tessera.features.queue.input_schema import template
 from tessera.features.triage.causes import headline
@@ -94,13 +95,38 @@ class Stalled(Struct, frozen=True, tag="stalled"):
         return []
 
 
-Details = Question | Dead | Stalled
-_decode: Final = msgspec.json.Decoder(Details).decode
+class KeyExpiry(Struct, frozen=True, tag="stalled"):
+    """Details of an alert about an API key that expires soon.
+
+    Version 0.5 cannot list any alerts while one has an unknown tag, so this also decodes as `Stalled`.
+    """
+
+    key_id: str
+    name: str | None
+    expires_at: int
+    since: int
+    queue: str = "the rotation of an API key"
+    ready: int = 0
+    leased: int = 0
+
+    @property
+    def queues(self) -> tuple[str, ...]:
+        """An empty tuple, because a key belongs to no queue."""
+        return ()
+
+    @property
+    def task_ids(self) -> list[str]:
+        """An empty list, because the alert is about no task."""
+        return []
+
+
+Details = Question | Dead | Stalled | KeyExpiry
+_decode: Final = msgspec.json.Decoder(Question | Dead | Stalled).decode
 
 
 def details_of(row: AlertRow) -> Details:
     """Decode an alert's stored details."""
-    return _decode(row.details)
+    return msgspec.json.decode(row.details, type=KeyExpiry) if row.about == KEY else _decode(row.details)
 
 
 def question_details(row: UnalertedQuestion, title: str = "", brief: str = "") -> Question:

@@ -15,9 +15,13 @@ from tessera.core.names import EVENT_NUMBER
 from tessera.core.redaction import MARGIN_CHARS
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, STATE_WORDS
+from tessera.core.timestamps import instant_us
+from tessera.features.access import key_expiry
+from tessera.features.alerts import older_alerts
 from tessera.features.alerts.details import (
     Dead,
     Details,
+    KeyExpiry,
     Stalled,
     dead_subject,
     details_of,
@@ -35,7 +39,7 @@ from tessera.features.alerts.rows import (
     QueueActivity,
     TaskDied,
 )
-from tessera.features.alerts.rules_file import DEAD, QUESTION, STALLED, Rules
+from tessera.features.alerts.rules_file import DEAD, KEY, QUESTION, STALLED, Rules
 from tessera.features.queue.event_search import first_event_at
 from tessera.features.queue.handover import titled_inputs
 from tessera.features.queue.limits import stalled
@@ -49,6 +53,7 @@ _RESOLVING_EVENTS: Final = frozenset(EVENT_NUMBER[name] for name in ("requeued",
 _WATCHED_EVENTS: Final = json_text(sorted({*stalled.ACTIVITY, *_RESOLVING_EVENTS}))
 # After start-up, give workers this long to reconnect before reporting a stalled queue.
 _GRACE_US: Final = 60 * SECOND_US
+_KEY_CHECK_US: Final = 60 * SECOND_US
 _WITHDRAWN: Final = "no longer needed"  # such a question gets a new alert if it is reopened
 
 
@@ -76,6 +81,7 @@ class DetectorState(Struct, frozen=True):
     last_activity: Mapping[str, int] = {}  # time of the latest activity in each queue
     since: int = 0  # time of the first poll
     has_more: bool = False  # True if the last poll reached its limit of new questions
+    next_key_check: int = 0
 
 
 class PollResult(Struct, frozen=True):
@@ -127,16 +133,21 @@ def detect(
     has_more = len([change for change in changes if change.about == QUESTION]) == ALERTS_PER_CHECK
     if check_stalled:
         _check_stalled(tx, rules, alerts, last_activity, since, changes, closed)
+    next_key_check = known.next_key_check
+    if tx.now >= next_key_check:
+        next_key_check = tx.now + _KEY_CHECK_US
+        _check_keys(tx, runtime, rules, alerts, changes, closed)
     rows: list[AlertMessageRow] = tx.all("alert_messages_going_on")
     messages = {(row.alert_id, row.channel): row for row in rows}
+    due = due_by_channel(rules, [*alerts, *tx.all("alerts_ending")], messages, tx.now)
     return PollResult(
         now=tx.now,
         changes=changes,
         closed=closed,
         place=place,
         should_save_place=saved_place is None or place - saved_place.value >= ALERT_EVENTS_PER_CHECK,
-        known=DetectorState(place, last_activity, since, has_more),
-        due=due_by_channel(rules, [*alerts, *tx.all("alerts_ending")], messages, tx.now),
+        known=DetectorState(place, last_activity, since, has_more, next_key_check),
+        due={channel: older_alerts.redacted(tx, unsent) for channel, unsent in due.items()},
         messages=messages,
     )
 
@@ -320,3 +331,25 @@ def _check_stalled(
         if last is None or last < stalled_since:  # otherwise this stall's alert was already dismissed
             details = Stalled(row.name, row.queued, row.leased, stalled_since)
             changes.append(AlertChange(None, stalled_subject(row.name), STALLED, details))
+
+
+def _check_keys(
+    tx: Transaction,
+    runtime: Runtime,
+    rules: Rules,
+    alerts: list[AlertRow],
+    changes: list[AlertChange],
+    closed: dict[str, str],
+) -> None:
+    """Add an alert to `changes` for each newly expiring API key, and the alerts that are over to `closed`."""
+    open_alerts, has_rule = [alert for alert in alerts if alert.about == KEY], rules.covers(KEY, "")
+    if not (has_rule or open_alerts):
+        return
+    keys = {f"key {key.key_id}": key for key in key_expiry.in_use(tx, runtime)}
+    for alert in open_alerts:
+        if alert.subject not in keys:
+            closed[alert.alert_id] = "the key is no longer in use"
+    for subject, key in keys.items():
+        if has_rule and tx.one("alert_last_opened", subject=subject).value is None:
+            details = KeyExpiry(key.key_id, key.name, instant_us(key.expires_at), tx.now)
+            changes.append(AlertChange(None, subject, KEY, details))

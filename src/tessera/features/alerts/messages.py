@@ -14,7 +14,8 @@ from tessera.core.limits import SECOND_US
 from tessera.core.redaction import redact
 from tessera.core.terminal_text import reveal_controls
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.alerts.details import Dead, Details, Question, Stalled, details_of
+from tessera.features.access import key_expiry
+from tessera.features.alerts.details import Dead, Details, KeyExpiry, Question, Stalled, details_of
 from tessera.features.alerts.rows import AlertRow
 from tessera.features.user_tasks.reviews import questions as review_questions
 
@@ -113,6 +114,9 @@ def title_of(details: Details) -> str:
         return f"{details.queue}: {about}"
     if isinstance(details, Stalled):
         return f"{details.queue} is stalled"
+    if isinstance(details, KeyExpiry):
+        key = _quoted(details.name or "") or details.key_id
+        return f"API key {key} expires at {_second(details.expires_at)}"
     remaining = details.died - details.requeued
     tasks = "1 failed task" if remaining == 1 else f"{remaining:,} failed tasks"
     if details.died == remaining == 1 and details.title:
@@ -155,6 +159,9 @@ def _raw_text(details: Details, now: int) -> str:
         running = f" Running: {details.leased:,}." if details.leased else ""
         idle = format_duration(now - details.since)
         return f"{tasks} queued, but no worker has claimed a task for {idle}.{running}"
+    if isinstance(details, KeyExpiry):
+        summary = key_expiry.describe(details.key_id, details.name, details.expires_at, now)
+        return f"{summary}: {key_expiry.REMEDY}."
     by_queue = ", ".join(f"{queue} {number:,}" for queue, number in sorted(details.in_queues.items())[:10])
     resolved = f" {details.requeued:,} of them were requeued or dismissed." if details.requeued else ""
     requeue = f"tessera retry --cause {details.cause}"
@@ -171,6 +178,8 @@ def link_of(details: Details, web_url: str | None) -> str | None:
         if details.is_parked:
             return f"{web_url}/work/tasks/{quote(details.task_id)}"
         return f"{web_url}/work/questions/{quote(details.question_id)}"
+    if isinstance(details, KeyExpiry):
+        return f"{web_url}/admin/keys"
     if isinstance(details, Dead) and details.died == 1:
         return f"{web_url}/admin/tasks/{quote(details.first[0])}"
     queue = f"&queue={quote(details.queues[0])}" if len(details.queues) == 1 else ""
@@ -191,7 +200,7 @@ def task_count(details: Details) -> int:
     """Return the number of tasks that an alert is about."""
     if isinstance(details, Stalled):
         return details.ready
-    return details.died - details.requeued if isinstance(details, Dead) else 1
+    return details.died - details.requeued if isinstance(details, Dead) else len(details.task_ids)
 
 
 def _second(instant_us: int) -> str:

@@ -32,9 +32,9 @@ class AlertSent(Answer, frozen=True):
 
 
 class Alert(Answer, frozen=True):
-    """An alert about an unanswered question, dead tasks with a common cause, or a stalled queue.
+    """An alert about an unanswered question, dead tasks with a common cause, a stalled queue or an API key.
 
-    `about` is `question`, `dead` or `stalled`. `tasks` is the number of affected tasks, and `task_ids` lists
+    `about` is `question`, `dead`, `stalled` or `key`. `tasks` counts the affected tasks, and `task_ids` lists
     the first few.
     """
 

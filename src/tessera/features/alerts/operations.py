@@ -13,7 +13,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.alerts import bulk
+from tessera.features.alerts import bulk, older_alerts
 from tessera.features.alerts.details import details_of
 from tessera.features.alerts.messages import task_count, text_of, title_of
 from tessera.features.alerts.models import Alert, AlertRef, Alerts, AlertSent, ListAlerts
@@ -33,7 +33,7 @@ def alerts(tx: Transaction, runtime: Runtime, caller: Caller, request: ListAlert
     for message in bulk.deliveries(tx, (row.alert_id for row in page)):
         messages[message.alert_id].append(message)
     return Alerts(
-        alerts=[_to_model(row, messages[row.alert_id], tx.now) for row in page],
+        alerts=[_to_model(row, messages[row.alert_id], tx.now) for row in older_alerts.redacted(tx, page)],
         is_watched=role is not None and role.expires_at > tx.now,
         next=after,
     )

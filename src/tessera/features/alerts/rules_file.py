@@ -21,16 +21,16 @@ from tessera.core.time_parsing import DURATIONS, seconds
 from tessera.core.toml_documents import parse_toml, with_line_feeds
 from tessera.features.alerts.quiet_hours import DailyHours, daily_hours, time_zone
 
-About = Literal["question", "dead", "stalled"]
-QUESTION, DEAD, STALLED = "question", "dead", "stalled"
+About = Literal["question", "dead", "stalled", "key"]
+QUESTION, DEAD, STALLED, KEY = "question", "dead", "stalled", "key"
 NEVER: Final = "never"
 SECRET_PREFIX: Final = "whsec_"  # noqa: S105 - as defined by Standard Webhooks
 _SECRET_BYTES_MIN: Final = 24
 _SECRET_COMMAND: Final = f'echo "{SECRET_PREFIX}$(openssl rand -base64 32)"'
 _NAME: Final = re.compile(r"[\w .-]{1,40}")  # other values may be secrets, so errors omit them
-_DEFAULT_REPEAT: Final[dict[str, str]] = {QUESTION: "1h", DEAD: "1d", STALLED: "1h"}
+_DEFAULT_REPEAT: Final[dict[str, str]] = {QUESTION: "1h", DEAD: "1d", STALLED: "1h", KEY: "1d"}
 # Default delay before the first message. Tasks that die of one cause within it share a message.
-_DEFAULT_AFTER: Final[dict[str, str]] = {QUESTION: "0s", DEAD: "10s", STALLED: "15m"}
+_DEFAULT_AFTER: Final[dict[str, str]] = {QUESTION: "0s", DEAD: "10s", STALLED: "15m", KEY: "0s"}
 
 Text = Annotated[str, Meta(min_length=1)]
 KeyPath = tuple[str | int, ...]  # location of a value in the TOML document
@@ -85,12 +85,12 @@ class Rules(Struct, frozen=True):
         return any(rule.covers(about, queue) for rule in self.rules)
 
     def rule_for(self, channel: str, about: str, queues: tuple[str, ...]) -> Rule | None:
-        """Return the first rule that matches the channel, the alert type and any of the queues."""
+        """Return the first rule that matches the channel, the alert type and any of the queues, if any."""
         return next(
             (
                 rule
                 for rule in self.rules
-                if channel in rule.channels and any(rule.covers(about, queue) for queue in queues)
+                if channel in rule.channels and any(rule.covers(about, queue) for queue in queues or ("",))
             ),
             None,
         )
@@ -200,6 +200,8 @@ def _rules(file: str, document: dict[str, Any]) -> Rules:
                 hint = f"did you mean {closest!r}?" if closest else f"use one of {', '.join(channels)}"
                 label = repr(name) if _NAME.fullmatch(name) else f"number {number + 1}"
                 raise _RulesError((*at, "tell"), f"channel {label} is not defined: {hint}")
+        if rule.when == KEY and "queues" in fields:
+            raise _RulesError((*at, "queues"), "a rule for keys covers the whole store: remove `queues`")
         repeat, after = rule.repeat or _DEFAULT_REPEAT[rule.when], rule.after or _DEFAULT_AFTER[rule.when]
         rules.append(
             Rule(

@@ -771,6 +771,8 @@ class Announced(Answer, frozen=True):
 
     interval_seconds: int
     """The number of seconds after which to repeat the announcement."""
+    key_warning: str | None = None
+    """A message to log, if the worker's API key expires soon."""
 
 
 class HeartbeatBatch(Model, frozen=True):

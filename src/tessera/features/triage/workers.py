@@ -23,7 +23,7 @@ from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.timestamps import rfc3339
-from tessera.features.access import grants
+from tessera.features.access import grants, key_expiry
 from tessera.features.access.grants import Caller
 from tessera.features.handover.rows import OverviewRow
 from tessera.features.queue import tasks
@@ -42,13 +42,16 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     The worker counts as alive for a minute. Its claims keep tasks that have crashed apart from each other.
     """
     queues = {tasks.accessible_queue(tx, caller, name).queue for name in request.queues}
+    warning = key_expiry.warning_for(tx, caller)
     runtime.reach("announce_worker.read")
 
     tx.save_any("forget_workers", [SimpleNamespace(before=tx.now - WORKER_KEPT_SECONDS * SECOND_US)])
     for queue in sorted(queues):
         tx.write("announce_worker", worker=request.worker, queue=queue, slots=request.slots, now=tx.now)
+    if warning:
+        tx.write("note_key_use", key_id=caller.key_id, now=tx.now)
     runtime.reach("announce_worker.written")
-    return Announced(ANNOUNCE_SECONDS)
+    return Announced(ANNOUNCE_SECONDS, warning)
 
 
 def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorkers) -> Workers:

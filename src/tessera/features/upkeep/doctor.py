@@ -15,6 +15,7 @@ from tessera.core.limits import (
     WAL_BYTES_LARGE,
 )
 from tessera.core.runtime import Runtime
+from tessera.features.access import key_expiry
 from tessera.features.access.grants import OWNER
 from tessera.features.data.recall import index
 from tessera.features.queue.dashboard_queries import AskParked, parked
@@ -243,8 +244,11 @@ def late(times: TimeFigures) -> Iterator[Advice]:
 
 
 def contents(tx: Transaction, runtime: Runtime) -> list[Advice]:
-    """Report the tasks and queues that need attention. Also report if the search index is incomplete."""
+    """Report the tasks, queues and API keys that need attention, and an incomplete search index."""
     advice = [*_check_waiting_tasks(tx, runtime), *_check_queues(tx)]
+    advice += [
+        Advice("keys", "note", key.summary, key_expiry.REMEDY) for key in key_expiry.in_use(tx, runtime)
+    ]
     if index.needs_backfill(tx):
         message = "some records and objects have not been added to the search index since an upgrade"
         advice.append(
