@@ -70,6 +70,7 @@ def test_a_secret_is_recognised_by_its_context(form):
     "text",
     [
         "invalid token: expired",
+        "auth: OAuth2 login",
         "Unexpected token: '<'",
         "KeyError: 'api_key'",
         "InvalidPasswordError: 'app' was refused",

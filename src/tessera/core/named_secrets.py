@@ -29,7 +29,7 @@ _STRING: Final = re.compile(
 _PART: Final = re.compile(rf"{_STRING.pattern}|[][(){{}}]")
 _WORD: Final = re.compile(r"""(?:(?i:bearer|basic|token) )?((?:[^\s"'`\\,;&]|[,;&](?=\w++(?!=)))*)""")
 _NO_VALUE: Final = re.compile(r"(?:None|null|[Tt]rue|[Ff]alse|\$[A-Z_]+|\W*)$|\$[({]|<|[A-Za-z_.]++[(\[]")
-_UNLIKE_PROSE: Final = re.compile(r"(?=.{6})\D*+\d|.{20}")
+_UNLIKE_PROSE: Final = re.compile(r"(?=.{7})\D*+\d|.{20}")
 
 
 def spans(text: str) -> Iterator[Span]:

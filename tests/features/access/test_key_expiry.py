@@ -1,10 +1,16 @@
 """Which API keys are reported before they expire."""
 
+from contextlib import ExitStack
+from pathlib import Path
+
 import pytest
 
+import tessera
 from tessera.errors import Unauthorized
 from tessera.features.access import key_expiry
+from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
+from tests.system.cloudflare.databases import Databases
 
 VERBS = ("expiring_keys",)
 DAY = 86_400
@@ -33,6 +39,23 @@ def test_only_keys_in_use_are_reported(harness):
     assert reported(reader) == ["reader"]
     assert sorted(reported(harness.store)) == ["idle worker", "producer"]
     assert reported(harness.store, own=True) == []
+
+
+@pytest.mark.external
+@pytest.mark.parametrize("engine", ["postgres", "d1"])
+def test_remote_engines(engine, request, world):
+    with ExitStack() as stack:
+        url = (
+            stack.enter_context(Databases()).urls[0]
+            if engine == "d1"
+            else request.getfixturevalue("store_dsn")
+        )
+        store = stack.enter_context(tessera.open(url, runtime=world.runtime()))
+        store.define_queue("q")
+        test_only_keys_in_use_are_reported(StoreHarness(world, Path(), store))
+
+
+def test_an_invalid_request_is_rejected(harness):
     refused(harness, "invalid_request", harness.store.expiring_keys, own="perhaps")
 
 

@@ -33,7 +33,7 @@ def test_no_page_or_command_shows_a_secret(service, ui_client, default_signals):
         "tasks list",
         "tasks show t",
         "tasks failures",
-        "tasks history t",
+        "logs t",
         "steps t",
         "results q",
     )

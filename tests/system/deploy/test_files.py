@@ -11,10 +11,18 @@ import yaml
 from tessera.cli.workers.work import work
 from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, STOP_SECONDS_MAX
 from tessera.worker.shutdown import KILL_SECONDS
-from tests.system.deploy import test_cloudflare, test_compose, test_dockerfile, test_monitoring, test_units
+from tests.system.deploy import (
+    test_cloudflare,
+    test_compose,
+    test_dockerfile,
+    test_key_rotation,
+    test_monitoring,
+    test_units,
+)
 from tests.system.deploy.host import DEPLOY
 
 FILES_BY_TEST = {
+    test_key_rotation.test_the_recipe_rotates_keys_under_a_running_task: ["rotate_key.py"],
     test_dockerfile.test_the_recipe_serves_every_client_and_keeps_its_data: ["Dockerfile"],
     test_compose.test_the_stack_serves_every_client_through_failures_and_a_restart: [
         "compose.yaml",

@@ -150,7 +150,7 @@ def _step(step: Step) -> Renderable:
     with suppress(msgspec.DecodeError):  # an input may be any text
         given = msgspec.json.format(given)
     output = _output(step) if step.error or step.blobs else text_layout.pretty(step.output)
-    facts = {
+    facts: dict[str, str | None] = {
         "key": step.key,
         "input": redact(given),
         "output": redact(output),

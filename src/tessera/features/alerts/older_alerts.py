@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
@@ -12,12 +14,12 @@ from tessera.features.queue import handover, tasks, titles
 from tessera.storage.port import Transaction
 
 
-def redacted(tx: Transaction, alerts: list[AlertRow]) -> list[AlertRow]:
+def redacted(tx: Transaction, alerts: Sequence[AlertRow]) -> list[AlertRow]:
     """Return the alerts without the credentials in the inputs of their first tasks."""
     task_ids = [next(iter(details_of(alert).task_ids), None) for alert in alerts]
     ids_by_serial = {task.serial: task_id for task_id, task in tasks.named(tx, task_ids).items()}
     if not ids_by_serial:
-        return alerts
+        return list(alerts)
     inputs = handover.titled_inputs(tx, list(ids_by_serial))
     briefs = {ids_by_serial[serial]: brief for serial, _, brief in inputs}
     return [

@@ -20,6 +20,7 @@ from tessera.storage.port import Transaction
 _CHARS_BEFORE, _CHARS_AFTER = 40, 90
 _WHITESPACE: Final = re.compile(r"(?:\s|\\n)+")  # documents are searched as JSON text
 _STRING: Final = re.compile(r'"((?:[^"\\]|\\.)*)"(:?)')
+_REDACTED_CHARS: Final = 4_000  # on each side of a match; a whole document would take too long
 _PARSED_CHARS_MAX: Final = 20_000  # a match beyond these is shown in its JSON text
 
 
@@ -92,9 +93,10 @@ def _texts(
 def _excerpt(texts: list[tuple[str, str | None]], words: list[str]) -> tuple[str, str]:
     pattern = word_pattern(words)
     for source, whole in texts:
-        if not whole or not pattern.search(whole):
+        if not whole or not (first := pattern.search(whole)):
             continue
-        shown = redact(whole)
+        start, stop = max(0, first.start() - _REDACTED_CHARS), first.end() + _REDACTED_CHARS
+        shown = whole[:start] + redact(whole[start:stop])
         for text in _readable(shown) if source in ("output", "brief") else [shown]:
             if (match := pattern.search(text)) is None:
                 continue
