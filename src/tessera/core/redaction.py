@@ -69,6 +69,7 @@ class Redactor:
     def __init__(self, secrets: Iterable[str] = (), *, by_context: bool = False) -> None:
         self._by_context = by_context
         self._secrets: frozenset[str] = frozenset()
+        self._fragments: frozenset[str] = frozenset()  # the beginnings and ends of the secrets
         self.add(secrets)
 
     def add(self, secrets: Iterable[str]) -> None:
@@ -84,6 +85,8 @@ class Redactor:
             if len(line) >= SECRET_CHARS_MIN and not line.startswith("-----")
             for form in _spellings(line)
         }
+        size = FRAGMENT_CHARS_MIN
+        self._fragments |= {part for secret in self._secrets for part in (secret[:size], secret[-size:])}
 
     def redact(self, text: str) -> str:
         """Return `text` with each secret replaced by `[redacted]`."""
@@ -94,12 +97,14 @@ class Redactor:
         """Return a copy that also knows the credentials in a task's input, which is compact JSON."""
         copy = Redactor(secrets_in(brief), by_context=self._by_context)
         copy._secrets |= self._secrets
+        copy._fragments |= self._fragments
         return copy
 
     def spans(self, text: str) -> list[Span]:
         """Return the positions of the secrets in a text, in order and without overlaps."""
         found = [*self._recognised(text)] if _is_suspect(text) else []
-        found += self._known(text)
+        if self.may_quote_secret(text):
+            found += [span for secret in self._secrets for span in _occurrences(text, secret)]
         merged: list[Span] = []
         for start, end in sorted(found):
             if merged and start <= merged[-1][1]:
@@ -108,14 +113,9 @@ class Redactor:
                 merged.append((start, end))
         return merged
 
-    def quotes_secret(self, text: str) -> bool:
-        """Return True if a text contains one of the known values."""
-        return any(self._known(text))
-
-    def _known(self, text: str) -> Iterator[Span]:
-        for secret in self._secrets:
-            if secret[:FRAGMENT_CHARS_MIN] in text or secret[-FRAGMENT_CHARS_MIN:] in text:
-                yield from _occurrences(text, secret)
+    def may_quote_secret(self, text: str) -> bool:
+        """Return False if a text has none of the known values. This is much faster than redacting it."""
+        return any(map(text.__contains__, self._fragments))
 
     def _recognised(self, text: str) -> Iterator[Span]:
         for form in _formats(self._by_context):

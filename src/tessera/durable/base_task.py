@@ -6,7 +6,7 @@ import asyncio
 import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast
 
 from msgspec.structs import replace
@@ -309,11 +309,16 @@ class BaseTask(Generic[P, R]):
         names = self._declaration.parameters.signature.parameters
         return dict(zip(names, args, strict=False)) | {name: kwargs[name] for name in names if name in kwargs}
 
+    @cached_property
+    def _redactor(self) -> redaction.Redactor:
+        """The redactor for titles. Checking the environment at every enqueue would be too slow."""
+        return redaction.for_process()
+
     def _default_title(self, brief: Mapping[str, Any]) -> dict[str, str]:
         """Return a `title` field with the function's name and main arguments, such as "index (docs: 120)"."""
-        title, redactor = titles.of_call(self.name, brief), redaction.for_process()
-        if redactor.quotes_secret(title):  # the store cannot recognise a value from this environment
-            title = redactor.redact(title)[:TITLE_CHARS_MAX]
+        title = titles.of_call(self.name, brief)
+        if self._redactor.may_quote_secret(title):  # the store cannot recognise a value from this environment
+            title = self._redactor.redact(title)[:TITLE_CHARS_MAX]
         return {"title": title}
 
     def _enqueuer(

@@ -79,14 +79,19 @@ def of_beginning(brief: str) -> str:
 
 def of_call(name: str, arguments: Mapping[str, Any]) -> str:
     """Derive a durable task's title from its function's name and arguments, as in "index (docs: 120)"."""
-    public = {key: value for key, value in arguments.items() if not holds_secret(key, value)}
-    sizes = [f"{key}: {len(value):,}" for key, value in public.items() if isinstance(value, list)]
-    has_only_sizes = sizes and not any(isinstance(value, str) for value in public.values())
-    details = ", ".join(sizes) if has_only_sizes else of_brief(json_text(public))
+    if any(map(holds_secret, arguments, arguments.values())):
+        arguments = {key: value for key, value in arguments.items() if not holds_secret(key, value)}
+    sizes, numbers, has_text = [], [], False
+    for key, value in arguments.items():
+        if isinstance(value, str):
+            has_text = True
+        elif isinstance(value, list):
+            sizes.append(f"{key}: {len(value):,}")
+        elif isinstance(value, (int, float)):
+            numbers.append(f"{key}: {value}")
+    details = ", ".join(sizes) if sizes and not has_text else of_brief(json_text(arguments))
     if details.startswith("{"):
-        details = ", ".join(
-            [f"{key}: {value}" for key, value in public.items() if isinstance(value, (int, float))]
-        )
+        details = ", ".join(numbers)
     return (f"{name} ({details})" if details else name)[:TITLE_CHARS_MAX]
 
 
