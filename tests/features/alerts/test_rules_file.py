@@ -87,6 +87,7 @@ def test_the_example_in_the_guide_is_valid(tmp_path: Path) -> None:
         ("question", False),
         ("dead", False),
         ("stalled", True),
+        ("key", False),
     ]
 
 
