@@ -26,7 +26,7 @@ QUICK := $(addprefix tests/features/,$(QUICK_FEATURES)) $(sort $(wildcard tests/
 CHECKED := tests/system/repository/test_source_rules.py tests/system/repository/test_docs.py
 # Thousands of short tests, and those that import the slow MCP and Hedera SDKs. Every parallel process would collect
 # them, so each of these groups runs in one process instead. They must finish before the parallel tests.
-SERIAL_operations := $(addprefix tests/features/,access data handover lineage lite queue retention schedules statistics steps transcripts triage workflows) \
+SERIAL_operations := $(addprefix tests/features/,access data erasure handover lineage lite queue retention schedules statistics steps transcripts triage workflows) \
 	$(addprefix tests/,core library swarm/forges swarm/plans system/cases/test_claims_log.py system/documents system/operations)
 SERIAL_commands := $(addprefix tests/,cli client mcp service/pages)
 SERIAL_service := tests/service/openapi $(sort $(wildcard tests/service/test_*.py))

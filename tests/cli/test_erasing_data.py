@@ -22,3 +22,16 @@ def test_what_stays_is_reported(cli, store, monkeypatch) -> None:
     assert "kits/a" in cli("blobs", "erase", sha256, "--dry-run").stdout
     assert sha256 in cli("objects", "erase", "kits", "a", "--yes").stdout
     assert "tessera purge" in cli("queues", "remove", "q", "--yes").stderr
+
+
+def test_tasks_are_erased_only_by_a_complete_id_or_after_a_preview(cli, store) -> None:
+    store.enqueue(queue="q", kind="k", brief={}, task_id="invoice", labels={"tenant": "acme"})
+    store.enqueue(queue="q", kind="k", brief={}, task_id="report", depends_on=["invoice"])
+    assert "invoice is queued" in cli("tasks", "erase", "invoice", "--yes", code=1).stderr
+    store.cancel_tasks(["report", "invoice"], reason="no")
+
+    assert "--label" in cli("tasks", "erase", "--yes", code=2).stderr
+    assert "does not exist" in cli("tasks", "erase", "inv", "--yes", code=1).stderr
+    assert "Would erase 1 task:\n  invoice" in cli("tasks", "erase", "inv", "--dry-run").stdout
+    assert "report" in cli("tasks", "erase", "--label", "tenant=acme", "--yes").stdout
+    assert "Erased nothing" in cli("tasks", "erase", "invoice", "--yes").stdout

@@ -12,7 +12,6 @@ from tessera.storage.transfer_tables import tables
 from tessera.testing import World
 from tests.features.erasure.tenants import Tenant, rows_with
 from tests.support import raw_sql
-from tests.system.model.engines import D1, Postgres, Sqlite
 
 GONE, KEPT = "qzxerasedqzx", "wvykeptwvy"
 ENGINES = ["sqlite", *(pytest.param(name, marks=pytest.mark.external) for name in ("postgres", "d1"))]
@@ -34,14 +33,6 @@ WITHOUT_MARKERS = {
     "workspaces, whose tasks cannot be erased": """
         workspaces roles agents requirements claims claim_requests usage_events topics topic_messages""",
 }
-
-
-@pytest.fixture
-def url(request):
-    name = getattr(request, "param", "sqlite")
-    engine = D1() if name == "d1" else Sqlite()
-    with Postgres(request.getfixturevalue("postgres")) if name == "postgres" else engine as stores:
-        yield stores.new_store()
 
 
 @pytest.fixture

@@ -16,6 +16,7 @@ from tessera.features.erasure import task_selection
 from tessera.features.erasure import tasks as erasure
 from tests.features.alerts.rules import EVERYTHING, poll_once
 from tests.features.erasure.tenants import rows_with
+from tests.support.harness import LAPSE
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused, unchanged
 
@@ -270,3 +271,39 @@ def test_alerts_that_a_release_left_and_undeliverable_tasks_are_erased(harness, 
     store.erase_tasks(labels=ACME)
     assert tables_with(harness, "private") == set()
     assert tables_with(harness, "unrelated") == {"inbox"}
+
+
+def crashed_with_cleanup(harness):
+    """Return the ids of a task that has died of a crash, and of its finished clean-up task."""
+    lease = harness.leased(brief={"text": "private"})
+    held = lease.task_id, lease.fencing_token
+    harness.store.record_steps(*held, [{"key": "format", "name": "format", "kind": "internal"}])
+    harness.store.update_waits(*held, suspend=True, needs_cleanup=True)
+    harness.claim()
+    harness.world.pass_seconds(LAPSE)
+    cleanup = harness.claim()
+    harness.ok(cleanup)
+    return lease.task_id, cleanup.task_id
+
+
+def test_a_clean_up_task_is_erased_with_its_original(harness, store):
+    task_id, _ = crashed_with_cleanup(harness)
+    assert store.erase_tasks([task_id]).erased == 2
+    assert tables_with(harness, "private") == set()
+
+
+def test_a_task_cannot_be_retried_without_the_record_of_its_clean_up(harness, store):
+    task_id, cleanup = crashed_with_cleanup(harness)
+    assert store.erase_tasks([cleanup]).erased == 1
+    with pytest.raises(InvalidState, match="erasure"):
+        store.requeue(task_id)
+
+
+def test_a_long_history_gets_a_transaction_of_its_own(harness, store, monkeypatch):
+    monkeypatch.setattr(task_selection, "REMOVED_STEPS_PAGE", 2)
+    for _ in range(3):
+        lease = harness.leased(labels=ACME)
+        store.record_steps(lease.task_id, lease.fencing_token, [{"key": key, "name": key} for key in "abc"])
+        harness.ok(lease)
+    store.erase_tasks(labels=ACME)
+    assert [event.data["number"] for event in harness.log() if event.type == "removed"] == [1, 1, 1]
