@@ -220,4 +220,4 @@ def test_the_store_is_not_asked_while_no_agent_could_claim(cluster, host):
     host.start_bridge().on_request = operations.append
     cluster.sleep(10)
 
-    assert operations == []
+    assert set(operations) == {"expiring_keys"}, "only the hourly check of its key"

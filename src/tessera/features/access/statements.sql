@@ -72,7 +72,8 @@ select key_id, name, created_at, expires_at from keys where key_id = :key_id;
 -- List the API keys that expire in a period, earliest first. The keys of sign-in links renew themselves. Keys of one
 -- name that expire within :margin of each other were issued together, so neither replaces the other.
 select k.key_id, k.name, k.created_at, k.expires_at,
-  case when k.key_id in (select h.key_id from leases h where h.expires_at > :now) then 1 else 0 end as has_lease,
+  case when k.key_id in (
+    select h.key_id from leases h where h.queue in (select queue from queues) and h.expires_at > :now) then 1 else 0 end as has_lease,
   coalesce(u.used_at, 0) as used_at, coalesce(n.created_at, 0) as replaced_at
 from keys k left join key_uses u on u.key_id = k.key_id
   left join (
