@@ -181,6 +181,7 @@ def test_retention_keeps_a_dead_end_without_its_input(harness, store):
 def test_an_import_knows_whom_a_dead_end_belongs_to(harness, store, tmp_path):
     workflow(harness)
     expire(harness)
+    assert store.export_entries("notes", limit=1).format_needed != 7  # as version 0.5 asks
     path = str(tmp_path / "copy.db")
     with tessera.open(path, runtime=harness.world.runtime()) as copy:
         copy.import_lines(store.export())

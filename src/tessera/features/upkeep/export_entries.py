@@ -106,7 +106,10 @@ class _Reader:
         self.format_needed = self._format_needed() if request.what == "notes" else UNSET
 
     def _format_needed(self) -> int | UnsetType:
-        if self._names.keys() & turns.labels_by_queue(self._tx) or self._tx.one("any_owner"):
+        if self._names.keys() & turns.labels_by_queue(self._tx):
+            return TURNS_FORMAT
+        # Retention adds owners without being asked, so they must not stop an older client's exports.
+        if self._request.format >= TURNS_FORMAT and self._tx.one("any_owner"):
             return TURNS_FORMAT
         return MEANINGS_FORMAT if self._tx.one("has_declared_meanings", queues=self._numbers) else UNSET
 

@@ -17,7 +17,7 @@ from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unavailable
 from tessera.core.names import VERSION
 from tessera.core.paging import all_pages
 from tessera.core.progress import ProgressCallback
-from tessera.features.upkeep.entries import FORMAT_MIN, LATER_PARTS
+from tessera.features.upkeep.entries import FORMAT_MIN, LATER_PARTS, TURNS_FORMAT
 from tessera.features.upkeep.models import Exported
 
 HEADER: Final = "tessera"
@@ -52,7 +52,7 @@ def exported(
                 "exporting records needs an API key with the `store` scope: use such a key, or export "
                 "the queues by name with `tessera export QUEUE`, which omits records"
             ) from error
-    lowest = store.export_entries("notes", names, limit=1).format_needed or FORMAT_MIN
+    lowest = _format_needed(store, names)
     later = tuple(LATER_PARTS) if records or names is None else _QUEUE_PARTS
     format = max([lowest, *(LATER_PARTS[what] for what in later if _has(store, what, names))])
     yield {
@@ -110,6 +110,14 @@ def check_version(store: Any, format: int) -> None:
             f"the service does not support export format {format}: upgrade the service, or use a client "
             "with the same version as the service"
         ) from error
+
+
+def _format_needed(store: Any, queues: list[str] | None) -> int:
+    try:
+        page: Exported = store.export_entries("notes", queues, limit=1, format=TURNS_FORMAT)
+    except InvalidRequest:  # the service is older than this format
+        page = store.export_entries("notes", queues, limit=1)
+    return page.format_needed or FORMAT_MIN
 
 
 def _has(store: Any, what: str, queues: list[str] | None) -> bool:
