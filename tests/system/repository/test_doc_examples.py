@@ -55,6 +55,7 @@ PASTED = [
     ("docs/guides/testing.md", REVIEWS, [], []),
     ("docs/guides/providers.md", REVIEWS, ["In French"], []),
     ("docs/guides/tenants.md", "", ["research (tides) done", "$0.25 of $50"], []),
+    ("docs/guides/erasing.md", "", ["Erased 1 task", "0 [] None"], ["Erased 1 task"]),
     ("docs/guides/applications.md", "", ["You said: hello", "$0.00140", "paid 500"], []),
     ("docs/guides/deploying.md", "", ["`messages` differs", '"You said: Reply briefly'], None),
     (

@@ -36,6 +36,7 @@ SOURCE_EXCEPTIONS = {
 }
 # Guides about stored files, and those whose examples act as a worker by hand.
 GUIDE_EXCEPTIONS = {
+    "erasing.md": {"blobs", "objects"},
     "lite.md": {"submit"},
     "postgres.md": {"claim", "submit"},
     "recall.md": {"buckets", "claim", "documents", "objects", "reflex", "submit"},
