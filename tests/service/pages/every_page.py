@@ -66,7 +66,8 @@ def read_all(ui: UiClient, values: Values) -> dict[str, httpx.Response]:
     responses = {path: ui.http.get(path) for path in wanted}
     for path, response in responses.items():
         assert response.status_code in (200, 303, 403, 404, 409), path
-        if "content-disposition" in response.headers:
+        if response.headers.get("content-disposition", "").startswith("attachment"):
+            assert response.headers["content-type"] == "application/octet-stream", path
             continue
         assert "<x-y" not in response.text, path
         assert [url for url in _URL.findall(response.text) if not re.match(r"/(?!/)|[#?]", url)] == [], path
@@ -85,7 +86,7 @@ def fill(store: tessera.Tessera) -> Values:
 
     Only `secret` has about 640 tasks, $7,777 in costs and 9,870,000 tokens.
     """
-    fill_stored_data(store)
+    _fill_stored_data(store)
     _fill_queue(store, "secret", 7_777, 9_870_000, [])
     _fill_queue(store, "own", 1, 10, ["secret-1"])
     store.enqueue(queue="secret", kind="code", brief={"title": "secret"}, depends_on=["own-parent"])
@@ -128,7 +129,7 @@ def check_lifetime(url: str, directory: Path) -> None:
             read_all(ui, values)
 
 
-def fill_stored_data(store: tessera.Tessera) -> None:
+def _fill_stored_data(store: tessera.Tessera) -> None:
     """Store what `STORED` names."""
     store.put_record("shared", "a.b:c", {"title": f"error{MARKUP}"})
     store.put_record("tessera.reflexes", "r", {"trigger": "error", "step": MARKUP})

@@ -65,6 +65,18 @@ def test_versions_and_feed_items_are_paged_newest_first(store, ui):
     ui.get(f"{record}?version=3", 404)
 
 
+def test_erased_versions_have_no_page(store, ui):
+    store.put_record("erased", "gone", "old")
+    store.put_object("verbs", "gone", b"old")
+    store.erase_records("erased", "gone")
+    store.erase_objects("verbs", "gone")
+    store.put_record("erased", "gone", "new")
+    store.put_object("verbs", "gone", b"new")
+    for path in (f"{ROOT}/records/erased/gone", f"{ROOT}/buckets/verbs/gone"):
+        assert set(re.findall(r">Version (\d+)", ui.http.get(path).text)) == {"2"}
+        ui.get(f"{path}/download?version=1", 404)
+
+
 def test_values_are_shortened_and_redacted_but_downloaded_whole(store, ui):
     value = {"password": "hunter2-hunter2", "text": "é " * 200_000}
     store.put_record("large", "a", value)

@@ -12,6 +12,23 @@ delete from records where store = :store and key in (select value from json_arra
 -- Delete the heads of records, given a JSON array of keys.
 delete from record_heads where store = :store and key in (select value from json_array_elements_text(cast(:keys as json)) j (value));
 
+-- name: records_page
+-- row: RecordRow
+-- List the latest versions of a store's records within a key range, in byte order.
+-- `limit 1` rules out a merge join, which would read all versions of all earlier keys.
+select h.store, h.key, h.version, r.value, r.created_at
+from record_heads h, lateral (
+  select value, created_at from records where store = h.store and key = h.key and version = h.version limit 1) r
+where h.store = :store and h.key >= :first and h.key < :beyond and h.key <> :after order by h.key limit :limit;
+
+-- name: records_page_sizes
+-- row: Scalar
+-- List the value sizes for `records_page`, without reading the values.
+select octet_length(r.value) as value
+from record_heads h, lateral (
+  select value, created_at from records where store = h.store and key = h.key and version = h.version limit 1) r
+where h.store = :store and h.key >= :first and h.key < :beyond and h.key <> :after order by h.key limit :limit;
+
 -- name: dead_ends_page
 -- row: RecordSizeRow
 -- List the tombstones of `queues` (a JSON array of names) within a key range, reading at most one page per queue.
@@ -26,8 +43,9 @@ order by i.key limit :limit;
 -- row: RecordRow
 -- Read the first versions of the records in `keys` (a JSON array).
 select r.store, r.key, r.version, r.value, r.created_at
-from json_array_elements_text(cast(:keys as json)) j (value)
-  join records r on r.store = :store and r.key = j.value and r.version = 1
+from json_array_elements_text(cast(:keys as json)) j (value), lateral (
+  select store, key, version, value, created_at from records
+  where store = :store and key = j.value and version = 1 limit 1) r
 order by r.key;
 
 -- name: erased_versions
