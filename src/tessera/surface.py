@@ -495,7 +495,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "erasure.purging.purge", "Nothing", "Erasure", "/v1/purge",
-        "admin", "purge", takes_steps=True, idempotent=True,
+        "admin", "purge", takes_steps=True,
     ),
     Row(
         "upkeep.export_entries.export_entries", "ExportEntries", "Exported", "/v1/export", "admin", "export",

@@ -62,8 +62,10 @@ def _rewrite(connection: apsw.Connection, locks: LastingLocks) -> None:
     for (index,) in connection.execute(_FULL_TEXT_INDEXES).fetchall():
         with _writing(connection, locks, _LOCK_WAIT_MS):
             connection.execute(f"insert into {index} ({index}) values ('optimize')")  # noqa: S608
-    with _writing(connection, locks, _LOCK_WAIT_MS):
-        connection.execute("vacuum")
+    with block_checkpoints(locks):  # otherwise the next writer would copy the whole store from the WAL
+        with _writing(connection, locks, _LOCK_WAIT_MS):
+            connection.execute("vacuum")
+        connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
 
 
 def _empty_wal(connection: apsw.Connection, locks: LastingLocks) -> None:
