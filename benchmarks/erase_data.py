@@ -14,7 +14,7 @@ from typing import Any
 
 import tessera
 
-CASES = ((10_000, 0), (100_000, 0), (10_000, 200))  # records per tenant, and MiB of other data
+CASES = ((10_000, 0), (100_000, 0), (10_000, 120))  # records per tenant, and MiB of other data
 
 
 def keep_writing(path: Path, started: Any, stop: Any, longest: Any) -> None:
@@ -50,7 +50,7 @@ def measure(store: tessera.Tessera, path: Path) -> None:
     start = time.perf_counter()
     erased = store.erase_records("s", prefix="walrus:", purge=False).erased
     seconds, wait = time.perf_counter() - start, longest.value
-    store.purge()
+    assert store.erase_records("s", prefix="walrus:").purged
     stop.set()
     writer.join()
     content = path.read_bytes()

@@ -19,6 +19,7 @@ bench-data: .venv/dev  ## measure records, blobs, search, lite claims and large 
 	$(BIN)/python -m benchmarks.store
 	$(BIN)/python -m benchmarks.blobs
 	$(BIN)/python -m benchmarks.recall
+	$(BIN)/python -m benchmarks.erase_data
 	$(BIN)/python -m benchmarks.lite
 	$(BIN)/python -m benchmarks.plans
 	$(BIN)/python -m benchmarks.enqueue_files

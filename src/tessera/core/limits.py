@@ -310,7 +310,7 @@ ERASED_BYTES_PAGE: Final = 4 << 20  # per transaction, unless one version is lar
 ERASURE_EVENTS_SCANNED: Final = 20_000  # per read
 ERASURE_EVENTS_PAGE: Final = 100  # rewritten per transaction
 BLOB_HOLDERS_LISTED: Final = 100
-PURGE_BYTES_MAX: Final = 256 << 20  # an erasure rewrites a SQLite file only if it holds at most this much
+PURGE_BYTES_MAX: Final = 128 << 20  # an erasure rewrites a SQLite file only if it holds at most this much
 REMOVAL_CHECK_SECONDS: Final = 600  # interval between checks for data past its retention period
 # how often to rescan from the oldest item, for items that were still in use
 REMOVAL_RESTART_SECONDS: Final = DAY_SECONDS

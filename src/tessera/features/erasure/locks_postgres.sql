@@ -2,8 +2,8 @@
 
 -- name: object_heads_to_erase
 -- Lock the heads of objects, so that they get no new version.
-select h.version from json_array_elements_text(cast(:keys as json)) j (value)
-  join object_heads h on h.bucket = :bucket and h.key = j.value
+select h.version from (select cast(:bucket as bigint), json_array_elements_text(cast(:keys as json)) offset 0) j (bucket, value)
+  join object_heads h on h.bucket = j.bucket and h.key = j.value
 order by h.key for no key update of h;
 
 -- name: blob_uses

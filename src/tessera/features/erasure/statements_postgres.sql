@@ -7,7 +7,8 @@ select cast(null as text) as value;
 -- row: VersionToErase
 -- The latest versions of objects, given a JSON array of keys.
 select o.key, o.version, o.size, o.sha256
-from json_array_elements_text(cast(:keys as json)) j (value) join object_heads h on h.bucket = :bucket and h.key = j.value
+from (select cast(:bucket as bigint), json_array_elements_text(cast(:keys as json)) offset 0) j (bucket, value)
+  join object_heads h on h.bucket = j.bucket and h.key = j.value
   join objects o on o.bucket = h.bucket and o.key = h.key and o.version = h.version;
 
 -- name: blob_uses
@@ -22,19 +23,21 @@ from json_array_elements_text(cast(:hashes as json)) j (value) join blobs b on b
 
 -- name: erase_objects
 -- Delete all versions of objects, given a JSON array of keys.
-delete from objects where bucket = :bucket and key in (select value from json_array_elements_text(cast(:keys as json)) j (value));
+-- `offset 0` forces one lookup per key. Otherwise a young store's plan reads the whole bucket.
+delete from objects where (bucket, key) in (select cast(:bucket as bigint), json_array_elements_text(cast(:keys as json)) offset 0);
 
 -- name: erase_object_heads
 -- Delete the heads of objects, given a JSON array of keys.
-delete from object_heads where bucket = :bucket and key in (select value from json_array_elements_text(cast(:keys as json)) j (value));
+-- `offset 0` forces one lookup per key. Otherwise a young store's plan reads the whole bucket.
+delete from object_heads where (bucket, key) in (select cast(:bucket as bigint), json_array_elements_text(cast(:keys as json)) offset 0);
 
 -- name: erase_blobs
 -- Delete blobs, given a JSON array of hashes.
-delete from blobs where sha256 in (select value from json_array_elements_text(cast(:hashes as json)) j (value));
+delete from blobs where sha256 = any (array(select json_array_elements_text(cast(:hashes as json))));
 
 -- name: erase_chunks
 -- Delete the chunks of uploads, given a JSON array of ids.
-delete from chunks where upload in (select value from json_array_elements_text(cast(:uploads as json)) j (value));
+delete from chunks where upload = any (array(select json_array_elements_text(cast(:uploads as json))));
 
 -- name: queue_blockers
 -- row: QueueBlockers

@@ -40,7 +40,8 @@ def purge(path: str, bytes_max: int | None) -> None:
     try:
         connection = connect(path)
         connection.execute("pragma wal_autocheckpoint = 0")  # a checkpoint needs its lock
-        connection.execute("pragma temp_store = file")  # the rewrite makes a temporary copy of the store
+        if bytes_max is None:  # the rewrite's temporary copy of the store may not fit in memory
+            connection.execute("pragma temp_store = file")
         _empty_wal(connection, locks)  # if a reader prevents this, a rewrite would only fill the disk
         _check_size(connection, bytes_max)
         _rewrite(connection, locks)

@@ -128,33 +128,40 @@ where h.store = :store and h.key = :key;
 
 -- name: remove_nouns_words
 -- Delete the indexed words of records or objects, given a JSON array of keys.
-delete from nouns_words where noun in (select noun from nouns
-  where in_bucket = :in_bucket and place = :place and key in (select value from json_array_elements_text(cast(:keys as json)) j (value)));
+delete from nouns_words where noun = any (array(
+  select (select noun from nouns where in_bucket = :in_bucket and place = :place and key = j.value)
+  from json_array_elements_text(cast(:keys as json)) j (value)));
 
 -- name: remove_reflexes_words
 -- Delete the indexed words of reflexes or tombstones, given a JSON array of keys.
-delete from reflexes_words where noun in (select noun from nouns
-  where in_bucket = :in_bucket and place = :place and key in (select value from json_array_elements_text(cast(:keys as json)) j (value)));
+delete from reflexes_words where noun = any (array(
+  select (select noun from nouns where in_bucket = :in_bucket and place = :place and key = j.value)
+  from json_array_elements_text(cast(:keys as json)) j (value)));
 
 -- name: remove_reflexes_parts
 -- Delete the indexed trigrams of reflexes or tombstones, given a JSON array of keys.
-delete from reflexes_parts where noun in (select noun from nouns
-  where in_bucket = :in_bucket and place = :place and key in (select value from json_array_elements_text(cast(:keys as json)) j (value)));
+delete from reflexes_parts where noun = any (array(
+  select (select noun from nouns where in_bucket = :in_bucket and place = :place and key = j.value)
+  from json_array_elements_text(cast(:keys as json)) j (value)));
 
 -- name: remove_reflexes
 -- Delete the texts that reflexes or tombstones are matched by, given a JSON array of keys.
-delete from reflexes where noun in (select noun from nouns
-  where in_bucket = :in_bucket and place = :place and key in (select value from json_array_elements_text(cast(:keys as json)) j (value)));
+delete from reflexes where noun = any (array(
+  select (select noun from nouns where in_bucket = :in_bucket and place = :place and key = j.value)
+  from json_array_elements_text(cast(:keys as json)) j (value)));
 
 -- name: remove_nouns
 -- Delete the index entries of records or objects, given a JSON array of keys.
-delete from nouns where in_bucket = :in_bucket and place = :place and key in (select value from json_array_elements_text(cast(:keys as json)) j (value));
+delete from nouns where noun = any (array(
+  select (select noun from nouns where in_bucket = :in_bucket and place = :place and key = j.value)
+  from json_array_elements_text(cast(:keys as json)) j (value)));
 
 -- name: reflex_texts
 -- row: ReflexRow
 -- Read the texts that reflexes or tombstones are matched by, given a JSON array of keys.
 select n.key, r.text from json_array_elements_text(cast(:keys as json)) j (value)
-  join nouns n on n.in_bucket = 0 and n.place = :store and n.key = j.value join reflexes r on r.noun = n.noun;
+  join lateral (select noun, key from nouns where in_bucket = 0 and place = :store and key = j.value offset 0) n on true
+  join reflexes r on r.noun = n.noun;
 
 -- name: files_named
 -- row: NamedFileRow

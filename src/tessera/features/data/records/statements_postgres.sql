@@ -6,11 +6,13 @@ select h.store, h.key, h.version from json_array_elements(cast(:records as json)
 
 -- name: remove_records
 -- Delete all versions of records, given a JSON array of keys.
-delete from records where store = :store and key in (select value from json_array_elements_text(cast(:keys as json)) j (value));
+-- `offset 0` forces one lookup per key. Otherwise a young store's plan reads the whole record store.
+delete from records where (store, key) in (select cast(:store as text), json_array_elements_text(cast(:keys as json)) offset 0);
 
 -- name: remove_record_heads
 -- Delete the heads of records, given a JSON array of keys.
-delete from record_heads where store = :store and key in (select value from json_array_elements_text(cast(:keys as json)) j (value));
+-- `offset 0` forces one lookup per key. Otherwise a young store's plan reads the whole record store.
+delete from record_heads where (store, key) in (select cast(:store as text), json_array_elements_text(cast(:keys as json)) offset 0);
 
 -- name: records_page
 -- row: RecordRow
