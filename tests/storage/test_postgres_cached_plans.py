@@ -100,7 +100,8 @@ def scans(session, statement):
 
 
 def test_no_statement_keeps_scanning_a_table_that_has_grown(session):
-    statements = [STATEMENTS[name] for name in STATEMENTS.keys() - UPKEEP - SEARCHES - {"recount"}]
+    exempt = UPKEEP | SEARCHES | {"recount", "exclude_other_transactions"}  # `lock table` has no plan
+    statements = [STATEMENTS[name] for name in STATEMENTS.keys() - exempt]
     statements += [each.locks for each in statements if each.locks]
     statements += [each for each in ENGINE.values() if each.text.startswith(("select", "with"))]
     session.execute(ENGINE["expire_plans"].text)
