@@ -13,6 +13,7 @@ import pytest
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import DAY_SECONDS
+from tessera.storage.sqlite import purge
 from tessera.surface import SURFACE
 from tests.support.example_requests import REQUESTS
 from tests.support.harness import StoreHarness
@@ -28,6 +29,13 @@ MALFORMED_BODIES = [
 JSON_VALUES: list[Any] = [
     None, True, False, 0, 1, -1, 1.5, 2**53, "", "x", "x\n", "*", [], [None], [""], {}, {"a": 1},
 ]  # fmt: skip
+
+
+@pytest.fixture(autouse=True)
+def impatient_purge(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep erasures from waiting for the snapshot that `refusals_store_nothing` holds during each call."""
+    monkeypatch.setattr(purge, "TRUNCATE_ATTEMPTS", 1)
+    monkeypatch.setattr(purge, "_READER_WAIT_MS", 0)
 
 
 @pytest.fixture

@@ -23,15 +23,18 @@ VERBS = ("erase_records", "erase_objects", "erase_blob", "remove_queue", "purge"
 
 def test_permissions_and_bad_requests(harness: StoreHarness, store: Tessera) -> None:
     user, narrow = harness.key(scopes=["store"]), harness.key(scopes=["admin"], queues=["other"])
-    for name, *args in (
-        ("erase_records", "s", "k"),
-        ("erase_objects", "kits", "k"),
-        ("erase_blob", "0" * 64),
-        ("remove_queue", "q"),
-    ):
-        refused(harness, "scope_denied", getattr(user, name), *args)
-        refused(harness, "forbidden", getattr(narrow, name), *args)
-        refused(harness, "invalid_request", getattr(store, name), "not valid")
+    refused(harness, "scope_denied", user.erase_records, "s", "k")
+    refused(harness, "forbidden", narrow.erase_records, "s", "k")
+    refused(harness, "invalid_request", store.erase_records, "not valid")
+    refused(harness, "scope_denied", user.erase_objects, "kits", "k")
+    refused(harness, "forbidden", narrow.erase_objects, "kits", "k")
+    refused(harness, "invalid_request", store.erase_objects, "not valid")
+    refused(harness, "scope_denied", user.erase_blob, "0" * 64)
+    refused(harness, "forbidden", narrow.erase_blob, "0" * 64)
+    refused(harness, "invalid_request", store.erase_blob, "not valid")
+    refused(harness, "scope_denied", user.remove_queue, "q")
+    refused(harness, "forbidden", narrow.remove_queue, "q")
+    refused(harness, "invalid_request", store.remove_queue, "not valid")
     refused(harness, "scope_denied", user.purge)
     refused(harness, "not_found", store.erase_objects, "missing", "k")
     for selection in ({}, {"prefix": ""}, {"key": "k", "all_keys": True}):
