@@ -10,7 +10,7 @@ from tests.service.running import RunningService
 
 WITHOUT_KEY = {"health"}
 PER_ENTRY = {"submit_batch", "submit_and_claim", "heartbeat_batch"}  # each entry has its own error
-ADMIN = {name for name, row in ROWS.items() if row.needs == "admin"}
+ADMIN = {name for name, row in ROWS.items() if row.needs in ("admin", "admin with store scope")}
 ADMIN_OF_ALL = {name for name, row in ROWS.items() if row.needs.startswith("admin for all queues")}
 ANY_KEY = {name for name, row in ROWS.items() if row.needs.startswith("any key")}
 STORE = {name for name, row in ROWS.items() if row.needs == "key with store scope"}
