@@ -1,9 +1,8 @@
 """Replace the API key in a file with a new one that has the same name and permissions.
 
-    python rotate_key.py NAME FILE
+    python rotate_key.py FILE
 
-Run it daily, with TESSERA_STORE set. It revokes every other key called NAME, so give each file its own name.
-It is safe to run again after an interruption.
+Run it daily, with TESSERA_STORE set. After an interruption the file has a valid key, and a spare one expires.
 """
 
 import fcntl
@@ -14,19 +13,16 @@ from pathlib import Path
 
 import tessera
 
-GRANT = ("queues", "kinds", "effect_classes", "scopes", "workspace_id")
+GRANT = ("name", "queues", "kinds", "effect_classes", "scopes", "workspace_id")
 
 
-def rotate(store: tessera.Tessera, name: str, file: Path) -> None:
-    """Issue a key, save it, and only then revoke its predecessors."""
-    keys = store.keys()
-    old = [key for key in keys if key.name == name and not key.revoked_at]
-    if not old:
-        sys.exit(f"no key is called {name}: create it with `tessera keys issue --name {name}`")
-    grant = {field: getattr(old[-1], field) for field in GRANT}
-    save(file, store.issue_key(name=name, **grant).key)
-    for key in old:
-        store.revoke_key(key.key_id)
+def rotate(store: tessera.Tessera, file: Path) -> None:
+    """Issue a key, save it, and only then revoke its predecessor."""
+    key_id = store.as_key(file.read_text().strip()).expiring_keys(own=True).caller_key_id
+    (old,) = [key for key in store.keys() if key.key_id == key_id]
+    grant = {field: getattr(old, field) for field in GRANT}
+    save(file, store.issue_key(**grant).key)
+    store.revoke_key(old.key_id)
 
 
 def save(file: Path, secret: str) -> None:
@@ -44,9 +40,9 @@ def save(file: Path, secret: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 3:
+    if len(sys.argv) != 2:
         sys.exit(__doc__)
-    path = Path(sys.argv[2]).resolve(strict=True)
+    path = Path(sys.argv[1]).resolve(strict=True)
     with Path(f"{path}.lock").open("w") as lock, tessera.open() as opened:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # two runs could revoke each other's keys
-        rotate(opened, sys.argv[1], path)
+        fcntl.flock(lock, fcntl.LOCK_EX)  # two runs could replace the same key
+        rotate(opened, path)

@@ -120,6 +120,6 @@ class KeyMethods:
             own: Check only the caller's key. Without admin permission, that is always so.
 
         Returns:
-            The `keys`, each with its `seconds_left` and a `warning` for people.
+            The `keys`, each with its `seconds_left` and a `warning` for people, and `caller_key_id`.
         """
         return self._call("expiring_keys", own=own)

@@ -95,6 +95,7 @@ def test_the_recipe_rotates_keys_under_a_running_task(tmp_path, is_remote):
             shell(rotate.replace("workers", "admin"))
         task_id = tessera.App(owner).task(flow).enqueue().task_id
         shell(issue)
+        owner.issue_key(name="workers", queues=["namesake"])
         with tessera.open(url, key=key_files.read(str(file))) as store:
             app = tessera.App(store)
             app.task(flow)
@@ -102,7 +103,10 @@ def test_the_recipe_rotates_keys_under_a_running_task(tmp_path, is_remote):
 
         assert (owner.task(task_id).failures, calls.count(rotate)) == (0, 2)
         keys = owner.keys()
-        assert [key.queues for key in keys if key.name == "workers" and not key.revoked_at] == [["default"]]
+        assert [key.queues for key in keys if key.name == "workers" and not key.revoked_at] == [
+            ["namesake"],
+            ["default"],
+        ]
         assert file.stat().st_mode & 0o777 == 0o600
 
 

@@ -39,7 +39,7 @@ def expiring_keys(
     found = in_use(tx, runtime) if caller.admin and not request.own else []
     if (own := _own(tx, caller)) and own not in found:
         found.append(own)
-    return ExpiringKeys(sorted(found, key=lambda key: key.expires_at))
+    return ExpiringKeys(sorted(found, key=lambda key: key.expires_at), caller.key_id)
 
 
 def in_use(tx: Transaction, runtime: Runtime) -> list[ExpiringKey]:

@@ -110,3 +110,5 @@ class ExpiringKeys(Answer, frozen=True):
 
     keys: list[ExpiringKey]
     """The keys, in the order in which they expire."""
+    caller_key_id: str | None
+    """The id of the key that made the request, whenever it expires."""
