@@ -119,7 +119,7 @@ class DataErasureMethods:
         purge: bool = True,
         progress: ProgressCallback = ignore_progress,
     ) -> models.RemovedQueue:
-        """Permanently remove an empty queue, with its notes, settings, statistics and dead ends.
+        """Permanently remove an empty queue, with its notes, settings and dead ends.
 
         Requires admin permission. The ids and receipts of its former tasks stay.
 

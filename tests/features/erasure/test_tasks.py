@@ -308,3 +308,13 @@ def test_a_long_history_gets_a_transaction_of_its_own(harness, store, monkeypatc
         harness.ok(lease)
     store.erase_tasks(labels=ACME)
     assert [event.data["number"] for event in harness.log() if event.type == "removed"] == [1, 1, 1]
+
+
+def test_costs_and_statistics_agree_after_the_queue_is_removed_too(harness, store):
+    lease = harness.leased()
+    store.record_steps(lease.task_id, lease.fencing_token, [{"key": "a", "name": "a", "cost_usd": 0.5}])
+    harness.ok(lease)
+    store.erase_tasks([lease.task_id])
+    store.remove_queue("q")
+    report = store.statistics(by="queue")
+    assert store.costs().total_usd == report.total.total.cost_usd == report.groups[0].total.cost_usd == 0.5

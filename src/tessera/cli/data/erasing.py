@@ -13,6 +13,8 @@ from tessera.cli.common import options
 if TYPE_CHECKING:
     from tessera import models
 
+_QUEUE_CONTENTS = ("notes", "instructions", "limits", "budgets", "retention_periods", "dead_ends")
+
 flags = options.combined(
     click.option("--dry-run", is_flag=True, help="Show what would be erased, without changing anything."),
     click.option("--yes", is_flag=True, help="Skip the confirmation prompt. Required without a terminal."),
@@ -72,6 +74,8 @@ def report(emit: Any, response: models.Erasure, text: str) -> None:
 
 def describe_keys(noun: str, response: models.ErasedKeys) -> str:
     """Describe erased records or objects."""
+    if not response.versions:
+        return f"nothing: no {noun} matches. Unless you have erased it already, check the name and the key."
     summary = f"{_counted(response.erased, noun)} with {_counted(response.versions, 'version')}."
     return summary + _listed("This content stays, because other objects or blobs have it:", response.shared)
 
@@ -88,8 +92,10 @@ def describe_queue(name: str, response: models.RemovedQueue) -> str:
     """Describe a removed queue."""
     if not response.existed:
         return f"nothing: queue {name} does not exist."
-    contents = [f"{kind.replace('_', ' ')}: {number:,}" for kind, number in response.contents.items()]
-    return f"queue {name}." + _listed("That includes:", contents)
+    shown = [kind for kind in _QUEUE_CONTENTS if kind in response.contents]
+    contents = [f"{kind.replace('_', ' ')}: {response.contents[kind]:,}" for kind in shown]
+    workers = "\nWorkers that still serve it will exit." if "workers" in response.contents else ""
+    return f"queue {name}." + _listed("That includes:", contents) + workers
 
 
 def _counted(number: int, noun: str) -> str:

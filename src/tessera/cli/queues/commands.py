@@ -149,7 +149,7 @@ def resume(store: Tessera, emit: Any, name: str) -> None:
 def remove(store: Tessera, emit: Any, name: str, **flags: bool) -> None:
     """Permanently remove a queue that has no tasks or schedules.
 
-    Its notes, settings, statistics and dead ends go with it. The ids and receipts of its former tasks stay.
+    Its notes, settings and dead ends go with it. The ids and receipts of its former tasks stay.
 
     \b
     Example:

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 
 from tessera.core.canonical_json import json_text
+from tessera.core.errors import NotFound
 from tessera.core.limits import (
     PAGE_MAX,
 )
@@ -13,7 +14,6 @@ from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
-from tessera.features.data.files.buckets import require_bucket
 from tessera.features.data.recall import index
 from tessera.features.erasure import blobs, versioned
 from tessera.features.erasure.key_range import KeyRange
@@ -88,4 +88,7 @@ def _remove(tx: Transaction, bucket: int, name: str, sizes: Mapping[str, int]) -
 def _bucket_number(tx: Transaction, caller: Caller, keys: KeyRange) -> int:
     grants.require_admin(caller)
     grants.require_store_scope(caller)
-    return require_bucket(tx, keys.place).bucket
+    bucket = tx.one("bucket_named", name=keys.place)
+    if bucket is None:
+        raise NotFound("the bucket does not exist, so nothing was erased: check its name")
+    return int(bucket.bucket)

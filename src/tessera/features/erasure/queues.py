@@ -1,8 +1,8 @@
 """The `remove_queue` operation.
 
-Receipts, costs and events refer to a queue by its number. So its row stays, under a placeholder name that
-listings omit. That frees the name, and the number is never reused. The row is renamed last, so an interrupted
-removal still finds it.
+Receipts, costs, statistics and events refer to a queue by its number. So its row stays, under a placeholder
+name that listings omit. That frees the name, and the number is never reused. The row is renamed last, so an
+interrupted removal still finds it.
 
 Why: docs/decisions/files-and-search.md#a-removed-queue-leaves-a-placeholder
 """
@@ -12,7 +12,6 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Final
 
-from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from tessera.core import key_prefixes
@@ -38,7 +37,6 @@ from tessera.features.erasure.rows import (
     QueueBlockers,
 )
 from tessera.features.queue.rows import QueueRow
-from tessera.features.statistics import rollup
 from tessera.storage.operations import Operation, ReadStep, VerbStep
 from tessera.storage.port import Transaction
 
@@ -54,57 +52,44 @@ _CLEAR: Final = {
     "unique_keys": "clear_unique_keys",
     "budgets": "clear_budgets",
     "workers": "clear_workers",
-    "statistics": "clear_statistics",
     "retention_periods": "clear_retention_periods",
 }
 
 
-class _Removal(Struct, frozen=True):
-    """A removal in progress."""
-
-    name: str
-    begun_at: int
-
-
 def remove_queue(request: RemoveQueue, log: object = None) -> Operation[RemovedQueue]:
-    """Remove a queue that has no tasks or schedules, with its notes, settings, statistics and dead ends.
+    """Remove a queue that has no tasks or schedules, with its notes, settings and dead ends.
 
     The ids and receipts of its former tasks stay. Repeat the request while `more` is true.
     """
-    response, now = yield ReadStep(Guarded(_preview), request)
+    response = yield ReadStep(Guarded(_preview), request)
     if response.existed and not request.dry_run:
-        is_done = yield from _remove_rows(_Removal(request.name, now))
+        is_done = yield from _remove_rows(request)
         response = replace(response, more=not is_done)
     return (yield from purging.finish(request, response))
 
 
-def _preview(
-    tx: Transaction, runtime: Runtime, caller: Caller, request: RemoveQueue
-) -> tuple[RemovedQueue, int]:
+def _preview(tx: Transaction, runtime: Runtime, caller: Caller, request: RemoveQueue) -> RemovedQueue:
     queue = _removable(tx, caller, request.name)
     if queue is None:
-        return RemovedQueue(existed=False), tx.now
+        return RemovedQueue(existed=False)
     contents = _contents(tx, queue)
     if dead_ends := tx.one("count_dead_ends_of_queue", name=queue.name).value:
         contents["dead_ends"] = dead_ends
-    return RemovedQueue(existed=True, contents=contents), tx.now
+    return RemovedQueue(existed=True, contents=contents)
 
 
-def _remove_rows(removal: _Removal) -> Operation[bool]:
+def _remove_rows(request: RemoveQueue) -> Operation[bool]:
     for _ in range(ERASURE_TRANSACTIONS_MAX):
-        if (yield VerbStep(Guarded(_remove_page), removal)):
+        if (yield VerbStep(Guarded(_remove_page), request)):
             return True
     return False
 
 
-def _remove_page(tx: Transaction, runtime: Runtime, caller: Caller, removal: _Removal) -> bool:
+def _remove_page(tx: Transaction, runtime: Runtime, caller: Caller, request: RemoveQueue) -> bool:
     """Delete a page of each kind of row, and with the last page the queue. Return True if it is gone."""
-    queue = _removable(tx, caller, removal.name)
+    queue = _removable(tx, caller, request.name)
     if queue is None:
         return True
-    if rollup.is_behind(tx, removal.begun_at):  # uncounted events would bring its statistics back
-        rollup.count_page(tx, runtime)
-        return False
     if dead_ends := _dead_ends(tx, queue):
         dead_end_removal.remove(tx, dead_ends)
         return False

@@ -70,7 +70,6 @@ class QueueContents(Row, frozen=True):
     unique_keys: int
     budgets: int
     workers: int
-    statistics: int
     retention_periods: int
 
 

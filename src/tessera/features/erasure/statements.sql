@@ -137,7 +137,6 @@ select
   (select count(*) from unique_keys where queue = :queue) as unique_keys,
   (select count(*) from budgets where queue = :queue and scope = 'queue') as budgets,
   (select count(*) from workers where queue = :queue) as workers,
-  (select count(*) from statistics where queue = :queue) as statistics,
   (select count(*) from retention_terms where name = :name and what in ('tasks', 'outputs', 'transcripts', 'events')) as retention_periods;
 
 -- name: clear_notes
@@ -189,11 +188,6 @@ delete from budgets where budget in (
 -- Delete a page of a queue's rows in `workers`.
 delete from workers where (worker, queue) in (
   select worker, queue from workers where queue = :queue limit :limit);
-
--- name: clear_statistics
--- Delete a page of a queue's rows in `statistics`.
-delete from statistics where (span, detail, start, queue, worker, model) in (
-  select span, detail, start, queue, worker, model from statistics where queue = :queue limit :limit);
 
 -- name: clear_retention_periods
 -- Delete a page of a queue's rows in `retention_terms`.

@@ -71,7 +71,7 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
     totals = selection.totals(period.since, period.until, by, of_groups) if by else {}
     if by == "queue" and has_backlog:  # an idle queue may have a backlog
         existing = (queue for queue, name in names.items() if not name.startswith(REMOVED_QUEUE_PREFIX))
-        totals = {queue: totals.get(queue, Tally()) for queue in existing}
+        totals = {queue: Tally() for queue in existing} | dict(totals)
     ranked = sorted(totals, key=lambda group: names.get(group) or str(group))
     ranks = _ranks(totals, request)
     ranked.sort(key=ranks.__getitem__, reverse=True)

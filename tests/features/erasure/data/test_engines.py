@@ -98,7 +98,7 @@ def test_queues(shared: Shared, tmp_path: Path) -> None:
     with pytest.raises(NotFound):
         harness.enqueue(store.removed_task("gone").queue)
     assert [queue.name for queue in store.queues()] == list(store.counts().queues) == ["kept"]
-    assert "removed-queue" not in str((store.health(), store.statistics(by="queue")))
+    assert "removed-queue" not in str(store.health())
     assert store.removed_task("gone").receipts == proof.receipts
     assert not admin.remove_queue("old").existed
     assert admin.remove_queue(harness.queue("old"), dry_run=True).contents == {}
