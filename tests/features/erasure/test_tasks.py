@@ -238,7 +238,9 @@ def test_an_alert_stays_open_for_the_tasks_that_are_left(harness, store, world):
     store.cancel(asker, "no")
     store.erase_tasks([first, asker])
     poll_once(store, world.runtime())
-    assert [alert.tasks for alert in store.alerts().alerts] == [1]
+    (alert,) = store.alerts().alerts
+    assert (alert.tasks, alert.task_ids) == (1, [second])
+    assert "it failed" in alert.text
     assert tables_with(harness, "private") == set()
     store.dismiss_tasks([second])
     poll_once(store, world.runtime())

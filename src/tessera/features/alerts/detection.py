@@ -31,6 +31,7 @@ from tessera.features.alerts.details import (
     with_deaths,
 )
 from tessera.features.alerts.due_messages import Messages, due_by_channel
+from tessera.features.alerts.removed_tasks import quoting_survivor
 from tessera.features.alerts.rows import (
     AlertMessageRow,
     AlertRow,
@@ -265,6 +266,8 @@ def _resolved_deaths(
         if erased := stored.died - sizes.get(alert_id, stored.died):
             resolutions["erased"] = erased
         updated = replace(details, requeued=resolutions.total())
+        if erased:
+            updated = quoting_survivor(tx, alert_id, updated)
         if index is not None:
             changes[index] = replace(changes[index], details=updated)
         elif updated.requeued == updated.died:

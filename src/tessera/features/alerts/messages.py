@@ -163,7 +163,9 @@ def _raw_text(details: Details, now: int) -> str:
         summary = key_expiry.describe(details.key_id, details.name, details.expires_at, now)
         return f"{summary}: {key_expiry.REMEDY}."
     by_queue = ", ".join(f"{queue} {number:,}" for queue, number in sorted(details.in_queues.items())[:10])
-    resolved = f" {details.requeued:,} of them were requeued or dismissed." if details.requeued else ""
+    resolved = (
+        f" {details.requeued:,} of them were requeued, dismissed or erased." if details.requeued else ""
+    )
     requeue = f"tessera retry --cause {details.cause}"
     return f"{details.error}\nTasks by queue: {by_queue}.{resolved} Requeue with: {requeue}"
 

@@ -8,8 +8,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.features.alerts.details import Dead, Details, Question, details_of
+from tessera.core.limits import ALERT_TASKS_NAMED
+from tessera.features.alerts.details import Dead, Details, Question, details_of, with_deaths
 from tessera.features.alerts.rows import AlertRow
+from tessera.features.queue.handover import titles_of
 from tessera.storage.port import Transaction
 
 REMOVED_TEXT: Final = "(removed with its task)"
@@ -27,6 +29,16 @@ def without_quotes(details: Details) -> Details:
     if isinstance(details, Dead):
         return replace(details, title="", error=REMOVED_TEXT)
     return details
+
+
+def quoting_survivor(tx: Transaction, alert_id: str, details: Dead) -> Dead:
+    """Make an alert name and quote the tasks that are left after others were erased."""
+    rows = tx.all("first_tasks_of_alert", alert_id=alert_id, limit=ALERT_TASKS_NAMED)
+    if not rows:
+        return details
+    title = titles_of(tx, [rows[0].serial]).get(rows[0].serial, "")
+    fresh = with_deaths(None, details.cause, rows, title)
+    return replace(details, first=fresh.first, title=fresh.title, error=fresh.error)
 
 
 def of_tasks(tx: Transaction, serials: str, task_ids: Collection[str]) -> list[AlertRow]:

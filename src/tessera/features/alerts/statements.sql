@@ -163,3 +163,10 @@ from alerts a where a.closed_at is null;
 -- row: Scalar
 -- Those of the given tasks (a JSON array of serials) that still exist.
 select serial as value from tasks where serial in (select value from json_each(:serials)) order by serial;
+
+-- name: first_tasks_of_alert
+-- row: TaskDied
+-- The oldest tasks of an alert.
+select t.serial, t.task_id, q.name as queue, t.last_error as error, t.updated_at as at
+from alert_tasks m cross join tasks t on t.serial = m.serial cross join queues q on q.queue = t.queue
+where m.alert_id = :alert_id order by m.serial limit :limit;
