@@ -19,7 +19,8 @@ GRANT = ("name", "queues", "kinds", "effect_classes", "scopes", "workspace_id")
 def rotate(store: tessera.Tessera, file: Path) -> None:
     """Issue a key, save it, and only then revoke its predecessor."""
     key_id = store.as_key(file.read_text().strip()).expiring_keys(own=True).caller_key_id
-    (old,) = [key for key in store.keys() if key.key_id == key_id]
+    keys = store.keys()
+    (old,) = [key for key in keys if key.key_id == key_id]
     grant = {field: getattr(old, field) for field in GRANT}
     save(file, store.issue_key(**grant).key)
     store.revoke_key(old.key_id)

@@ -27,7 +27,7 @@ def test_what_stays_is_reported(cli, store, monkeypatch) -> None:
 def test_tasks_are_erased_only_by_a_complete_id_or_after_a_preview(cli, store) -> None:
     store.enqueue(queue="q", kind="k", brief={}, task_id="invoice", labels={"tenant": "acme"})
     store.enqueue(queue="q", kind="k", brief={}, task_id="report", depends_on=["invoice"])
-    assert "invoice is queued" in cli("tasks", "erase", "invoice", "--yes", code=1).stderr
+    assert "invoice has not finished" in cli("tasks", "erase", "invoice", "--yes", code=1).stderr
     store.cancel_tasks(["report", "invoice"], reason="no")
 
     assert "--label" in cli("tasks", "erase", "--yes", code=2).stderr

@@ -2423,7 +2423,7 @@ class AsyncVerbs:
             own: Check only the caller's key. Without admin permission, that is always so.
 
         Returns:
-            The `keys`, each with its `seconds_left` and a `warning` for people.
+            The `keys`, each with its `seconds_left` and a `warning` for people, and `caller_key_id`.
         """
         return await self._call("expiring_keys", own=own)
 
@@ -2952,7 +2952,7 @@ class AsyncVerbs:
         purge: bool = True,
         progress: ProgressCallback = ignore_progress,
     ) -> models.RemovedQueue:
-        """Permanently remove an empty queue, with its notes, settings, statistics and dead ends.
+        """Permanently remove an empty queue, with its notes, settings and dead ends.
 
         Requires admin permission. The ids and receipts of its former tasks stay.
 
@@ -3917,7 +3917,7 @@ class AsyncVerbs:
             progress: Called with "tasks", the number erased so far and the total.
 
         Returns:
-            The numbers of tasks found (`total`) and `erased`, and the `related` parents and dependents that
+            The numbers of tasks found (`total`) and `erased`, and the `related` tasks and `schedules` that
             stay. `warning` is set if bytes may remain in a SQLite file.
 
         Raises:
@@ -3927,10 +3927,11 @@ class AsyncVerbs:
         request = dict(task_ids=task_ids, labels=labels, dry_run=dry_run, purge=purge)
         first = response = await self._call("erase_tasks", **request)
         erased = first.erased
+        progress("tasks", erased, first.total)
         while response.more:
-            progress("tasks", erased, max(erased, first.total))
             response = await self._call("erase_tasks", after=response.next, **request)
             erased += response.erased
+            progress("tasks", erased, max(erased, first.total))
         return replace(
             first, erased=erased, more=False, next=None, purged=response.purged, warning=response.warning
         )

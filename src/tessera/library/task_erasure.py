@@ -38,7 +38,7 @@ class TaskErasureMethods:
             progress: Called with "tasks", the number erased so far and the total.
 
         Returns:
-            The numbers of tasks found (`total`) and `erased`, and the `related` parents and dependents that
+            The numbers of tasks found (`total`) and `erased`, and the `related` tasks and `schedules` that
             stay. `warning` is set if bytes may remain in a SQLite file.
 
         Raises:
@@ -48,10 +48,11 @@ class TaskErasureMethods:
         request = dict(task_ids=task_ids, labels=labels, dry_run=dry_run, purge=purge)
         first = response = self._call("erase_tasks", **request)
         erased = first.erased
+        progress("tasks", erased, first.total)
         while response.more:
-            progress("tasks", erased, max(erased, first.total))
             response = self._call("erase_tasks", after=response.next, **request)
             erased += response.erased
+            progress("tasks", erased, max(erased, first.total))
         return replace(
             first, erased=erased, more=False, next=None, purged=response.purged, warning=response.warning
         )

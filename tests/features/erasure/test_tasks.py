@@ -102,7 +102,10 @@ def test_nothing_is_erased_while_unfinished_work_needs_a_task(harness, store, sm
     child, sibling = split(harness, harness.claim(), 2)
     harness.ok(harness.claim())
     refused(harness, "invalid_state", store.erase_tasks, [child])
-    assert f"{sibling} is queued" in refused(harness, "invalid_state", store.erase_tasks, [dependent]).detail
+    assert (
+        f"{sibling} has not finished"
+        in refused(harness, "invalid_state", store.erase_tasks, [dependent]).detail
+    )
     store.cancel(dependent, "the customer left")
 
     erased = store.erase_tasks(labels=ACME)
@@ -113,7 +116,7 @@ def test_nothing_is_erased_while_unfinished_work_needs_a_task(harness, store, sm
 
 def test_a_task_that_is_retried_during_an_erasure_stops_it(harness, store, small_pages):
     dead = [harness.dead(labels=ACME) for _ in range(5)]
-    with pytest.raises(InvalidState, match="is queued"):
+    with pytest.raises(InvalidState, match="has not finished"):
         store.erase_tasks(labels=ACME, progress=lambda *_: store.requeue_tasks(dead[-1:]))
     assert harness.state(dead[-1]) == "dead"
 
@@ -319,4 +322,11 @@ def test_costs_and_statistics_agree_after_the_queue_is_removed_too(harness, stor
     store.erase_tasks([lease.task_id])
     store.remove_queue("q")
     report = store.statistics(by="queue")
-    assert store.costs().total_usd == report.total.total.cost_usd == report.groups[0].total.cost_usd == 0.5
+    assert store.costs().total_usd == report.total.totals.cost_usd == report.series[0].totals.cost_usd == 0.5
+
+
+def test_a_schedule_with_the_label_is_reported(store):
+    for tenant in ("acme", "other"):
+        task = {"queue": "q", "kind": "k", "brief": {}, "labels": {"tenant": tenant}}
+        store.define_schedule(tenant, task=task, every_seconds=60)
+    assert store.erase_tasks(labels=ACME).schedules == ["acme"]

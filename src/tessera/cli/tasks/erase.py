@@ -49,17 +49,21 @@ def erase(
 
 def _describe(response: models.ErasedTasks) -> str:
     count = response.erased or response.total
-    if not count:
-        return "nothing: no task matches, or all that did are already erased."
-    lines = [f"{count:,} task{'' if count == 1 else 's'}:", *_listed(response.sample, count)]
+    if count:
+        lines = [f"{count:,} task{'' if count == 1 else 's'}:", *_listed(response.sample, count)]
+    else:
+        lines = ["nothing: no task matches, or all that did are already erased."]
+    if response.schedules:
+        lines.append("These schedules have the label and stay. Remove them, and then erase again:")
+        lines += _listed(response.schedules, len(response.schedules))
     if response.related:
         lines.append("These parents and dependents stay, and may hold copies of inputs or results:")
         lines += _listed(response.related, response.related_total)
     return "\n".join(lines)
 
 
-def _listed(task_ids: Sequence[str], total: int) -> list[str]:
-    lines = [f"  {task_id}" for task_id in task_ids[:_LISTED]]
+def _listed(names: Sequence[str], total: int) -> list[str]:
+    lines = [f"  {name}" for name in names[:_LISTED]]
     if total > len(lines):
         lines.append(f"  and {total - len(lines):,} more")
     return lines

@@ -115,7 +115,7 @@ class EraseTasks(EraseOptions, frozen=True, kw_only=True):
 
 
 class ErasedTasks(Erasure, frozen=True, kw_only=True):
-    """The result of `erase_tasks`. Only a first request reports `total`, `sample` and the related tasks."""
+    """The result of `erase_tasks`. Only a first request reports `total`, `sample` and what stays."""
 
     erased: int = 0
     """The number of tasks erased, which is 0 in a dry run."""
@@ -126,5 +126,7 @@ class ErasedTasks(Erasure, frozen=True, kw_only=True):
     related: list[str] = []
     """Up to 100 parents and dependents that stay. They may have recorded an erased task's input or result."""
     related_total: int = 0
+    schedules: list[str] = []
+    """The schedules with the requested labels. They stay, with their inputs, and create more tasks."""
     next: int | None = None
     """If `more` is true, repeat the request with this as `after`."""

@@ -12,7 +12,7 @@ from typing import Any
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_MAX
-from tessera.core.states import DONE, ENDED, STATE_WORDS
+from tessera.core.states import DONE, ENDED
 from tessera.features.erasure.rows import Dependent
 from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.waits import cleanup
@@ -120,7 +120,7 @@ class Walk:
             elif queues[row.queue].paused > 1:
                 self.obstacles[row.task_id] = "is in a queue whose import has not finished"
             elif row.state not in ENDED:
-                self.obstacles[row.task_id] = f"is {STATE_WORDS[row.state]}"
+                self.obstacles[row.task_id] = "has not finished"
 
     def existing(self, task_ids: Iterable[str]) -> list[EndedTask]:
         """Return the rows of those of the given tasks that retention has not removed."""

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from msgspec import DecodeError, Struct, json
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import REMOVED_TASKS_PAGE
+from tessera.core.limits import PAGE_MAX, REMOVED_TASKS_PAGE
 from tessera.core.runtime import Runtime
 from tessera.features.alerts import removed_tasks as alerts
 from tessera.features.erasure.models import EraseTasks
@@ -57,15 +57,28 @@ def _is_idle(row: LimitStateRow, now: int) -> bool:
 
 def undeliverable(tx: Transaction, request: EraseTasks) -> list[InboxRow]:
     """Return the selected tasks that stay in the inbox because they could not enter a queue."""
-    return [row for row in tx.all("undeliverable_tasks") if _is_selected(row, request)]
+    rows: list[InboxRow] = tx.all("undeliverable_tasks")
+    return [
+        row for row in rows if row.task_id in (request.task_ids or ()) or _has_labels(row.payload, request)
+    ]
 
 
-def _is_selected(row: InboxRow, request: EraseTasks) -> bool:
+def schedules(tx: Transaction, request: EraseTasks) -> list[str]:
+    """Return the names of the schedules whose tasks have the requested labels."""
+    names: list[str] = []
+    after = ""
+    while request.labels and (rows := tx.all("schedules_page", after=after, queues=None, limit=PAGE_MAX)):
+        names += [row.name for row in rows if _has_labels(row.task, request)]
+        after = rows[-1].name
+    return names
+
+
+def _has_labels(task_json: str, request: EraseTasks) -> bool:
     if request.labels:
         with suppress(DecodeError):
-            labels = json.decode(row.payload, type=_Labelled).labels or {}
+            labels = json.decode(task_json, type=_Labelled).labels or {}
             return request.labels.items() <= labels.items()
-    return row.task_id in (request.task_ids or ())
+    return False
 
 
 def erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> bool:

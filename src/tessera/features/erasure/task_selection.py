@@ -17,7 +17,7 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.erasure.models import ErasedTasks, EraseTasks
 from tessera.features.erasure.task_copies import Lineage, Walk
-from tessera.features.erasure.task_leftovers import undeliverable
+from tessera.features.erasure.task_leftovers import schedules, undeliverable
 from tessera.features.queue import label_index, removed_tasks, tasks
 from tessera.features.retention import owners
 from tessera.features.retention.task_deletion import serials_of
@@ -52,6 +52,7 @@ def preview(tx: Transaction, runtime: Runtime, caller: Caller, request: EraseTas
         sample=nsmallest(_SAMPLE, walk.found),
         related=nsmallest(_RELATED_MAX, related),
         related_total=len(related),
+        schedules=schedules(tx, request),
     )
 
 
