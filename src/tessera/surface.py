@@ -45,6 +45,7 @@ class Row(Struct, frozen=True, dict=True):
     header: str | None = None  # a request field that is sent as an HTTP header
     needs_header: bool = False  # the header is required
     waits: bool = False  # supports long polling
+    slow: bool = False  # may work for minutes on a large store, so clients wait longer
     urgent: bool = False  # has a deadline, so it runs ahead of other operations
     provisional: bool = False  # responds immediately, with data that may not be durable yet
     body: str = "json"  # "bytes": the body is the upload; fields go in the path, query and header
@@ -475,27 +476,27 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "erasure.tasks.erase_tasks", "EraseTasks", "ErasedTasks", "/v1/erase/tasks",
-        "admin", "tasks erase", takes_steps=True, idempotent=True,
+        "admin", "tasks erase", takes_steps=True, idempotent=True, slow=True,
     ),
     Row(
         "erasure.records.erase_records", "EraseRecords", "ErasedKeys", "/v1/erase/records",
-        "admin with store scope", "records erase", takes_steps=True, idempotent=True,
+        "admin with store scope", "records erase", takes_steps=True, idempotent=True, slow=True,
     ),
     Row(
         "erasure.objects.erase_objects", "EraseObjects", "ErasedKeys", "/v1/erase/objects",
-        "admin with store scope", "objects erase", takes_steps=True, idempotent=True,
+        "admin with store scope", "objects erase", takes_steps=True, idempotent=True, slow=True,
     ),
     Row(
         "erasure.blobs.erase_blob", "EraseBlob", "ErasedBlob", "/v1/erase/blob",
-        "admin with store scope", "blobs erase", takes_steps=True, idempotent=True,
+        "admin with store scope", "blobs erase", takes_steps=True, idempotent=True, slow=True,
     ),
     Row(
         "erasure.queues.remove_queue", "RemoveQueue", "RemovedQueue", "/v1/queues/remove",
-        "admin", "queues remove", takes_steps=True, idempotent=True,
+        "admin", "queues remove", takes_steps=True, idempotent=True, slow=True,
     ),
     Row(
         "erasure.purging.purge", "Nothing", "Erasure", "/v1/purge",
-        "admin", "purge", takes_steps=True,
+        "admin", "purge", takes_steps=True, slow=True,
     ),
     Row(
         "upkeep.export_entries.export_entries", "ExportEntries", "Exported", "/v1/export", "admin", "export",

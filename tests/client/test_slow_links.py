@@ -12,6 +12,7 @@ import pytest
 import tessera
 from tessera.client.async_direct_http import AsyncDirectHttp
 from tessera.client.http_messages import Received
+from tessera.client.timeouts import Timeouts
 from tessera.core.limits import SECOND_US
 from tessera.errors import Unavailable
 from tests.support.slow_link import slow_link
@@ -49,6 +50,21 @@ def test_a_body_in_buffers_is_not_silence(call, service, monkeypatch):
     monkeypatch.setattr("tessera.client.timeouts.DRAIN_BYTES_PER_SECOND", 1)
     with slow_link(service.url, 30_000) as url:
         assert call(url, "put_blob", BLOB[:8_000]) == sha256(BLOB[:8_000]).hexdigest()
+
+
+def test_an_erasure_may_work_for_minutes_before_it_responds(monkeypatch, world):
+    """Its first request checks every selected task, so a retry after a timeout would never finish."""
+
+    async def exchange(http, sent):
+        assert Timeouts(sent, world.runtime()).response_seconds > 600
+        return Received(200, {}, b'{"erased": 1}')
+
+    async def erase():
+        async with tessera.AsyncClient("http://127.0.0.1:1") as client:
+            return await client.erase_tasks(["t"])
+
+    monkeypatch.setattr(AsyncDirectHttp, "exchange", exchange)
+    assert asyncio.run(erase()).erased == 1
 
 
 def test_a_stalled_upload_times_out(call, monkeypatch):

@@ -47,6 +47,7 @@ _PATH_FIELD: Final = re.compile(r"\{(\w+)\}")
 _NULL: Final = Raw(b"null")
 _decode_members: Final = msgspec.json.Decoder(dict[str, Raw]).decode
 _ANSWERS: Final = {"answer": "answer", "resume": "input"}  # the field with the answer, by operation
+_SLOW_SECONDS: Final = 900
 _WAITS: Final = ("wait_seconds", "wait")
 _HEADER_NAMES: Final = {
     "idempotency_key": "Idempotency-Key",
@@ -164,6 +165,8 @@ class Wire:
 
             review_authors.refuse_in_client(msgspec.json.decode(answer))
         waits = sum([_seconds(fields[name]) for name in _WAITS if name in fields])
+        if row.slow:
+            waits += _SLOW_SECONDS
         headers = self._headers(row, document, fields)
         path, named = row.path, {}
         if "{" in path:
