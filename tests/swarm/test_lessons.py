@@ -101,7 +101,8 @@ def test_tools_only_read_and_only_with_the_store_scope(
         worker.run(once=True)
     expected = "make rotate" if scopes else "`store` scope"
     assert [expected in result for result in results] == [True] * 3, results
-    assert [entry.get("task") for entry in recalled(limited)] == ([None, ""] if scopes else [])
+    # The dead end belongs to another queue, so only the reflex is recalled.
+    assert [entry.get("task") for entry in recalled(limited)] == ([None] if scopes else [])
 
 
 @pytest.mark.parametrize(
