@@ -112,7 +112,8 @@ def wake_for_any_ready_task(patch):
 )
 def test_a_planted_bug_is_found(monkeypatch, plant, symptom):
     plant(monkeypatch)
-    outcome = next((each for each in map(simulate, SEARCHED_SEEDS) if each.failure), None)
+    failed = (each for each in map(simulate, SEARCHED_SEEDS) if each.failure)
+    outcome = next((each for each in failed if symptom in each.failure), None)  # a bug can have several
 
     assert f"AssertionError: {symptom}" in str(outcome)
     assert str(outcome).endswith(f"python -m tests.system.simulation {outcome.seed}")
