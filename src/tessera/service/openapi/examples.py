@@ -20,6 +20,13 @@ _SAMPLE_STRINGS: Final = (
     "0" * 64,
     "00-" + "1" * 32 + "-" + "1" * 16 + "-01",
 )
+# Requests that need one of several fields, or whose example must be harmless to paste.
+_REQUESTS: Final = {
+    "EraseTasks": {"labels": {"tenant": "acme"}, "dry_run": True},
+    "EraseRecords": {"store": "customers", "prefix": "acme:", "dry_run": True},
+    "EraseObjects": {"bucket": "cases", "prefix": "acme:", "dry_run": True},
+    "RemoveQueue": {"name": "review", "dry_run": True},
+}
 
 
 class Examples:
@@ -30,7 +37,8 @@ class Examples:
 
     def for_request(self, schema: Schema) -> Any:
         """Return an example request with the required fields and the most informative optional ones."""
-        return self._of(schema, is_request=True)
+        model = schema.get("$ref", "").rpartition("/")[2]
+        return _REQUESTS.get(model) or self._of(schema, is_request=True)
 
     def for_response(self, schema: Schema) -> Any:
         """Return an example response with every field."""
