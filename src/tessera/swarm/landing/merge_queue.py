@@ -25,10 +25,11 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import advances, blame, judging
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.destinations import Base, Destination
+from tessera.swarm.landing.gating import hold_at_gates
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.pipeline import Candidate, Hold
 from tessera.swarm.landing.schedule import Action, Schedule
-from tessera.swarm.landing.stages import hold_at_gates, hold_for_approval, hold_git_programs
+from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
 from tessera.swarm.lifecycle import tasks

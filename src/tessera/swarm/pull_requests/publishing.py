@@ -13,8 +13,9 @@ from tessera.core.money import total_text
 from tessera.swarm.forges.model import PullRequest
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
+from tessera.swarm.landing.gating import hold_at_gates
 from tessera.swarm.landing.history import message_of
-from tessera.swarm.landing.stages import hold_at_gates, hold_for_approval, hold_git_programs
+from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.lifecycle import delivery, tasks
 from tessera.swarm.lifecycle.origin import origin_in
 from tessera.swarm.lifecycle.outcomes import (
