@@ -44,6 +44,14 @@ class Checked(Struct, frozen=True, omit_defaults=True):
     tree: str | None = None  # only for the local check, whose commit may never have been pushed
 
 
+class Excerpt(Struct, frozen=True, omit_defaults=True):
+    """A place in a landed change that a person should read. Its texts are bounded, redacted and printable."""
+
+    reason: str  # such as "Changes a test"
+    place: str  # the file, followed by the test's name in parentheses if it is known
+    lines: str = ""  # the removed and added lines, marked with `-` and `+`
+
+
 class Landed(Struct, frozen=True, omit_defaults=True):
     """The agent's branch was merged into the target branch."""
 
@@ -57,6 +65,7 @@ class Landed(Struct, frozen=True, omit_defaults=True):
     approvers: tuple[str, ...] = ()  # the trusted accounts that approved the pull request's last commit
     checked: tuple[Checked, ...] = ()
     left_out: str | None = None  # the task's last commit, if a person merged the pull request without it
+    worth_reading: tuple[Excerpt, ...] = ()  # the tests that it changes, removes or skips
 
 
 class SentBack(Struct, frozen=True):
