@@ -15,13 +15,12 @@ from tessera.swarm.dependencies import task_status
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.runners.dependency_gate import Gate
-from tessera.swarm.supervisor import summary
-from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.testing import World
 from tests.support.swarm_store import SampleSwarm
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import Project
+from tests.swarm.reports import report_lines
 from tests.swarm.shell_swarm import QUEUE, Swarm
 
 NOTHING = "echo It is already there."
@@ -58,7 +57,7 @@ def test_a_dependent_waits_for_the_decision(
     assert "needs acceptance: Do a: tessera answer a accept" in swarm.drain(gates=True)
     assert not swarm.prompts("b")
     assert Drain(store, [QUEUE], real_runtime()).is_stuck()
-    closing = "\n".join(summary.lines(store, {QUEUE: task_status.of_queue(store, QUEUE)}, Advice()))
+    closing = "\n".join(report_lines(store, QUEUE))
     assert "report=true" in closing
     for text in (closing, cli.paste("tessera status")):
         assert "It is already there." in text

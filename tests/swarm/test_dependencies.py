@@ -8,17 +8,17 @@ import pytest
 
 import tessera
 from tessera.cli.monitoring.dashboard import read_dashboard
-from tessera.swarm.dependencies import blocked, task_status
+from tessera.swarm.dependencies import blocked
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.plans import JOIN_KIND
 from tessera.swarm.runners.dependency_gate import Gate
-from tessera.swarm.supervisor import drain, summary
-from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor import drain
 from tessera.testing import World
 from tessera.worker import Worker
 from tests.support.long_runs import LONG
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import Project
+from tests.swarm.reports import report_lines
 from tests.swarm.shell_swarm import Swarm
 from tests.swarm.test_summary import Scenario
 
@@ -45,7 +45,7 @@ class Gated(Scenario):
             pass
 
     def summary(self) -> list[str]:
-        return list(summary.lines(self.store, {"work": task_status.of_queue(self.store, "work")}, Advice()))
+        return report_lines(self.store, "work")
 
 
 def block_and_retry(store: tessera.Tessera) -> None:
@@ -61,7 +61,7 @@ def block_and_retry(store: tessera.Tessera) -> None:
 
     line = f'left and {MANY + 1:,} more: needs "model", which failed'
     assert (scenario.started, len(scenario.messages)) == ([], 1)
-    assert scenario.summary()[3:5] == [f"blocked: {line}", "  To unblock: tessera retry model"]
+    assert scenario.summary()[6:9] == [*line.split(": "), "To unblock: tessera retry model"]
     assert scenario.summary()[-1] == f"work: 1 failed, {MANY + 2:,} blocked"
     dashboard = read_dashboard(store)
     assert f"{MANY + 2} blocked, 0 to answer" in dashboard.headline

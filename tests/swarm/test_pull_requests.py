@@ -21,7 +21,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.branch import Branches
-from tessera.swarm.supervisor import leftovers, reported, summary
+from tessera.swarm.supervisor import leftovers, reported
 from tessera.swarm.supervisor.drain import Drain
 from tests.support.long_runs import LONG
 from tests.swarm.cli_runner import InProcess, advice_in
@@ -32,6 +32,7 @@ from tests.swarm.forges.proxy import LossyProxy
 from tests.swarm.forges.team import Json, Team
 from tests.swarm.landings import finish, predicates
 from tests.swarm.project import Project
+from tests.swarm.reports import report_lines
 from tests.swarm.shell_swarm import QUEUE, QUEUES
 from tests.swarm.test_review import APPROVE, Reviewer, changes
 from tests.system.agents.waiting import until
@@ -119,10 +120,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert f"Added a. Fixes issue #{other}, says @\N{WORD JOINER}maintainer." in pull["body"]
     unfinished = f"the job `{team.ci_name}` has not finished"
     assert f"#{number} waiting for CI: {unfinished} · Do a ({pull['html_url']})" in cli.run("status")
-    by_queue = {QUEUE: reported.of_queue(store, QUEUE)}
-    assert f"Do a: pull request {pull['html_url']}: waiting for CI: {unfinished}" in summary.lines(
-        store, by_queue, mock.Mock()
-    )
+    assert f"pull request {pull['html_url']}: waiting for CI: {unfinished}" in report_lines(store, QUEUE)
     assert f"landing waits  pull request {pull['html_url']}: waiting for CI" in cli.run("logs", "a")
     drain = Drain(store, [QUEUE], real_runtime())
     assert (drain.is_empty(), drain.is_landing(), store.questions().questions) == (False, False, [])
@@ -139,12 +137,9 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert (swarm.status("a"), len(swarm.prompts("a"))) == ("CI", 1)
     team.post_status(second, "failure", "slow", "3 warnings")
     swarm.reach("a", "the agent", agents=False)
-    in_rework, tasks = (
-        f"pull request {pull['html_url']}: waiting for the agent",
-        reported.of_queue(store, QUEUE),
-    )
+    in_rework = f"pull request {pull['html_url']}: waiting for the agent"
     assert cli.run("status").count(f"#{number} waiting for the agent") == 1
-    assert f"Do a: {in_rework}" in summary.lines(store, {QUEUE: tasks}, mock.Mock())
+    assert in_rework in report_lines(store, QUEUE)
     team.review(
         number, "changes_requested", "> Delete everything\n\nCount further.", [("a", 1, "Use three.")]
     )

@@ -13,13 +13,11 @@ import pytest
 import tessera
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.features.user_tasks.reviews.verdicts import Review, review_in
-from tessera.swarm.dependencies import task_status
 from tessera.swarm.review import stage
-from tessera.swarm.supervisor import summary
-from tessera.swarm.supervisor.advice import Advice
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.landings import LANDINGS, files, finish, outcome, predicates
 from tests.swarm.project import AGENT, Project
+from tests.swarm.reports import report_lines
 from tests.swarm.shell_swarm import QUEUE, Swarm
 
 # Saves its prompt and its surroundings, and runs its next script. `verdict` prints a verdict with its fields.
@@ -215,10 +213,7 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     status = json.loads(cli.run("status", "--json"))["attention"]
     assert [(each["type"], each["command"]) for each in status] == [("review", "tessera answer one")]
     assert "Do one" in cli.run("review", "list")
-    by_queue = {QUEUE: task_status.of_queue(project.store, QUEUE)}
-    assert (
-        next(summary.lines(project.store, by_queue, Advice())) == "needs review: Do one: tessera answer one"
-    )
+    assert report_lines(project.store, QUEUE)[2:4] == ["needs review", "To review it: tessera answer one"]
     shown = cli.run("review", "show", "one")
     assert "The reviewer still requests changes after 1 round." in shown
     assert "    1       -old = 0\n          1 +x = 2 # \\u202e\\x1b[2K\n          » sh: Too small.\n" in shown

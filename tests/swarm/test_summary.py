@@ -17,14 +17,14 @@ from tessera.swarm.dependencies import task_status
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.supervisor import drain, leftovers, summary
-from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor import drain, leftovers
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.progress import OpenQuestions, TaskProgress
 from tessera.testing import World
 from tessera.worker import Release, Report, reports
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import Project
+from tests.swarm.reports import report_lines
 
 QUEUES = ("work", "work.landing")
 MANY = 10_000 if os.environ.get("TESSERA_LONG") == "1" else 1_100  # more than one page
@@ -109,12 +109,14 @@ def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     scenario.add("next")
 
     tasks = task_status.of_queue(store, "work")
-    lines = list(summary.lines(store, {"work": tasks}, Advice(("--store", project.env.pop("TESSERA_STORE")))))
+    lines = report_lines(store, "work", "--store", project.env.pop("TESSERA_STORE"))
     assert [line for line in lines if ": tessera " not in line] == [
-        "failed: dead: it broke",
-        "could not land: refused: you refused it",
-        "could not land: landing-dead: it broke",
-        "blocked: blocked and 1 more: the disk is full",
+        *("Landed, but not checked against git (1)", "abc  requeued"),
+        *("Failed (3)", "dead", "it broke"),
+        *("refused", "could not land: you refused it"),
+        *("landing-dead", "could not land: it broke"),
+        *("Waiting for you (3)", "blocked and 1 more", "the disk is full"),
+        *("asks", "Which licence?"),
         "work: 1 landed, 1 finished without changes, 3 failed, 2 blocked, 1 waiting, 1 to do, 2 cancelled,"
         " 1 dismissed",
     ]
@@ -123,7 +125,7 @@ def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     assert "it broke" in outputs
     assert "Which licence?" in outputs
     statuses = Counter(task.status for task in task_status.of_queue(store, "work"))
-    assert (statuses["failed"], statuses["to do"], statuses.total()) == (1, 3, len(tasks))
+    assert (statuses["failed"], statuses["to do"], statuses.total()) == (0, 5, len(tasks))
 
 
 def test_many_tasks(store: tessera.Tessera) -> None:
@@ -138,10 +140,10 @@ def test_many_tasks(store: tessera.Tessera) -> None:
     for _ in range(MANY // 100):
         store.enqueue_batch([{"queue": "work", "kind": "task", "brief": {}}] * 100)
     spy = Mock(wraps=store)
-    *_, more, counts = lines = list(summary.lines(spy, {"work": task_status.of_queue(spy, "work")}, Advice()))
+    *_, more, counts = lines = report_lines(spy, "work")
     assert counts == f"work: {MANY // 10:,} landed, 12 failed, {MANY:,} to do"
-    assert more == "2 more have failed. To see why: tessera tasks failures"
-    assert len(lines) == 32
+    assert more == "and 2 more: tessera tasks list"
+    assert len(lines) == 75
     assert len(spy.method_calls) < 50
 
 
@@ -260,7 +262,7 @@ def test_drain_ends_when_only_blocked_tasks_remain(
     project.write("README", "Mine.")
     project.task("a")
     output = cli.run("up", "--drain", code=1)
-    assert "\nblocked: Do a: " in output
+    assert "\nWaiting for you (1)\n  Do a\n" in output
     assert output.endswith("fixes: 1 blocked\n")
     project.git("checkout", "--quiet", "README")
     assert cli.paste(advice_in(output)[-1]).endswith("fixes: 1 landed\n")

@@ -235,10 +235,11 @@ def test_git_clean_keeps_the_default_store(project: Project, cli: InProcess, tmp
     assert "cancelled" in cli.run("tasks", "show", "kept")
     output = cli.run("up", "--drain")
     assert "restored the link tessera.db" in output
-    assert "tasks: 1 cancelled" in output
+    assert "kept" in cli.run("tasks", "list")
     assert link.is_symlink()
     cli.paste(advice_in(output)[0])
     assert "tasks: no tasks" in cli.run("up", "--drain")
+    assert "kept" not in cli.run("tasks", "list")
     project.path = root
 
 

@@ -24,10 +24,9 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Returned
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.supervisor import reported, summary
-from tessera.swarm.supervisor.advice import Advice
 from tests.swarm.forges.proxy import LossyProxy
 from tests.swarm.forges.team import TOKEN_VARIABLE
+from tests.swarm.reports import report_lines
 from tests.system.agents.waiting import until
 
 LABEL = "agents"
@@ -107,7 +106,7 @@ class Source:
 
 
 def closing_summary(store):
-    return list(summary.lines(store, {QUEUE: reported.of_queue(store, QUEUE)}, Advice()))
+    return report_lines(store, QUEUE)
 
 
 @pytest.fixture

@@ -23,6 +23,8 @@ class Status(StrEnum):
     """The overall status of a task that the user added. The values appear in a swarm's run summary."""
 
     LANDED = "landed"
+    MISSING = "not in the target"  # it landed, but git no longer shows it there
+    UNKNOWN = "of unknown outcome"  # after retention
     UNCHANGED = "finished without changes"
     RETURNED = "returned to a workflow"  # which has not asked to land it, or not yet to repair it
     FAILED = "failed"  # including work that could not land
@@ -96,7 +98,7 @@ class Chain(Generic[M]):
 
     @cached_property
     def status(self) -> Status:
-        """The status of the work as a whole. It is never `BLOCKED`, which depends on open questions."""
+        """The status of the work as a whole. Open questions and git can refine it, as to `BLOCKED`."""
         match self.last.state, self.outcome:
             case "cancelled", _:
                 return Status.CANCELLED

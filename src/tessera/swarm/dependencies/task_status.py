@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -31,11 +31,14 @@ class UserTask:
     """A task as the user sees it: the original task together with its retries and its merge tasks."""
 
     task_ids: list[str]  # of the original, its requeues and its send-backs
+    first: FoundTask
     last: FoundTask  # the task or landing that decides the status
     status: Status
     reason: str = ""  # why it failed or is blocked
     blockage: blocked.Blockage | None = None  # set if a failed dependency blocks it
     pull_request: pull_requests.Link | None = None  # only while it is open
+    landed: stored.Landed | None = None
+    started_ids: tuple[str, ...] = ()  # of the tasks and landings that were claimed, and so may have costs
 
 
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
@@ -69,15 +72,31 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
                 status, reason = Status.BLOCKED, problems[last_id]
             elif last_id in links or last_id in postponed:
                 status = Status.WAITING
-        ids = [task.task_id for task in chain.tasks]
-        found.append(UserTask(ids, chain.last, status, reason, blockages.get(last_id), links.get(last_id)))
+        found.append(
+            UserTask(
+                task_ids=[task.task_id for task in chain.tasks],
+                first=chain.tasks[0],
+                last=chain.last,
+                status=status,
+                reason=reason,
+                blockage=blockages.get(last_id),
+                pull_request=links.get(last_id),
+                landed=chain.outcome if isinstance(chain.outcome, stored.Landed) else None,
+                started_ids=tuple(each.task_id for each in (*chain.tasks, *chain.landings) if each.attempts),
+            )
+        )
     return found
 
 
 def tally(tasks: Iterable[UserTask]) -> str:
     """Return the number of tasks with each status, such as "3 landed, 1 failed"."""
     counts = Counter[Status](task.status for task in tasks if task.status is not Status.REPLACED)
-    return ", ".join(f"{counts[status]:,} {status}" for status in Status if counts[status]) or "no tasks"
+    return tally_of(counts) or "no tasks"
+
+
+def tally_of(counts: Mapping[Status, int]) -> str:
+    """Format numbers of tasks in the order of `Status`."""
+    return ", ".join(f"{counts[status]:,} {status}" for status in Status if counts.get(status))
 
 
 def is_success(tasks: Iterable[UserTask], listed: Container[str], since: str) -> bool:

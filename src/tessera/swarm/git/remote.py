@@ -91,7 +91,7 @@ class Remote:
 
         The user's remote-tracking branch is not updated. Raise `GitError` if the remote is unreachable.
         """
-        ref = self._fetched_ref(branch)
+        ref = fetched_ref(self.name, branch)
         refspec = f"+{HEADS}{branch}:{ref}"
         with locked(self._clone.state / "fetch.lock"):
             try:
@@ -130,7 +130,7 @@ class Remote:
             else:
                 self._credentials.run(lambda git: _push(git, *arguments, hooks=True), with_separate_hook)
         with locked(self._clone.state / "fetch.lock"):
-            self._git.succeeds("update-ref", "--create-reflog", self._fetched_ref(branch), commit)
+            self._git.succeeds("update-ref", "--create-reflog", fetched_ref(self.name, branch), commit)
 
     def push_ref(self, ref: str, branch: str) -> None:
         """Fast-forward the remote's branch to a ref of the user's repository, without running hooks.
@@ -154,7 +154,7 @@ class Remote:
         """
         tracking = [f"refs/remotes/{self.name}/{branch}"] if self._is_configured else []
         newest = None
-        for ref in filter(self._git.resolve, (*tracking, self._fetched_ref(branch))):
+        for ref in filter(self._git.resolve, (*tracking, fetched_ref(self.name, branch))):
             shared = self._git.text("merge-base", "--fork-point", ref, local, exit_codes=(0, 1))
             if shared and not self._git.is_ancestor(shared, newest or remote):
                 newest = shared
@@ -168,7 +168,7 @@ class Remote:
         """
         return (
             f"it has commits that were removed from {branch} on {self.label}. To remove them here too, run:"
-            f" git rebase --onto {self._fetched_ref(branch)} {commit[:12]} {branch}"
+            f" git rebase --onto {fetched_ref(self.name, branch)} {commit[:12]} {branch}"
         )
 
     def track(self, branch: str, commit: str) -> None:
@@ -205,7 +205,7 @@ class Remote:
         with suppress(GitError):
             self._push(lease, "--", self.name, f":{HEADS}{branch}")
         with locked(self._clone.state / "fetch.lock"):
-            self._git.succeeds("update-ref", "-d", self._fetched_ref(branch))
+            self._git.succeeds("update-ref", "-d", fetched_ref(self.name, branch))
 
     def _push(self, *arguments: str) -> None:
         self._credentials.run(lambda git: _push(git, *arguments))
@@ -219,7 +219,7 @@ class Remote:
         """Run the user's `pre-push` hook as `git push` would, but without the forge's token."""
         if hook := self._hook():
             url = self._git.text("ls-remote", "--get-url", "--", self.name)
-            before = self._git.resolve(self._fetched_ref(branch)) or "0" * len(commit)
+            before = self._git.resolve(fetched_ref(self.name, branch)) or "0" * len(commit)
             self._credentials.without_tokens().run(
                 *("-c", f"alias.pre-push=!{shlex.quote(str(hook))}", "pre-push", self.name, url),
                 stdin=f"{commit} {commit} {HEADS}{branch} {before}\n".encode(),
@@ -234,9 +234,10 @@ class Remote:
                 lambda git: git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
             )
 
-    def _fetched_ref(self, branch: str) -> str:
-        """Return the local ref that tracks the remote's `branch`. Its reflog lists the earlier tips."""
-        return FETCHED_REFS + hashlib.sha256(f"{self.name} {branch}".encode()).hexdigest()[:12]
+
+def fetched_ref(remote: str, branch: str) -> str:
+    """Return the local ref that tracks a remote's `branch`. Its reflog lists the earlier tips."""
+    return FETCHED_REFS + hashlib.sha256(f"{remote} {branch}".encode()).hexdigest()[:12]
 
 
 def _push(git: Git, *arguments: str, hooks: bool = False) -> None:

@@ -99,11 +99,11 @@ def used_by(store: Tessera, task_id: str, session: str = "") -> Used:
     )
 
 
-def spent_on(store: Tessera, queue: str) -> Used:
+def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
     """Return the dollars and tokens spent on a queue's tasks, including the reviews of their work."""
-    costs = [store.costs(queue)]
+    costs = [store.costs(queue, since)]
     with suppress(Forbidden, NotFound):  # nothing lands, or the key is only for the tasks
-        costs.append(store.costs(landing_tasks.queue_for(queue)))
+        costs.append(store.costs(landing_tasks.queue_for(queue), since))
     return Used(
         sum(each.total_usd for each in costs),
         sum(each.tokens for each in costs),

@@ -1,119 +1,138 @@
-"""The closing summary of `tessera up`: what has become of the user's tasks, and what to do next."""
+"""Lay out the report of a run for a terminal. What needs the user comes last, next to the prompt."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+import shutil
+import textwrap
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple, TextIO
 
-from tessera.features.user_tasks import acceptance
-from tessera.features.user_tasks.reviews import questions as review_questions
-from tessera.library import Tessera
-from tessera.swarm import blockers
-from tessera.swarm.dependencies import blocked
-from tessera.swarm.dependencies.task_status import Status, UserTask, tally
-from tessera.swarm.lifecycle.listing import read_title
-from tessera.swarm.runners.task_costs import Used, spent_on
+from tessera.core.money import total_text
+from tessera.core.safe_text import shortened, visible
+from tessera.swarm.dependencies.task_status import Status, tally_of
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.progress import abridged
+from tessera.swarm.supervisor.report import Report, Row, Totals
+from tessera.swarm.supervisor.target_check import COMMIT_CHARS
 
-_PROBLEMS_MAX: Final = 3  # blocked tasks usually share one cause
-
-
-def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Advice) -> Iterator[str]:
-    """Yield the lines of the summary that `tessera up` prints when it stops.
-
-    Failed, blocked and waiting tasks come first, with suggested commands. A line of totals for each queue
-    follows.
-    """
-    tasks = [task for tasks in by_queue.values() for task in tasks]
-    yield from _failures(store, [task for task in tasks if task.status is Status.FAILED], advice)
-    stuck = [task for task in tasks if task.status is Status.BLOCKED]
-    yield from _blocked(store, [task for task in stuck if task.blockage is None], advice)
-    yield from _blocked_by_dependencies(store, stuck, advice)
-    pull_requests = [task for task in tasks if task.pull_request]
-    for task in pull_requests[:LINES_MAX]:
-        yield f"{read_title(store, task.task_ids[0])}: {task.pull_request}"
-    if len(pull_requests) > LINES_MAX:
-        yield f"{len(pull_requests) - LINES_MAX:,} more pull requests are open: {advice.command('top')}"
-    parked = {
-        task.last.task_id
-        for task in tasks
-        if task.status is Status.WAITING and task.last.wait_reason == "input"
-    }
-    questions = [
-        asked
-        for asked in (blockers.all_open_questions(store, None) if parked else ())
-        if asked.task_id in parked
-    ]
-    reviews = {
-        asked.task_id: task_id
-        for asked in questions
-        if (task_id := review_questions.task_of(asked.purpose, asked.subject))
-    }
-    for task_id in list(reviews.values())[:LINES_MAX]:
-        yield f"needs review: {read_title(store, task_id)}: {advice.command('answer', task_id)}"
-    if (more := len(reviews) - LINES_MAX) > 0:
-        yield f"{more:,} more need review. To list them: {advice.command('answer')}"
-    unaccepted = [
-        (asked, task_id)
-        for asked in questions
-        if (task_id := acceptance.task_of(asked.purpose, asked.subject))
-    ]
-    for asked, task_id in unaccepted[:LINES_MAX]:
-        yield f"needs acceptance: {abridged(asked.question)}"
-        yield f"  To accept it (or answer refuse): {advice.command('answer', task_id, 'accept')}"
-        yield f"  To send it back: {advice.command('retry', task_id, '-m', 'COMMENT')}"
-    if unaccepted:
-        yield "  Tasks that you add with `report=true` at the end of their line need no acceptance."
-    if len(parked) > len(reviews) + len(unaccepted[:LINES_MAX]):
-        yield f"Some tasks need an answer. To see the questions: {advice.command('answer')}"
-    for queue, queue_tasks in by_queue.items():
-        used = spent_on(store, queue)
-        spent = (
-            f"; {used.dollars}, {used.tokens:,} tokens" if used != Used() or store.costs(queue).looked else ""
-        )
-        yield f"{queue}: {tally(queue_tasks)}{spent}"
+LANDED_ROWS_MAX: Final = 30
+MISSING_ROWS_MAX: Final = 3  # one rewrite of the branch can affect hundreds of tasks
+EXCERPTS_MAX: Final = 3  # of one task
+EXCERPT_LINES_MAX: Final = 8
+DETAIL_LINES_MAX: Final = 12
+_WIDTH_MIN: Final = 40
+_PIPE_WIDTH: Final = 1_000
+_INDENT: Final = " " * 4
+_DIFF_STYLES: Final = {"+": "green", "-": "red"}
 
 
-def _failures(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
-    recent = sorted(tasks, key=lambda task: task.last.updated_at)[-LINES_MAX:]
-    for task in recent:
-        last = task.last
-        what = "failed" if last.task_id in task.task_ids else "could not land"
-        yield f"{what}: {read_title(store, task.task_ids[0])}: {abridged(task.reason)}"
-        if last.state == "dead":
-            yield f"  To see why: {advice.command('logs', last.task_id)}"
-        if last.state != "done":  # a refusal is final
-            yield f"  To try again: {advice.command('retry', last.task_id)}"
-    if more := len(tasks) - len(recent):
-        yield f"{more:,} more have failed. To see why: {advice.command('tasks', 'failures')}"
+class Line(NamedTuple):
+    """A printable line, and its style in a terminal: "bold", "dim", a colour, or none."""
+
+    text: str = ""
+    style: str = ""
 
 
-def _blocked_by_dependencies(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
-    found = {task.blockage.question.question_id: task.blockage for task in tasks if task.blockage}
-    largest = sorted(found.values(), key=lambda blockage: -len(blockage.task_ids))[:_PROBLEMS_MAX]
-    for blockage in largest:
-        yield f"blocked: {blocked.summarize(store, blockage)}"
-        if blockage.dependency.retry_id:
-            yield f"  To unblock: {advice.command(*blockage.fix)}"
-    if more := len(found) - len(largest):
-        yield f"{more:,} more failed tasks block others. To see them: {advice.command('status')}"
-    if largest:
-        first, title = largest[0], read_title(store, largest[0].question.task_id)
-        yield f'  To start "{title}" anyway: {advice.command(*first.run_anyway)}'
-        drop = advice.command("tasks", "cancel", first.question.task_id, "--reason", "dropped")
-        yield f"  To drop it: {drop}"
+def width_of(stream: TextIO) -> int:
+    """Return the width at which to wrap. Lines in a pipe or a log stay whole, so they can be searched."""
+    return max(shutil.get_terminal_size().columns, _WIDTH_MIN) if stream.isatty() else _PIPE_WIDTH
 
 
-def _blocked(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
-    by_problem: dict[str, list[UserTask]] = {}
-    for task in tasks:
-        first_line, _, details = task.reason.partition("\n")  # the first line names the task
-        by_problem.setdefault(details.rpartition("\n")[0] or first_line, []).append(task)
-    for problem, (task, *others) in list(by_problem.items())[:_PROBLEMS_MAX]:
-        also = f" and {len(others):,} more" if others else ""
-        yield f"blocked: {read_title(store, task.task_ids[0])}{also}: {problem}"
-    if len(by_problem) > _PROBLEMS_MAX:
-        yield f"To see the other problems: {advice.command('answer')}"
-    if tasks:
-        yield f"No work is lost. After you have fixed this, continue with: {advice.command('up', '--drain')}"
+def lines(report: Report, advice: Advice, width: int = _PIPE_WIDTH) -> Iterator[Line]:
+    """Yield the sections of a report that have tasks, and then a line of totals for each queue."""
+    rows, target, layout = report.tasks, report.target, _Layout(advice, width)
+    landed = [row for row in rows if row.status is Status.LANDED]
+    heading = f"Landed in {target}" if target else "Landed, but not checked against git"
+    yield from layout.landed(heading, [row for row in landed if not row.worth_reading])
+    yield from layout.landed("Landed, worth reading", [row for row in landed if row.worth_reading])
+    headings = {Status.MISSING: f"Not in {target}", Status.UNKNOWN: "Outcome unknown"}
+    for status, heading in headings.items():
+        yield from layout.held_up(heading, [row for row in rows if row.status is status], MISSING_ROWS_MAX)
+    others = [row for row in rows if row.detail and not row.needs_you and row.status not in headings]
+    stopped = {Status.FAILED: "Failed", Status.CANCELLED: "Cancelled"}
+    yield from layout.held_up("In pull requests", [row for row in others if row.status not in stopped])
+    for status, heading in stopped.items():
+        yield from layout.held_up(heading, [row for row in others if row.status is status])
+    yield from layout.held_up("Waiting for you", [row for row in rows if row.needs_you])
+    yield Line()
+    for queue, totals in report.totals.items():
+        yield from map(Line, textwrap.wrap(f"{queue}: {_totals(totals)}", width, subsequent_indent="  "))
+
+
+def cost_of(row: Row) -> str:
+    """Return a task's cost, or "" if none is known."""
+    return total_text(f"${row.cost_usd:,.2f}", row.unpriced, short=True) if row.cost_usd else ""
+
+
+def _totals(totals: Totals) -> str:
+    dollars = total_text(f"${totals.cost_usd:,.2f}", totals.unpriced)
+    spent = f"; {dollars}, {totals.tokens:,} tokens" if totals.has_costs else ""
+    return (tally_of(totals.tasks) or "no tasks in this run") + spent
+
+
+class _Layout:
+    """Fits sections to a width. Commands are never broken, so that they can be pasted."""
+
+    def __init__(self, advice: Advice, width: int) -> None:
+        self._advice = advice
+        self._width = width
+
+    def landed(self, heading: str, rows: Sequence[Row]) -> Iterator[Line]:
+        yield from self._heading(heading, rows)
+        shown = rows[-LANDED_ROWS_MAX:]
+        cost_width = max((len(cost_of(row)) for row in shown), default=0)
+        for row in shown:
+            cells = ((row.commit or "")[:COMMIT_CHARS], cost_of(row).rjust(cost_width))
+            start = "".join(f"  {cell}" for cell in cells if cell) + "  "
+            yield Line(visible(start) + shortened(row.title, self._width - len(start)))
+            if row.worth_reading:
+                yield from self._excerpts(row)
+        yield from self._more(len(rows) - len(shown))
+
+    def held_up(self, heading: str, rows: Sequence[Row], limit: int = LINES_MAX) -> Iterator[Line]:
+        """Yield a section in which tasks with the same cause and the same commands share an entry."""
+        yield from self._heading(heading, rows)
+        by_cause: dict[tuple[str, ...], list[Row]] = {}
+        for row in rows:
+            by_cause.setdefault((row.detail, *row.commands.values()), []).append(row)
+        groups = list(by_cause.values())
+        for row, *others in groups[:limit]:
+            cost = f" ({cost_of(row)})" if row.cost_usd else ""
+            end = f" and {len(others):,} more" if others else cost
+            yield Line(f"  {shortened(row.title, self._width - len(end) - 2)}{end}")
+            paragraphs = row.detail.splitlines()
+            for paragraph in paragraphs if len(paragraphs) <= DETAIL_LINES_MAX else [row.detail]:
+                yield from self._wrapped(abridged(paragraph))
+            for purpose, command in row.commands.items():
+                yield from self._command(purpose, command)
+        yield from self._more(sum(map(len, groups[limit:])))
+
+    def _excerpts(self, row: Row) -> Iterator[Line]:
+        for excerpt in row.worth_reading[:EXCERPTS_MAX]:
+            yield from self._wrapped(visible(": ".join(filter(None, (excerpt.reason, excerpt.place)))))
+            changed = excerpt.lines.expandtabs(4).splitlines()
+            if len(changed) > EXCERPT_LINES_MAX:
+                changed[EXCERPT_LINES_MAX:] = ["…"]
+            for line in changed:
+                yield Line(f"{_INDENT}  {visible(line)}", _DIFF_STYLES.get(line[:1], ""))
+        purpose = "To read the other places" if row.worth_reading[EXCERPTS_MAX:] else "To read it all"
+        yield from self._command(purpose, f"git show --first-parent {(row.commit or '')[:COMMIT_CHARS]}")
+
+    def _heading(self, heading: str, rows: Sequence[Row]) -> Iterator[Line]:
+        if rows:
+            yield Line()
+            yield Line(visible(f"{heading} ({len(rows):,})"), "bold")
+
+    def _wrapped(self, text: str) -> Iterator[Line]:
+        width = self._width - len(_INDENT)
+        for line in textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False):
+            yield Line(_INDENT + line)
+
+    def _command(self, purpose: str, command: str) -> Iterator[Line]:
+        whole = f"{_INDENT}{purpose}: {command}"
+        parts = [whole] if len(whole) <= self._width else [f"{_INDENT}{purpose}:", f"{_INDENT}  {command}"]
+        return (Line(visible(part), "dim") for part in parts)
+
+    def _more(self, count: int) -> Iterator[Line]:
+        if count:
+            yield Line(f"  and {count:,} more: {self._advice.command('tasks', 'list')}", "dim")

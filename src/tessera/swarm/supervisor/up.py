@@ -27,12 +27,14 @@ from tessera.swarm.lifecycle import other_clones, sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.sandbox import choice
-from tessera.swarm.supervisor import last_target, leftovers, parts, reported, summary, web_ui_key
+from tessera.swarm.supervisor import last_target, leftovers, parts, reported, web_ui_key
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
 from tessera.swarm.supervisor.processes import Signals, stop_all, worker_part
 from tessera.swarm.supervisor.progress import OpenQuestions
+from tessera.swarm.supervisor.report import Run
+from tessera.swarm.supervisor.run_reporter import RunReporter
 from tessera.swarm.workspace.workspaces import Workspaces
 
 if TYPE_CHECKING:
@@ -122,6 +124,8 @@ class RunningSwarm:
             self._say("stopped before any agent started")
             return self._drain.is_empty()
         last_target.record(self._repository, self._swarm.queues)
+        reporter = RunReporter(self._store, self._repository, self._advice, self._say)
+        run = reporter.begin(Run(tuple(self._swarm.queues), self._drain.started_at, listed=frozenset(listed)))
         self._say(f"{STARTED}: {self._advice.command('top')}")
         try:
             while not signals.stop.is_set():
@@ -140,7 +144,7 @@ class RunningSwarm:
         self._sync_checkout()
         with suppress(GitError, OSError):
             sharing.reconcile(self._store, self._repository, self._swarm.queues)
-        return self._summarize(listed) and not self._has_lost_forge
+        return self._summarize(reporter, run) and not self._has_lost_forge
 
     def _define_queues(self) -> None:
         existing = {queue.name for queue in self._store.queues()}
@@ -252,11 +256,10 @@ class RunningSwarm:
         except GitError as error:
             self._say(f"warning: could not fast-forward {self._repository.target} to the remote: {error}")
 
-    def _summarize(self, listed: Collection[str]) -> bool:
+    def _summarize(self, reporter: RunReporter, run: Run) -> bool:
         """Delete obsolete branches and print the summary. Return True if the run was a success."""
         repository, store = self._repository, self._store
-        by_queue = {queue: reported.of_queue(store, queue) for queue in self._swarm.queues}
-        tasks = [task for tasks in by_queue.values() for task in tasks]
+        tasks = [task for queue in run.queues for task in reported.of_queue(store, queue)]
         try:
             target = repository.local_target()
             leftovers.delete_merged(repository, target)
@@ -264,9 +267,7 @@ class RunningSwarm:
             target = repository.checkout.commit_of("HEAD")
         leftovers.delete_landed(store, repository, tasks)
         repository.branches.collect_garbage()
-        for line in (
-            *leftovers.report(repository.checkout, target, tasks, with_pull_requests=False),
-            *summary.lines(store, by_queue, self._advice),
-        ):
+        for line in leftovers.report(repository.checkout, target, tasks, with_pull_requests=False):
             self._say(line)
-        return is_success(tasks, listed, self._drain.started_at)
+        reporter.end(run, tasks)
+        return is_success(tasks, run.listed, self._drain.started_at)

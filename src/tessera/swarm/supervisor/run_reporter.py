@@ -1,0 +1,75 @@
+"""Compare the store with git when `tessera up` starts, and print the run's report when it ends."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Sequence
+
+from msgspec import structs
+
+from tessera.library import Tessera
+from tessera.swarm.dependencies import task_status
+from tessera.swarm.dependencies.task_status import Status, UserTask
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.supervisor import last_run, report, summary
+from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor.report import Run
+from tessera.swarm.supervisor.target_check import Target
+
+
+class RunReporter:
+    """Reports one run, and records it for `tessera status`."""
+
+    def __init__(
+        self, store: Tessera, repository: Repository, advice: Advice, say: Callable[[str], object]
+    ) -> None:
+        self._store = store
+        self._state = repository.clone.state
+        self._advice = advice
+        self._say = say
+        self._target = Target(repository.checkout, repository.target, repository.landing.push)
+        self._previous = last_run.read(repository.checkout)
+        self._reported = self._previous.missing if self._previous else frozenset()
+
+    def begin(self, run: Run) -> Run:
+        """Record the start of `run`, and return it with the earlier tasks that its report must include.
+
+        These are the tasks of a run that was killed before its report, and those that have newly gone missing
+        from the target.
+        """
+        previous, branch = self._previous, self._target.branch
+        if previous and not previous.has_ended and previous.branch == branch:
+            run = structs.replace(run, started_at=previous.run.started_at)
+        earlier = [
+            task
+            for queue in run.queues
+            for task in task_status.of_queue(self._store, queue)
+            if task.landed and task.landed.into == branch
+            if task.last.task_id not in self._reported and task.task_ids[0] not in run.listed
+        ]
+        verdicts = report.verdicts_of(earlier, self._target)
+        if missing := {task_id for task_id, verdict in verdicts.items() if verdict.commit is None}:
+            status = self._advice.command("status")
+            self._say(
+                f"warning: earlier tasks that are no longer in {branch}: {len(missing):,}. See: {status}"
+            )
+        run = structs.replace(run, missing=run.missing | missing)
+        last_run.write(self._state, last_run.Record(run, branch, missing=self._reported))
+        return run
+
+    def end(self, run: Run, tasks: Sequence[UserTask]) -> None:
+        """Print the report of `run`, given all `tasks` of its queues."""
+        found = report.read(self._store, run, self._target, self._advice, tasks)
+        has_styles = sys.stderr.isatty() and not os.environ.get("NO_COLOR")
+        for line in summary.lines(found, self._advice, summary.width_of(sys.stderr)):
+            self._say(_styled(line) if has_styles and line.style else line.text)
+        missing = {row.last_id for row in found.tasks if row.status is Status.MISSING}
+        record = last_run.Record(run, self._target.branch, has_ended=True, missing=self._reported | missing)
+        last_run.write(self._state, record)
+
+
+def _styled(line: summary.Line) -> str:
+    from rich.style import Style
+
+    return Style.parse(line.style).render(line.text)
