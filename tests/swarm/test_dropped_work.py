@@ -45,10 +45,10 @@ def test_a_dependent_starts_from_the_target_as_it_is(
 
 
 @pytest.mark.parametrize("change", ["dropped", "dropped and expired", "reworded"])
-def test_a_dependent_that_already_has_the_work_needs_approval(
+def test_a_dependent_that_already_has_the_work_lands_without_it(
     project: Project, swarm: Swarm, change: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No question is needed if the target still has the same changes."""
+    """A person decides only if retention has removed the record of whether that work landed."""
     store = project.store
     swarm.task("a", "touch a.txt")
     swarm.task("b", "touch b.txt", depends_on=["a"])
@@ -63,11 +63,13 @@ def test_a_dependent_that_already_has_the_work_needs_approval(
         reword(project)
     else:
         drop(project, "a.txt")
+    if "expired" in change:
         assert "It includes work that is no longer in main: tessera/a/1" in swarm.land(strategy="squash")
         assert project.files() == ["README"]
         store.resume("land:b", "allow")
     swarm.land(strategy="squash")
-    assert project.files() == ["README", "a.txt", "b.txt"]
+    assert project.holds("main:b.txt")
+    assert project.holds("main:a.txt") == (change != "dropped")
 
 
 def test_work_that_lands_while_a_dependent_starts_is_not_dropped(

@@ -479,6 +479,28 @@ def test_commits_are_signed_and_a_rewritten_branch_is_respected(
     assert {"a", "b", "c", "later"} - set(team.files(branch)) == {"b"}
 
 
+def test_a_pull_request_does_not_restore_what_a_force_push_has_removed(project, make_team):
+    swarm = ForgeSwarm(project, make_team("github", protected=False))
+    team = swarm.team
+    removed = team.push("main", {"staff.csv": "private"})
+    swarm.task("a", "touch a")
+    swarm.run_until(lambda: len(team.fetch()) > 1)
+    team.git("push", "--quiet", "--force", team.git_url("maintainer"), f"{removed}~:main")
+    team.protect()
+    pull = team.pull(1)
+    accept(swarm, pull)
+    swarm.run_until(lambda: project.store.questions(open=True).questions)
+    assert "staff.csv" not in team.files("main")
+
+    project.git("worktree", "add", "--quiet", "--detach", "../clean")
+    for command in swarm.problem().partition("run: ")[2].splitlines()[0].split(" && "):
+        project.git("-C", "../clean", *command.split()[1:])
+    accept(swarm, pull)
+    project.store.edit_tasks(["land:a"], delay_seconds=0)
+    swarm.reach("a", "landed")
+    assert {"a", "staff.csv"} & set(team.files("main")) == {"a"}
+
+
 def test_a_push_that_conflicts_with_the_agents_round_reaches_the_next_round(swarm: ForgeSwarm) -> None:
     team = swarm.team
     swarm.task("a", "echo 1 > a", "echo agent > a", "grep -q person a; grep -q agent a; echo both > a")

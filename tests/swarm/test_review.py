@@ -351,8 +351,6 @@ def test_the_diff_is_what_would_land(project: Project, swarm: Swarm, cli: InProc
 
     cli.run("review", "approve", "last")
     project.git("reset", "--quiet", "--hard", "main~")
-    assert "needs review: Do last (9 files" in swarm.land(strategy="squash")  # landed.txt would land with it
-    cli.run("review", "approve", "last", "--commit", review.commit)
     assert "whose landing was cancelled: tessera/unlanded/1" in swarm.land(strategy="squash")
 
 

@@ -11,6 +11,7 @@ from contextlib import suppress
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.calls import call_in
 from tessera.library import Tessera
 from tessera.swarm.git import provenance
 from tessera.swarm.git.checkout import HEADS
@@ -23,33 +24,50 @@ from tessera.swarm.lifecycle.resolution import Dependency
 from tessera.swarm.lifecycle.work import Work, stored_output, work_in
 
 
-def included_in(store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str) -> list[str]:
-    """Return the dropped branches that would return to the target's `tip` with the `work` of `task`.
+def commits_in(store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str) -> list[str]:
+    """Return the commits of other tasks in `work` that have landed, and have since left the target."""
+    return [
+        part.commit
+        for dependency, part in _absent_parts(store, repository, task, work, tip)
+        if dependency.landed and _is_gone(repository, dependency.landed, tip)
+    ]
+
+
+def unknown_in(store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str) -> list[str]:
+    """Return the branches in `work` that may have been dropped: retention has removed how they ended.
 
     A branch is omitted if `tip` still has its version of each file, as after a reworded commit.
     """
+    branches = {
+        part.branch
+        for dependency, part in _absent_parts(store, repository, task, work, tip)
+        if dependency.has_expired and not dependency.landed and _differs(repository.clone.git, part, tip)
+    }
+    return sorted(branches)
+
+
+def _absent_parts(
+    store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str
+) -> Iterator[tuple[Dependency, Work]]:
+    """Yield each branch of another task that `work` includes and `tip` does not."""
     git = repository.clone.git
     absent = {commit for commit in work.includes if not provenance.landed_as(git, commit, tip, *work.bases)}
-    branches = []
     for dependency, parts in _sources(store, task, work) if absent else ():
-        landed = dependency.landed
-        if _is_gone(repository, landed, tip) if landed else dependency.has_expired:
-            branches += [part.branch for part in parts if part.commit in absent and _differs(git, part, tip)]
-    return sorted(set(branches))
+        yield from ((dependency, part) for part in parts if part.commit in absent)
 
 
 def _sources(store: Tessera, task: TaskView, work: Work) -> Iterator[tuple[Dependency, list[Work]]]:
-    """Yield each direct or indirect dependency or subtask of `task`, with its branches in `work`."""
+    """Yield each task on which `task` builds, directly or not, with its branches in `work`."""
     todo, seen = landing_tasks.lineage_of(store, task), set[str]()
     while todo:
         dependent = todo.pop()
-        for task_id in {*dependent.depends_on, *dependent.children} - seen:
+        for task_id in {*dependent.depends_on, *dependent.children, *call_in(dependent.brief).earlier} - seen:
             seen.add(task_id)
             with suppress(Forbidden, NotFound, ScopeDenied):
                 if (dependency := resolution.resolve(store, task_id)) and dependency.task:
                     rounds = landing_tasks.lineage_of(store, dependency.task)
                     works = (work_in(stored_output(store, each.task_id)) for each in rounds)
-                    parts = [part for part in works if part and part.commit in work.includes]
+                    parts = [part for part in works if part and part.commit in (*work.includes, work.commit)]
                     if parts or resolution.is_join(dependency):
                         todo += rounds
                         yield dependency, parts
@@ -60,7 +78,11 @@ def _is_gone(repository: Repository, landed: Landed, tip: str) -> bool:
     is_elsewhere = landed.into != repository.target and repository.checkout.git.is_ancestor(
         landed.landed, HEADS + landed.into
     )
-    return not is_elsewhere and not repository.clone.git.is_ancestor(landed.landed, tip)
+    git = repository.clone.git
+    if is_elsewhere or git.is_ancestor(landed.landed, tip):
+        return False
+    # It may have landed just after `tip` was read.
+    return not git.is_ancestor(landed.landed, repository.starting_point())
 
 
 def _differs(git: Git, work: Work, tip: str) -> bool:

@@ -42,28 +42,23 @@ def automatic_merge_message(subject: str, tree: str) -> str:
     return f"{subject}\n\n{_TREE_TRAILER}: {tree}"
 
 
-def squashed_parts(git: Git, commit: str, includes: Sequence[str], tip: str, *since: str) -> list[str]:
-    """Return the ancestors of `commit` that were already squashed or rebased into `tip`.
+def automatic_merges(git: Git, commit: str, tip: str, landed: Sequence[str]) -> list[str]:
+    """Return Tessera's merges in `tip..commit` that add nothing to `tip` and the `landed` commits.
 
-    Git sees these ancestors as unmerged, which can cause false conflicts when `commit` is merged.
-
-    Only two kinds of ancestor are checked:
-
-    - The commits in `includes`, which are other tasks' work that `commit` builds on.
-    - Tessera's automatic merges of those commits, unless they contain manual changes.
+    Git cannot repeat these merges by itself, so merging `commit` needs them as its base. A merge with manual
+    changes is omitted.
     """
-    replaced = replacements(git, tip, *since) if includes else {}
-    parts = [part for part in includes if part in replaced and git.is_ancestor(part, commit)]
+    merges: list[str] = []
     log = ("log", "-z", "--merges", "--reverse", "--topo-order", "--format=%H %T %P%n%B")
-    for entry in git.fields(*log, f"{tip}..{commit}", "--") if parts else ():
+    for entry in git.fields(*log, f"{tip}..{commit}", "--"):
         ids, subject, *body = entry.split("\n")
         merge, tree, *parents = ids.split()
         sources = parents[:1] if subject.endswith(LANDED_SUFFIX) else parents
         if f"{_TREE_TRAILER}: {tree}" in body and all(
-            source in parts or git.is_ancestor(source, tip) for source in sources
+            source in (*landed, *merges) or git.is_ancestor(source, tip) for source in sources
         ):
-            parts.append(merge)
-    return parts
+            merges.append(merge)
+    return merges
 
 
 def landed_as(git: Git, commit: str, tip: str, *since: str) -> str | None:

@@ -136,11 +136,16 @@ class Repository:
         the local branch at some time, so that no one else's work is lost.
         """
         git = self.checkout.git
-        if not self.landing.force or git.is_ancestor(remote, local):
+        return self.landing.force and not git.is_ancestor(remote, local) and self.was_in_target(remote)
+
+    def was_in_target(self, commit: str) -> bool:
+        """Return True if the reflog shows that the local target branch has contained `commit`."""
+        git = self.checkout.git
+        if git.resolve(commit) is None:
             return False
         former = git.text("rev-list", "--walk-reflogs", HEADS + self.target, "--").split()
-        excluded = "".join(f"^{commit}\n" for commit in former).encode()
-        return not git.run("rev-list", "-1", "--stdin", remote, stdin=excluded)
+        excluded = "".join(f"^{tip}\n" for tip in former).encode()
+        return not git.run("rev-list", "-1", "--stdin", commit, stdin=excluded)
 
     def obtain(self, commit: str) -> bool:
         """Fetch `commit` into Tessera's private clone, from the user's repository or the remote.

@@ -13,7 +13,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import SIGNING_SECONDS, Worktree
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
-from tessera.swarm.lifecycle.work import Cause
+from tessera.swarm.lifecycle.work import Cause, Work
 from tessera.swarm.runners.commit_message import (
     INTERIM_SUBJECTS,
     compose,
@@ -49,28 +49,23 @@ class History:
     def add(
         self, worktree: Worktree, onto: str, candidate: Candidate, *, squash: bool = False
     ) -> str | NeedsChanges:
-        """Apply `candidate`'s branch on top of the commit `onto`, and return the resulting commit.
+        """Apply `candidate`'s own change on top of the commit `onto`, and return the resulting commit.
 
         Return `NeedsChanges` if there are conflicts or a submodule cannot be fetched.
         """
         squash |= Cause.GATES in candidate.causes  # its first commits may contain a secret
         work, strategy = candidate.work, "squash" if squash else self._repository.landing.strategy
-        squashed = provenance.squashed_parts(self._git, work.commit, work.includes, onto, *work.bases)
-        start = (
-            self.commit(f"{onto}^{{tree}}", [onto, *squashed], "Merge base", sign=False) if squashed else onto
-        )
+        excluded = candidate.excluded_commits(self._repository, onto)
+        start = self.with_ancestors(onto, excluded)
         worktree.reset(start)
         if conflicts := worktree.merge(work.commit):
-            # Repairs of a lost race cannot go on forever, because each needs another change to the target.
-            has_lost = work.base not in (None, onto) and self._git.is_ancestor(str(work.base), work.commit)
+            cause = Cause.CONFLICT if self._has_lost_race(work, onto) else Cause.MERGE_QUEUE
             why = self._describe_conflicts(start, work.commit, conflicts)
-            return NeedsChanges(
-                why, Cause.CONFLICT if has_lost else Cause.MERGE_QUEUE, conflicts=tuple(conflicts)
-            )
+            return NeedsChanges(why, cause, conflicts=tuple(conflicts))
         tree, message = worktree.git.text("write-tree"), message_of(candidate)
-        included = [c for c in work.includes if c not in squashed and not self._git.is_ancestor(c, onto)]
+        included = [c for c in work.includes if c not in excluded and not self._git.is_ancestor(c, start)]
         sources = [(provenance.SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
-        if strategy in (None, "merge") and not squashed and self._can_keep_commits(onto, work.commit):
+        if strategy in (None, "merge") and not excluded and self._can_keep_commits(onto, work.commit):
             subject = "" if strategy else f"Merge {work.branch}\n\n"
             tip = self.commit(tree, [onto, work.commit], subject + message)
         elif tree == self._git.tree(onto):
@@ -87,6 +82,12 @@ class History:
             tip = rebased or self.commit(tree, [onto], with_trailers(message, sources))
         problem = submodules.check_out(worktree, tip, base=onto)
         return NeedsChanges(problem) if problem else tip
+
+    def with_ancestors(self, commit: str, ancestors: Sequence[str]) -> str:
+        """Return a throwaway commit with the files of `commit`, in which `ancestors` count as merged."""
+        if not ancestors:
+            return commit
+        return self.commit(f"{commit}^{{tree}}", [commit, *ancestors], "Merge base", sign=False)
 
     def commit(
         self,
@@ -110,6 +111,15 @@ class History:
                 self._signs = False
                 self._say(f"warning: commits land unsigned, because git cannot sign them: {error}")
         return self._git.text(*args, "--no-gpg-sign", stdin=stdin, env=env)
+
+    def _has_lost_race(self, work: Work, onto: str) -> bool:
+        """Return True if the target has changed since `work` started from it.
+
+        Such repairs cannot continue forever, because each needs another change to the target.
+        """
+        if work.base is None or work.base == onto or not self._git.is_ancestor(work.base, work.commit):
+            return False
+        return self._git.is_ancestor(work.base, onto) or self._repository.was_in_target(work.base)
 
     def _can_keep_commits(self, onto: str, commit: str) -> bool:
         """Return True unless a commit in `onto..commit` switches CI off, or lacks a required signature."""

@@ -19,6 +19,7 @@ from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.names import RETURNED, derived_id
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked
+from tessera.swarm.dependencies import own_change
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
@@ -78,6 +79,10 @@ class Candidate:
         if returned is None:
             return ()
         return (Cause.MERGE_QUEUE,) * (returned.times - len(returned.causes)) + returned.causes
+
+    def excluded_commits(self, repository: Repository, tip: str) -> list[str]:
+        """Return the branch's commits whose changes must not be applied to the target's `tip`."""
+        return own_change.excluded_commits(self.context.store, repository, self.task, self.work, tip)
 
 
 class Stage(Protocol):

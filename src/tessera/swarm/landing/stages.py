@@ -19,7 +19,7 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsApproval, Outcome, Refused
 from tessera.swarm.lifecycle.work import stored_output, work_in
 from tessera.swarm.permissions.paths import folded
-from tessera.swarm.permissions.rules import ALLOW
+from tessera.swarm.permissions.rules import ALLOW, REFUSE
 from tessera.swarm.processes import included_files
 from tessera.swarm.runners.earlier_work import missing
 from tessera.swarm.sandbox import policy
@@ -61,22 +61,27 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     A merge adds unexpected commits in these cases:
 
     - The agent started from another branch.
-    - The target branch's history was rewritten.
-    - The agent built on another task's work, and that work's merge was cancelled or later dropped.
+    - The agent built on another task's work, and that work's merge was cancelled or is no longer recorded.
 
     Call this before every merge attempt, because these things can change while a branch waits. Return None if
     the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
     """
     git, target, work = repository.clone.git, repository.target, candidate.work
-    log = ("log", "--format=%h %s", "--max-count=5", *work.bases, f"^{base}", "--")
-    settings = _changed_settings(repository, base, work.commit) if repository.clone.is_sandboxed else ()
+    if _was_refused(candidate):
+        return Refused(work.branch, "a person has refused it")
+    merged = [base, *candidate.excluded_commits(repository, base)]
+    foreign = [
+        each for each in work.bases if not git.is_ancestor(each, base) and git.is_ancestor(each, work.commit)
+    ]
+    log = ("log", "--format=%h %s", "--max-count=5", *foreign, "--not", *merged, "--")
+    settings = _changed_settings(repository, merged, work.commit) if repository.clone.is_sandboxed else ()
     subject = {
         "branch": work.branch,
         "target": target,
-        "commits": git.text(*log) if {*work.bases} - {base} else "",
+        "commits": git.text(*log) if foreign else "",
         "cancelled": ", ".join(_cancelled_work(git, candidate, base)),
         "removed": ", ".join(
-            dropped.included_in(candidate.context.store, repository, candidate.task, work, base)
+            dropped.unknown_in(candidate.context.store, repository, candidate.task, work, base)
         ),
         "settings": ", ".join(settings),
     }
@@ -104,6 +109,15 @@ def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, me
     )
 
 
+def _was_refused(candidate: Candidate) -> bool:
+    """Return True if a person has refused this landing, even if the reason for asking has since gone."""
+    own = (candidate.context.lease.task_id, "landing")
+    questions = (
+        asked for asked in candidate.context.handover.questions if (asked.task_id, asked.purpose) == own
+    )
+    return any("branch" in (asked.subject or {}) and asked.answer == REFUSE for asked in questions)
+
+
 def _ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
     """Look up a person's answer to the request to land despite `facts`, which `question` describes.
 
@@ -125,11 +139,13 @@ def _ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
     return None if answers[-1] == ALLOW else Refused(candidate.work.branch, "a person has refused it")
 
 
-def _changed_settings(repository: Repository, base: str, commit: str) -> list[str]:
+def _changed_settings(repository: Repository, merged: list[str], commit: str) -> list[str]:
     """Return the files that control sandbox access and would change if `commit` were merged.
 
     These are any `swarm.toml`, and `.worktreeinclude`, which selects the files to copy into worktrees. If
     either is a symlink in the user's checkout, the file that it points to counts too.
+
+    `merged` has the target's tip, followed by the commits that count as merged into it.
     """
     git, root = repository.clone.git, repository.root
     traces = (policy.trace(root / name) for name in _SANDBOX_SETTINGS)
@@ -139,9 +155,9 @@ def _changed_settings(repository: Repository, base: str, commit: str) -> list[st
         paths = {name: folded(root / name) for name in git.changed_files(start, commit)}
         return {name for name, path in paths.items() if path in used or path.name == config.FILE}
 
-    if not (different := changed_since(base)):
+    if not (different := changed_since(merged[0])):
         return []
-    forks = git.text("merge-base", "--all", base, commit, exit_codes=(0, 1)).split()
+    forks = git.text("merge-base", "--all", commit, *merged, exit_codes=(0, 1)).split()
     return sorted(different & {name for fork in forks for name in changed_since(fork)})
 
 

@@ -116,7 +116,8 @@ def output_for(git: Git, work: Work, answer: str, redact: Callable[[str], str]) 
     """Build a task's output from the agent's `answer` and its branch's commits, files and diff."""
     assert work.base is not None
     span = f"{work.base}..{work.commit}"
-    log = git.text("log", "--format=%h %<(200,trunc)%s", f"--max-count={COMMITS_MAX}", span, "--")
+    own_commits = ("--ignore-missing", work.commit, "--not", *work.bases)
+    log = git.text("log", "--format=%h %<(200,trunc)%s", f"--max-count={COMMITS_MAX}", *own_commits, "--")
     options = ("-r", "--patch", "--find-renames", "--no-ext-diff")
     patch = git.run("diff-tree", *options, work.base, work.commit).decode(errors="replace")
     diff = fitted(patch[:DIFF_CHARS_MAX], DIFF_BYTES_MAX)

@@ -129,7 +129,8 @@ class Branches:
             both = self._merge(worktree, self._replacing(head, known, work.commit), work.commit)
             if isinstance(both, list):
                 return NeedsChanges(describe_conflicts("commits that were pushed to the pull request", both))
-            final = self._merge(worktree, both, tip)
+            excluded = candidate.excluded_commits(self._repository, tip)
+            final = self._merge(worktree, both, self._history.with_ancestors(tip, excluded))
             if isinstance(final, list):
                 return NeedsChanges(describe_conflicts(self._repository.target, final))
             updated = self._merge(
@@ -143,6 +144,20 @@ class Branches:
             commit = self._history.commit(self.tree(final), parents, message)
             problem = submodules.check_out(worktree, commit, base=tip)
             return NeedsChanges(problem) if problem else commit
+
+    def require_current_history(self, branch: str, head: str, tip: str) -> None:
+        """Raise `Blocked` if merging a pull request would restore commits that a force-push has removed.
+
+        Tessera never rewrites the pull request's `branch`, because people push to it too.
+        """
+        target, remote = self._repository.target, self._remote.argument
+        if dropped := self._remote.last_dropped_commit(target, head, tip):
+            raise Blocked(
+                Kind.REMOTE,
+                f"its pull request has commits that were removed from {target}. To drop them, run:"
+                f" git rebase --onto {tip[:12]} {dropped[:12]} {head[:12]}"
+                f" && git push --force-with-lease={branch}:{head[:12]} {remote} HEAD:{branch}",
+            )
 
     def updated(self, head: str, tip: str) -> str | list[str]:
         """Merge the target branch's `tip` into a pull request's `head`, and return the new commit.
@@ -242,7 +257,7 @@ class Branches:
         """
         if known is None or self._git.is_ancestor(known, commit) or not self._git.is_ancestor(known, work):
             return commit
-        return self._history.commit(self.tree(commit), [commit, known], "Merge base", sign=False)
+        return self._history.with_ancestors(commit, [known])
 
     def _merge(self, worktree: Worktree, onto: str, commit: str, *, sign: bool = False) -> str | list[str]:
         """Merge `commit` into `onto`. Return the new commit, or the list of conflicting files."""

@@ -56,6 +56,7 @@ class Merger:
 def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None:
     branches, state, pull_request = visit.branches, visit.state, seen.pull_request
     head, tip = pull_request.head, branches.tip()
+    branches.require_current_history(pull_request.branch, head, tip)
     merged = branches.updated(head, tip)
     if not isinstance(merged, str):
         return Postponed()  # the next lease reports the conflict

@@ -57,21 +57,23 @@ def baseline(repository: Repository, worktree: Worktree, candidate: Candidate, o
     A diff from the result contains none of the target's changes, however the branch was rewritten. Files that
     conflict, or that the person was not shown, keep the target's content, so they are shown in full.
     """
-    git, work = repository.clone.git, candidate.work
+    git = repository.clone.git
     if (found := _last_decided(candidate)) is None:
         return None
     earlier, person = found
     if (
         not repository.obtain(earlier.commit)
-        or not git.is_ancestor(earlier.onto, onto)  # the branch would bring back what the target has lost
+        or not git.is_ancestor(earlier.onto, onto)  # the person has reviewed it against another history
         or provenance.landed_as(git, earlier.commit, onto, earlier.onto)
     ):
         return None
-    squashed = provenance.squashed_parts(git, earlier.commit, work.includes, onto, *work.bases)
+    excluded = [
+        each for each in candidate.excluded_commits(repository, onto) if git.is_ancestor(each, earlier.commit)
+    ]
     history = History(repository, lambda _: None, may_sign=False)
     shown = {path for f in earlier.diff.files if not f.is_omitted for path in (f.path, f.old_path)}
     try:
-        worktree.reset(history.commit(f"{onto}^{{tree}}", [onto, *squashed], "Merge base"))
+        worktree.reset(history.with_ancestors(onto, excluded))
         conflicts = worktree.merge(earlier.commit)
         changed = worktree.git.fields("diff-index", "--cached", "--name-only", "-z", onto)
         if unseen := sorted({*conflicts, *(path for path in changed if path not in shown)}):

@@ -71,8 +71,8 @@ def merged(
         changes = (
             diffs.parse(git.run("diff-tree", *diffs.GIT_OPTIONS, baseline.tree, tip)) if baseline else None
         )
-        own = _earlier_rounds(candidate)
-        others = (commit for commit in work.includes if commit not in own)
+        omitted = {*_earlier_rounds(candidate), *candidate.excluded_commits(repository, onto)}
+        others = (commit for commit in work.includes if commit not in omitted)
         unlanded = [commit for commit in others if not provenance.landed_as(git, commit, onto, *work.bases)]
         includes = [
             fitted(git.text("log", "-1", "--format=%h %s", c, "--"), 100) for c in unlanded[:INCLUDES_MAX]

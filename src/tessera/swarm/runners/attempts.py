@@ -126,7 +126,7 @@ class Attempts:
         interrupted = self._interrupted_work(context, previous, last, earlier)
         rejected = None if interrupted else _rejected_work(previous, last)
         merged = earlier_work.merge(
-            repository, worktree, base, [*filter(None, [interrupted]), *works], rejected
+            context, repository, worktree, base, [*filter(None, [interrupted]), *works], rejected
         )
         saved = Checkpoint(
             program=choice.name,

@@ -17,6 +17,7 @@ from tessera.core.safe_text import visible
 from tessera.features.user_tasks.calls import call_in
 from tessera.library.user_tasks.rounds import UNKNOWN_COMMIT
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.dependencies import own_change
 from tessera.swarm.git import markerless_conflicts, provenance
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import GitError
@@ -140,7 +141,12 @@ def missing(repository: Repository, work: Work) -> str:
 
 
 def merge(
-    repository: Repository, worktree: Worktree, base: str, works: Sequence[Work], rejected: Work | None
+    context: Context,
+    repository: Repository,
+    worktree: Worktree,
+    base: str,
+    works: Sequence[Work],
+    rejected: Work | None,
 ) -> Merged:
     """Merge the branches that a task builds on, `works`, into `worktree`. Stop at the first conflict.
 
@@ -149,30 +155,33 @@ def merge(
     a huge file.
     """
     git, merged = worktree.git, Merged()
-    bases = {commit for work in (*works, rejected) if work for commit in work.bases}
+    if rejected and not repository.clone.import_commit(rejected.commit):
+        rejected = None
+    sources = [work for work in (*works, rejected) if work]
+    bases = {commit for work in sources for commit in work.bases}
     merged.other_bases = sorted(commit for commit in bases if not git.is_ancestor(commit, base))
     includes = [commit for work in works for commit in (*work.includes, work.commit)]
     merged.includes = list(dict.fromkeys([*(rejected.includes if rejected else ()), *includes]))
+    excluded: list[str] = []
+    for work in sources:
+        task = context.store.task(context.lease.task_id)
+        excluded += own_change.excluded_commits(context.store, repository, task, work, base)
+    _mark_as_merged(repository, worktree, excluded)
     remaining = list(works)
     conflicts: list[str] = []
-    incoming, has_squashed = "", False
+    incoming = ""
     while remaining and not conflicts:
         work = remaining.pop(0)
         incoming = work.branch or work.commit[:12]
-        parts = provenance.squashed_parts(git, work.commit, work.includes, base, *work.bases)
-        _mark_as_merged(repository, worktree, parts)
-        has_squashed |= bool(parts)
         if not (conflicts := worktree.merge(work.commit, "--ff")):
-            _commit_merge(repository, worktree, work.branch, has_squashed=has_squashed)
-    if rejected and repository.clone.import_commit(rejected.commit):
+            _commit_merge(repository, worktree, work.branch, is_merge_base=bool(excluded))
+    if rejected:
         if conflicts:
             merged.situation.append(
                 "The last attempt was rejected. Take its files with"
                 f" `git checkout {rejected.commit[:12]} -- FILE` and fix them, but do not merge that commit."
             )
         else:
-            parts = provenance.squashed_parts(git, rejected.commit, rejected.includes, base)
-            _mark_as_merged(repository, worktree, parts)
             conflicts = worktree.merge(rejected.commit, "--squash", "--ff")
             incoming = "the last attempt"
             (worktree.git_dir / "SQUASH_MSG").unlink(missing_ok=True)
@@ -206,14 +215,14 @@ def _conflict_instructions(conflicts: Sequence[str], markerless: Mapping[str, st
 
 
 def _mark_as_merged(repository: Repository, worktree: Worktree, commits: Sequence[str]) -> None:
-    """Record `commits` as merged without changing any files. The worktree already has their changes."""
+    """Record `commits` as merged without changing any files."""
     for commit in commits:
         worktree.merge(commit, "--no-ff", "--strategy=ours")
-        _commit_merge(repository, worktree, commit[:12] + provenance.LANDED_SUFFIX, has_squashed=True)
+        _commit_merge(repository, worktree, commit[:12] + provenance.LANDED_SUFFIX, is_merge_base=True)
 
 
-def _commit_merge(repository: Repository, worktree: Worktree, what: str, *, has_squashed: bool) -> None:
+def _commit_merge(repository: Repository, worktree: Worktree, what: str, *, is_merge_base: bool) -> None:
     message = f"{MERGE_SUBJECT} {what}"
-    if has_squashed:  # git cannot repeat this merge by itself, so later merges need it as their base
+    if is_merge_base:  # git cannot repeat this merge by itself, so later merges need it as their base
         message = provenance.automatic_merge_message(message, worktree.git.text("write-tree"))
     worktree.commit(message, sign=repository.signs)

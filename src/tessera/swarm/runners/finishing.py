@@ -71,8 +71,9 @@ def commit_work(
     if worktree.head() == place.base:
         return message
     is_squashed = squashing.drop_unchecked_history(repository, worktree, saved, hooks.runs("pre-commit"))
-    _reject_copied_files(worktree, place.base)
-    _reject_large_files(worktree, place.base, repository.landing.max_file_mb)
+    own_commits = ["--ignore-missing", "HEAD", "--not", place.base, *saved.other_bases]
+    _reject_copied_files(worktree, own_commits)
+    _reject_large_files(worktree, own_commits, place.base, repository.landing.max_file_mb)
     final = hooks.run(message, subjects)
     if is_squashed or final != message or (hooks.has_any() and worktree.staged_files()):
         worktree.commit(final, sign=repository.signs, amend=has_committed or is_squashed)
@@ -160,27 +161,27 @@ def _describe_side_work(work: side_work.SideWork) -> str:
     return visible(f"{place} (saved as {work.saved_as}; `git {command} {work.commit[:12]}` restores it)")
 
 
-def _reject_copied_files(worktree: Worktree, base: str) -> None:
+def _reject_copied_files(worktree: Worktree, revisions: list[str]) -> None:
     """Raise `Rejected` if the agent committed one of the user's local files, such as `.env`.
 
     Tessera copies these files into each worktree, and they may contain secrets.
     """
     if copied := worktree.copied_files():
         options = ("-z", "--format=", "--name-only", "--no-renames", "--diff-filter=A", "-c")
-        if added := copied.intersection(worktree.git.fields("log", *options, f"{base}..HEAD", "--")):
+        if added := copied.intersection(worktree.git.fields("log", *options, *revisions, "--")):
             raise Rejected(
                 "the change adds files that may contain secrets, which Tessera copied from the user's"
                 f" checkout: {_listed(added)}. Take them out of the change with `git rm --cached`"
             )
 
 
-def _reject_large_files(worktree: Worktree, base: str, limit_mb: float) -> None:
-    """Raise `Rejected` if a commit since `base` has a file larger than `limit_mb`.
+def _reject_large_files(worktree: Worktree, revisions: list[str], base: str, limit_mb: float) -> None:
+    """Raise `Rejected` if a commit in `revisions` has a file larger than `limit_mb`.
 
     Files that were already over the limit in `base` are allowed.
     """
     git, limit = worktree.git, limit_mb * MEGABYTE
-    objects = git.run("rev-list", "--objects", f"{base}..HEAD", "--")
+    objects = git.run("rev-list", "--objects", *revisions, "--")
     lines = git.text("cat-file", "--batch-check=%(objecttype) %(objectsize) %(rest)", stdin=objects)
     large = [
         f"{name} ({int(size) / MEGABYTE:.1f} MB)"

@@ -55,7 +55,9 @@ def _own_commits(
     """Yield the id, tree, parents and message of each commit that this task made, oldest first."""
     refs = repository.checkout.git.refs("refs/heads", "refs/remotes")
     users = (commit for ref, commit in refs.items() if not ref.startswith(TASK_BRANCHES))
-    excluded = "".join(f"^{commit}\n" for commit in (saved.worktree.base, *saved.includes, *users))
+    excluded = "".join(
+        f"^{commit}\n" for commit in (saved.worktree.base, *saved.other_bases, *saved.includes, *users)
+    )
     options = ("-z", "--reverse", "--topo-order", "--format=%H %T %P%n%B", "--ignore-missing", "--stdin")
     for entry in worktree.git.fields("log", *options, "HEAD", "--", stdin=excluded.encode()):
         ids, _, message = entry.partition("\n")

@@ -24,12 +24,14 @@ def landing_outcomes(store: Tessera, task_id: str, file: str = "swarm.toml") -> 
     repository, candidate = mock.Mock(target="main"), mock.Mock()
     repository.clone.git.text.return_value = "abc1234 One\ndef5678 Two"
     repository.clone.used_by_git.return_value = [file]
+    repository.clone.git.is_ancestor = lambda _, descendant: descendant != "base"
+    candidate.excluded_commits.return_value = []
     candidate.work = mock.Mock(branch="tessera/a/1", commit="c" * 40, bases=["other"])
     candidate.context.lease.task_id, candidate.context.handover = task_id, store.handover(task_id)
     with (
         mock.patch.object(stages, "_cancelled_work", return_value=["b", "c"]),
         mock.patch.object(stages, "_changed_settings", return_value=[file]),
-        mock.patch(f"{stages.__name__}.dropped.included_in", return_value=["d"]),
+        mock.patch.object(stages, "dropped", included_in=lambda *_: ["d"], unknown_in=lambda *_: ["d"]),
     ):
         return [
             stages.hold_for_approval(repository, candidate, "base"),
