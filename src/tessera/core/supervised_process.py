@@ -55,6 +55,11 @@ class Part:
         return self._process is not None
 
     @property
+    def pid(self) -> int | None:
+        """The child's process id, or None while it is not running."""
+        return None if self._process is None else self._process.pid
+
+    @property
     def has_ended(self) -> bool:
         """True if the child process has exited and will not be restarted."""
         return self._is_finishing and self._process is None

@@ -35,6 +35,7 @@ from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Worker
 from tessera.worker.reports import Listener
+from tessera.worker.worker import survive_pauses
 
 RECONCILE_US: Final = 30 * SECOND_US
 
@@ -135,5 +136,6 @@ def create_worker(
             await asyncio.to_thread(repairs.recall)
         return await turns.may_claim()
 
+    survive_pauses(worker)
     worker.ask_before_claims(may_claim)
     return worker

@@ -39,6 +39,7 @@ from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.worker import Context, Stopped, Worker
+from tessera.worker.worker import survive_pauses
 
 KIND: Final = "poll"
 SOON_SECONDS: Final = 5.0  # between polls that have steps left, and between offers to take over
@@ -117,6 +118,7 @@ def running(
             signal.raise_signal(signal.SIGTERM)
             raise
 
+    survive_pauses(worker)
     worker.ask_before_claims(offer)
     thread = threading.Thread(target=run, name="poller")
     thread.start()

@@ -23,6 +23,7 @@ from tessera.core import errors
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
+from tessera.library import Tessera
 from tessera.worker import children, lease_state
 from tessera.worker.background import Background
 from tessera.worker.batches import TRANSIENT_ERRORS, UNKNOWN_OPERATION, Batcher
@@ -37,6 +38,7 @@ LATE_HEARTBEAT_SECONDS_MAX: Final = 5.0  # timeout for a heartbeat after the lea
 QUERY_SECONDS: Final = 2.0  # timeout for queries about the state of a lease
 SLOW_REQUEST_US: Final = SECOND_US
 _REJECTIONS: Final = (errors.StaleLease, errors.ScopeDenied)  # the second follows a change of the API key
+_NOT_REPLACED: Final = (*_REJECTIONS, *UNKNOWN_OPERATION, errors.InvalidRequest, errors.Forbidden)
 Arguments = TypeVarTuple("Arguments")
 T = TypeVar("T")
 log = get_logger("tessera.worker")
@@ -74,6 +76,7 @@ class Link(Struct, frozen=True):
     background: Background = field(default_factory=Background)
     upload_turn: asyncio.Lock = field(default_factory=asyncio.Lock)
     find_unreceived: Callable[[AsyncTessera], Awaitable[list[models.Lease]]] | None = None
+    survives_pauses: bool = False
 
 
 def is_verdict(error: errors.TesseraError) -> bool:
@@ -114,7 +117,9 @@ class HeldLease:
         self.link: Final = link
         self.received_us: Final = link.runtime.elapsed_us()
         self._now_us = link.runtime.elapsed_us
-        self._state = lease_state.claimed(lease, deadline_us(link.clock, lease), self.received_us, is_patient)
+        self._state = lease_state.claimed(
+            lease, deadline_us(link.clock, lease), self.received_us, is_patient, link.survives_pauses
+        )
         self._lock = threading.RLock()  # handlers' threads and the watchdog also cause transitions
         self._on_progress: Callable[[], None] | None = None
         self._on_renewal: Callable[[models.Lease], object] | None = None
@@ -327,6 +332,19 @@ class HeldLease:
         self._confirm(lease)
         return True
 
+    def reclaim(self, store: Tessera) -> bool:
+        """Get a lapsed lease back, from a handler's thread. Return True if the worker now holds the task."""
+        lease = self.lease
+        if not (self._state.survives_pauses and self._state.is_patient):
+            return False
+        try:
+            self._confirm(store.reclaim(lease.task_id, lease.fencing_token))
+        except TRANSIENT_ERRORS:
+            raise
+        except _NOT_REPLACED:
+            return False
+        return True
+
     def _confirm(self, lease: models.Lease) -> None:
         before = self.apply(lease_state.confirmed, lease, deadline_us(self.link.clock, lease), self._now_us())
         if self._on_renewal is not None and lease.fencing_token > before.lease.fencing_token:
@@ -355,7 +373,7 @@ class HeldLease:
             self._confirm(await send(self.lease.task_id, token))
         except TRANSIENT_ERRORS:
             raise
-        except (*_REJECTIONS, *UNKNOWN_OPERATION, errors.InvalidRequest, errors.Forbidden):
+        except _NOT_REPLACED:
             return False
         return True
 

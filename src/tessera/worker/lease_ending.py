@@ -158,11 +158,18 @@ class LeaseEnding:
         # and the task has neither failed nor been cancelled.
         is_live = task.state == "leased" and task.fencing_token == lease.fencing_token
         self._was_cancelled = task.state == "cancelled"
-        # An app's queue does not count a lapse as a failure.
-        signs = (self._held.seconds_left <= 0, (task.last_error or "").startswith(LAPSED))
-        has_lapsed = any(signs) if self._held.state.policy.outlives_lease else all(signs)
-        uncounted = not (self._was_cancelled or has_lapsed) and task.failures == lease.failures
+        uncounted = not (self._was_cancelled or self._has_lapsed(task)) and task.failures == lease.failures
         return lease.fencing_token in tokens or (uncounted and not is_live)
+
+    def _has_lapsed(self, task: models.TaskView) -> bool:
+        """Return True if the lease seems to have lapsed, which not every queue counts as a failure."""
+        state = self._held.state
+        is_recorded = (task.last_error or "").startswith(LAPSED)
+        if state.survives_pauses:  # the local clock misses pauses, and an earlier lapse may be on record
+            has_asked = task.state == "waiting" and task.fencing_token == state.lease.fencing_token
+            return is_recorded and not has_asked
+        signs = (self._held.seconds_left <= 0, is_recorded)
+        return any(signs) if state.policy.outlives_lease else all(signs)
 
     def why_lost(self) -> str | None:
         """Return why the lease ended, if that is known. Call `was_handed_back` first."""

@@ -14,7 +14,8 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.core.limits import SECOND_US
+from tessera.core.limits import RECLAIM_SECONDS_MAX, SECOND_US
+from tessera.core.timestamps import instant_us
 from tessera.features.queue.models import Lease
 
 HEARTBEAT_SECONDS_MIN: Final = 0.2
@@ -75,6 +76,7 @@ class State(Struct, frozen=True, gc=False):
         deadline_us: An early estimate of that expiry on the worker's clock.
         granted_us: When the worker received the current fencing token.
         is_patient: Requests are retried for as long as an outage lasts, and a lapsed lease is reclaimed.
+        survives_pauses: Even a running program continues under a reclaimed lease.
         is_rejected: The store has rejected the lease for good.
         deliveries_us: For each result or step that is on its way to the store, when it was first sent.
         made_progress: The handler has reported progress under the current fencing token.
@@ -90,6 +92,7 @@ class State(Struct, frozen=True, gc=False):
     granted_us: int
     heartbeat_sent_us: int
     is_patient: bool
+    survives_pauses: bool = False
     policy: Policy = HANDLER
     phase: Phase = Phase.WORKING
     is_rejected: bool = False
@@ -107,9 +110,11 @@ class State(Struct, frozen=True, gc=False):
 # Transitions
 
 
-def claimed(lease: Lease, deadline_us: int, now_us: int, is_patient: bool) -> State:
+def claimed(
+    lease: Lease, deadline_us: int, now_us: int, is_patient: bool, survives_pauses: bool = False
+) -> State:
     """A claim has returned `lease`."""
-    return State(lease, lease.expires_at, deadline_us, now_us, now_us, is_patient)
+    return State(lease, lease.expires_at, deadline_us, now_us, now_us, is_patient, survives_pauses)
 
 
 def given_up(state: State) -> State:
@@ -186,6 +191,7 @@ def confirmed(state: State, lease: Lease, deadline_us: int, now_us: int) -> Stat
     successor = replace(
         state.lease,
         fencing_token=lease.fencing_token,
+        attempts=lease.attempts if state.survives_pauses else state.lease.attempts,
         failures=lease.failures,
         expires_at=lease.expires_at,
         hard_expires_at=lease.hard_expires_at,
@@ -230,6 +236,8 @@ def seconds_left(state: State, now_us: int) -> float:
 
 def interval_seconds(state: State) -> float:
     """Return the seconds between heartbeats: half of the queue's `heartbeat_seconds`."""
+    if state.survives_pauses and state.lease.heartbeat_seconds > RECLAIM_SECONDS_MAX:
+        return RECLAIM_SECONDS_MAX / 2  # after a pause, the task is kept only briefly for this worker
     return max(HEARTBEAT_SECONDS_MIN, state.lease.heartbeat_seconds / 2)
 
 
@@ -261,6 +269,8 @@ def renewal(state: State, now_us: int, hard_seconds_left: float) -> Renewal:
         return Renewal.YES
     if state.phase is not Phase.WORKING:
         return Renewal.NO
+    if state.survives_pauses and _is_last_extension(state):
+        return Renewal.YES if state.made_progress else Renewal.IF_ACTIVE
     if state.made_progress and heartbeats_left <= state.policy.renewal_heartbeats:
         return Renewal.YES
     return Renewal.IF_ACTIVE if heartbeats_left <= 1 else Renewal.NO
@@ -285,7 +295,7 @@ def awaits_ending(state: State, now_us: int) -> bool:
 
 def may_survive_lapse(state: State) -> bool:
     """Return True if a heartbeat that finds the lease lapsed should try to get it back."""
-    return state.policy.reclaims_while_running or state.phase is Phase.SUBMITTING
+    return state.survives_pauses or state.policy.reclaims_while_running or state.phase is Phase.SUBMITTING
 
 
 def may_adopt(state: State, now_us: int) -> bool:
@@ -299,6 +309,13 @@ def is_successor(state: State, lease: Lease) -> bool:
     own = state.lease
     is_next = (lease.task_id, lease.fencing_token) == (own.task_id, own.fencing_token + 1)
     return is_next and (lease.queue, lease.kind, lease.brief) == (own.queue, own.kind, own.brief)
+
+
+def _is_last_extension(state: State) -> bool:
+    """Return True if the expiry has come close to the hard deadline, where a lapse would be a timeout."""
+    lease = state.lease
+    close_us = instant_us(lease.hard_expires_at) - lease.heartbeat_seconds * SECOND_US
+    return instant_us(lease.expires_at) < close_us <= instant_us(state.expires_at)
 
 
 def _is_delivering(state: State, now_us: int) -> bool:

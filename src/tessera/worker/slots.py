@@ -30,6 +30,7 @@ from tessera.worker.context import Context
 from tessera.worker.free_slots import Slot, Slots
 from tessera.worker.held_lease import HeldLease, Link
 from tessera.worker.lease_clock import StoreClock
+from tessera.worker.pauses import ClaimDelay, ReclaimingTransport
 from tessera.worker.reports import Listener, Log, Report, log
 from tessera.worker.shared_timer import SharedTimer
 from tessera.worker.store_access import splits_batches, task_ready
@@ -59,6 +60,7 @@ class Settings(Struct, frozen=True):
     drain: bool = False  # exit when the queues are empty
     claim_once: bool = False  # claim once without waiting, process the task if there is one, and exit
     on_stuck: Callable[[str], None] | None = None  # gets the reason, in the watchdog's thread
+    survives_pauses: bool = False  # see `pauses`
 
 
 class WorkerRun:
@@ -94,6 +96,7 @@ class WorkerRun:
         self._listener = listener
         self._runtime = runtime
         self._clock = StoreClock()
+        self._claim_delay = ClaimDelay(runtime)
         self._unanswered_since_us: dict[str, int] = {}  # by the claim's idempotency key
         self._stopping = asyncio.Event()  # set when no more tasks may be claimed
         self._attempts: dict[Attempt, None] = {}  # ordered, so that a simulation repeats exactly
@@ -120,6 +123,7 @@ class WorkerRun:
             self._timer,
             on_delay,
             find_unreceived=self._find_unreceived,
+            survives_pauses=settings.survives_pauses,
         )
         self.watchdog = Watchdog(
             store, self._link, self._attempts, (settings.queues, settings.name), settings.on_stuck
@@ -306,6 +310,8 @@ class WorkerRun:
                 return None
             elif decision:
                 return decision
+        if self._settings.survives_pauses and (seconds := self._claim_delay.seconds()):
+            return seconds
         sent_us, limit = self._runtime.elapsed_us(), slots.claim_limit
         self._unanswered_since_us.setdefault(key, sent_us)
         wait_seconds = self._settings.wait_seconds if self._waits else 0
@@ -485,8 +491,11 @@ class WorkerRun:
             return
         held = HeldLease(self._link, lease, is_patient=True)
         kind = lease.kind if lease.kind in self._handlers else ANY
+        store = self._store
+        if self._settings.survives_pauses:
+            store = Tessera(ReclaimingTransport(store.door, held))
         with _in_trace(lease) as span:
-            attempt = Attempt(held, Context(self._store, held, slot), slot)
+            attempt = Attempt(held, Context(store, held, slot), slot)
             self._attempts[attempt] = None
             if self._stopping.is_set():
                 attempt.stop()

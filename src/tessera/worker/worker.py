@@ -362,3 +362,11 @@ def _check_no_loop(method: str, alternative: str) -> None:
     except RuntimeError:
         return
     raise RuntimeError(f"worker.{method}() cannot be called in a running event loop; use `{alternative}`")
+
+
+def survive_pauses(worker: Worker) -> None:
+    """Make a worker's running programs continue after a pause of the machine. Call this before it runs.
+
+    A pause counts no failure if the queues have `max_crashes`.
+    """
+    worker._settings = replace(worker._settings, survives_pauses=True)

@@ -26,6 +26,7 @@ from tessera.core.states import STATE_WORDS, STATES, state_word
 from tessera.core.text_decoding import NotText, TextReader, read
 
 if TYPE_CHECKING:
+    from tessera.core.runtime import Runtime
     from tessera.library import Tessera
 
 Body = Callable[..., None]
@@ -625,3 +626,11 @@ def given(**fields: Any) -> dict[str, Any]:
     The request model then applies its own defaults to the dropped fields.
     """
     return {name: value for name, value in fields.items() if value is not None and value != ()}
+
+
+def awake_runtime() -> Runtime:
+    """Return a runtime for the current command, whose time limits do not count pauses of the process."""
+    from tessera.core.awake_time import without_pauses
+    from tessera.core.runtime import real_runtime
+
+    return click.get_current_context().with_resource(without_pauses(real_runtime()))

@@ -68,7 +68,6 @@ def land(
     """
     from tessera.cli.workers import worker_spec
     from tessera.cli.workers.reporter import TerminalReporter, warn
-    from tessera.core.runtime import real_runtime
     from tessera.swarm import lander
     from tessera.swarm.spec import WorkerSpec
 
@@ -77,7 +76,7 @@ def land(
     except ValueError:
         raise click.UsageError("--force needs a remote: name the remote with --push") from None
     spec = WorkerSpec(worker, str(repository.absolute()), (queue,), poll_seconds=1, **sections)
-    runtime = real_runtime()
+    runtime = options.awake_runtime()
     with lander.polling(spec, store, warn, runtime) as forge:
         runner = lander.create_worker(
             spec, store, warn, runtime, TerminalReporter(quiet), once=once, quiet=quiet, forge=forge

@@ -80,7 +80,6 @@ def up(
       tessera up
     """
     from tessera.cli.workers import plan_files
-    from tessera.core.runtime import real_runtime
     from tessera.swarm import config
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.git.repository import Repository
@@ -112,7 +111,7 @@ def up(
             validation.require_agents_for(previewed.tasks, settings)
         previewed.preview(url, _service_key(url, key_file), advice)
         return
-    runtime = real_runtime()
+    runtime = options.awake_runtime()
     checkout = Checkout(Path.cwd(), runtime)
     swarm = config.read(checkout.root / config.FILE)
     plan = None if tasks is None else read_plan(tasks, swarm.queues[0], checkout=checkout)

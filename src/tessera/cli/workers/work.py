@@ -327,8 +327,9 @@ def work(
             effect_classes=effect_classes,
             poll_seconds=poll_seconds,
         )
+        runtime = options.awake_runtime()
         with agent_worker(
-            spec, store, env, log.warning, real_runtime(), reporter, kinds=kinds, breaker=breaker, drain=drain
+            spec, store, env, log.warning, runtime, reporter, kinds=kinds, breaker=breaker, drain=drain
         ) as runner:
             run_worker(runner, shutdown, once=once, drain=drain)
     if reporter.result_lost:

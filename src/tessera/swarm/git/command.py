@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tessera.core.errors import Unavailable
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.swarm.git import ref_files
 
@@ -313,9 +314,23 @@ class Git:
             ) as process,
         ):
             try:
-                stdout, stderr = process.communicate(None if isinstance(stdin, Path) else stdin, timeout)
+                stdout, stderr = self._communicate(
+                    process, None if isinstance(stdin, Path) else stdin, timeout
+                )
             except subprocess.TimeoutExpired:
                 with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGTERM)
                 return None
         return subprocess.CompletedProcess(argv, process.returncode, stdout, stderr)
+
+    def _communicate(
+        self, process: subprocess.Popen[bytes], stdin: bytes | None, timeout: float | None
+    ) -> tuple[bytes, bytes]:
+        """Wait for git's output. The time limit is on the runtime's clock, which may omit pauses."""
+        while timeout is not None and self.runtime is not None and timeout > 0:
+            started_us = self.runtime.elapsed_us()
+            with suppress(subprocess.TimeoutExpired):
+                return process.communicate(stdin, timeout)
+            stdin = None
+            timeout -= (self.runtime.elapsed_us() - started_us) / SECOND_US
+        return process.communicate(stdin, timeout)

@@ -15,6 +15,7 @@ import msgspec
 
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.core.limits import PRIORITY_MAX, TITLE_CHARS_MAX
+from tessera.core.names import LAPSED
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import chains, names
 from tessera.features.user_tasks.calls import call_in
@@ -157,6 +158,8 @@ def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
 
 
 def is_held(context: Context) -> bool:
-    """Ask the store whether this worker still holds its lease."""
+    """Ask the store whether this worker still holds its lease. Reclaim one that lapsed in a pause."""
     task = context.store.task(context.lease.task_id)
-    return task.state == "leased" and task.attempts == context.lease.attempts
+    if task.state == "leased" and task.attempts == context.lease.attempts:
+        return True
+    return task.last_error == LAPSED and context.held_lease.reclaim(context.store)

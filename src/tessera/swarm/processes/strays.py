@@ -90,6 +90,18 @@ def in_group(group: int) -> list[str]:
     return list(filter(is_alive, found))
 
 
+def started_by(owners: Collection[int]) -> set[psutil.Process]:
+    """Return what the Tessera processes with these ids run in worktrees, with all of its descendants."""
+    identities = set(map(identity_of, owners))
+    found: set[psutil.Process] = set()
+    for identity in _marked(lambda env: env.get(OWNER) in identities):
+        with suppress(psutil.Error):
+            process = psutil.Process(int(identity.partition(":")[0]))
+            if process not in found:
+                found.update([process, *process.children(recursive=True)])
+    return found
+
+
 def end_scope(worktree: Path, scope: str, runtime: Runtime, also: Collection[str] = ()) -> None:
     """Terminate a worktree's processes whose `TESSERA_WORKTREE_SCOPE` variable equals `scope`.
 

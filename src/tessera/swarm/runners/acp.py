@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from tessera.core import awake_time
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.temporary_directories import TemporaryDirectory
@@ -241,9 +242,7 @@ async def _run_turn(
     recording = asyncio.ensure_future(_keep_recording(conversation, job))
     watching = asyncio.ensure_future(mailbox.watch(conversation.interrupt))
     try:
-        await asyncio.wait(
-            {turn, interrupted}, return_when=asyncio.FIRST_COMPLETED, timeout=_turn_seconds(context.lease)
-        )
+        await awake_time.wait_first([turn, interrupted], _turn_seconds(context.lease))
         return turn.result() if turn.done() else None
     finally:
         for future in (interrupted, turn, recording, watching):

@@ -11,6 +11,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from tessera.core import awake_time
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import named_programs
 from tessera.swarm.runners.acp_sdk import acp
@@ -85,7 +86,7 @@ class AcpProcess:
         `advice`.
         """
         try:
-            return await asyncio.wait_for(request, START_SECONDS)
+            return await awake_time.wait_for(request, START_SECONDS)
         except TimeoutError:
             raise CannotStart(
                 f"{self._name} did not respond within {START_SECONDS:.0f} s. If it does not speak the Agent"

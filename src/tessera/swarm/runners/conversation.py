@@ -11,6 +11,7 @@ from typing import Any, Final, cast
 
 from msgspec import Struct
 
+from tessera.core import awake_time
 from tessera.core.names import VERSION
 from tessera.swarm.permissions.rules import ALLOW, REFUSE, TOOL_SERVER, Request
 from tessera.swarm.permissions.tool_calls import ToolCall
@@ -162,7 +163,7 @@ class Conversation:
         if session_id and (self._can_resume or self._can_load):
             resume = self._connection.resume_session if self._can_resume else self._connection.load_session
             with suppress(acp.RequestError, ConnectionError, EOFError, TimeoutError):
-                old = await asyncio.wait_for(
+                old = await awake_time.wait_for(
                     resume(session_id=session_id, cwd=str(directory), mcp_servers=servers, **meta),
                     START_SECONDS,
                 )

@@ -7,12 +7,15 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
+from pathlib import Path
 from typing import Any, ClassVar, Final
 
 import msgspec
 
+from tessera.core.errors import NotFound, StaleLease, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED_STATES
 from tessera.core.timestamps import rfc3339
 from tessera.features.queue.limits.models import Budget
 from tessera.features.queue.models import Lease
@@ -28,7 +31,16 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import REFUSE, Request
 from tessera.swarm.processes import known_secrets
-from tessera.swarm.runners import checkpoint, feedback, lessons, outages, results, task_context, task_prompt
+from tessera.swarm.runners import (
+    checkpoint,
+    feedback,
+    lessons,
+    occupancy,
+    outages,
+    results,
+    task_context,
+    task_prompt,
+)
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.attempts import Attempts
@@ -179,8 +191,11 @@ class TaskHandler(ABC):
             if output is not _AGAIN:
                 return output
         kept = None
+        is_vacant = True
         if previous is not None and self._may_continue(previous):
-            kept = await asyncio.to_thread(self._attempts.resume, previous, lease, news)
+            is_vacant = await occupancy.wait_until_vacant(Path(previous.worktree.path))
+            if is_vacant:
+                kept = await asyncio.to_thread(self._attempts.resume, previous, lease, news)
         choose = partial(self._chooser.choose, context, title=_title(context))
         if previous is not None and kept is not None:
             saved, worktree = previous, kept
@@ -189,13 +204,30 @@ class TaskHandler(ABC):
             saved.awaits_fallback = False
         else:
             author = await asyncio.to_thread(feedback.author_of, context, self._repository)
-            author = author if author and self._can_resume(author) else None
+            author = author if author and is_vacant and self._can_resume(author) else None
             if not (choice := await asyncio.to_thread(choose, author)):
                 return Release()  # the last account was paused while this worker was claiming
             saved, worktree, news = await asyncio.to_thread(
                 self._attempts.begin, context, previous, choice, author
             )
-        is_resumed, keep = kept is not None, False
+        with occupancy.occupying(worktree.path):
+            return await self._work_in(
+                context, saved, worktree, news, is_resumed=kept is not None, awaited_answer=awaited_answer
+            )
+
+    async def _work_in(
+        self,
+        context: Context,
+        saved: Checkpoint,
+        worktree: Worktree,
+        news: list[str],
+        *,
+        is_resumed: bool,
+        awaited_answer: bool,
+    ) -> Any:
+        """Prepare `worktree` and run the agent there. Remove it afterwards, unless the work will continue."""
+        lease = context.lease
+        keep = False
         try:
             if is_resumed and awaited_answer:
                 news += await asyncio.to_thread(self._attempts.fast_forward, lease, saved, worktree)
@@ -207,9 +239,11 @@ class TaskHandler(ABC):
                 is_resumed, news = True, []
             keep = (self.keeps_worktree or saved.awaits_fallback) and isinstance(outcome, Park | Release)
             return outcome
-        except (asyncio.CancelledError, GitKilled, Stopped, Blocked):
+        except (asyncio.CancelledError, GitKilled, Stopped, Blocked, StaleLease) as error:
             can_continue = saved.answer is not None or (self.keeps_worktree and bool(saved.session))
-            keep = can_continue and not context.lost and saved.finished is None
+            keep = can_continue and saved.finished is None
+            if keep and (context.lost or isinstance(error, StaleLease)):
+                keep = await asyncio.to_thread(_will_continue, context, saved)
             raise
         finally:
             if not keep or self._shared_worktree() is not None:
@@ -386,6 +420,15 @@ class TaskHandler(ABC):
         used = used_by(context.store, lease.task_id)
         extra = {"task": lease.task_id, "cost_usd": used.usd, "unpriced": used.unpriced}
         return results.output(self._repository, context, saved, lands=False) | extra
+
+
+def _will_continue(context: Context, saved: Checkpoint) -> bool:
+    """Return False if an interrupted attempt cannot be resumed, because its task has ended or failed."""
+    try:
+        task = context.store.task(context.lease.task_id)
+    except TesseraError as error:
+        return not isinstance(error, NotFound)
+    return task.state not in ENDED_STATES and task.failures == saved.failures
 
 
 def _reopen(context: Context, saved: Checkpoint) -> object:

@@ -136,7 +136,9 @@ def end(path: Path, number: signal.Signals) -> bool:
     with file:
         if not try_lock(file.fileno()):
             with suppress(ProcessLookupError, ValueError):  # it is already exiting
-                os.kill(int(file.read()), number)
+                pid = int(file.read())
+                os.kill(pid, number)
+                os.kill(pid, signal.SIGCONT)  # it may be paused
             with locked(path):
                 return True
     return False

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, ScopeDenied, Unavailable
+from tessera.core.errors import InvalidRequest, RateLimited, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.store_urls import is_service
@@ -27,12 +27,13 @@ from tessera.swarm.lifecycle import other_clones, sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.sandbox import choice
-from tessera.swarm.supervisor import last_target, leftovers, parts, reported, web_ui_key
+from tessera.swarm.supervisor import job_control, last_target, leftovers, parts, reported, web_ui_key
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
 from tessera.swarm.supervisor.processes import Signals, stop_all, worker_part
 from tessera.swarm.supervisor.progress import OpenQuestions
+from tessera.swarm.supervisor.queues import define_queues
 from tessera.swarm.supervisor.report import Run
 from tessera.swarm.supervisor.run_reporter import RunReporter
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -40,9 +41,6 @@ from tessera.swarm.workspace.workspaces import Workspaces
 if TYPE_CHECKING:
     from tessera.swarm.supervisor.app_workers import AppWorkers
 
-LEASE_SECONDS: Final = 3_600  # the maximum, because an agent is stopped and resumed when its lease ends
-HEARTBEAT_SECONDS: Final = 10  # a worker learns from a heartbeat that its task was cancelled
-MISS_LIMIT: Final = 10
 POLL_SECONDS: Final = 0.5
 MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches for leftovers
 NEWS_SECONDS: Final = 10  # between searches for new questions, and for other clones on the same queues
@@ -77,6 +75,7 @@ class RunningSwarm:
         sandbox = self._workspaces.sandbox_settings or swarm.sandbox
         self._swarm = swarm = msgspec.structs.replace(swarm, landing=landing, sandbox=sandbox)
         self._store = store
+        self._store_url = env["TESSERA_STORE"]
         self._advice = advice
         self._say = say
         self._runtime = runtime
@@ -109,6 +108,10 @@ class RunningSwarm:
         unfinished, if a task failed during this run, or if a task in `listed` has failed at any time. Raise
         `InvalidRequest` if the preflight checks fail.
         """
+        with job_control.pausing(self._parts, self._store_url, self._runtime):
+            return self._run(signals, listed, drain=drain)
+
+    def _run(self, signals: Signals, listed: Collection[str], *, drain: bool) -> bool:
         if self._workspaces.sandbox is not None:
             self._say(choice.summary(self._workspaces.sandbox))
             for warning in choice.missing_paths(self._workspaces.sandbox.settings, self._repository.root):
@@ -147,24 +150,9 @@ class RunningSwarm:
         return self._summarize(reporter, run) and not self._has_lost_forge
 
     def _define_queues(self) -> None:
-        existing = {queue.name for queue in self._store.queues()}
         queues = self._swarm.queues
         polling = [queues[0] + POLLING_QUEUE_SUFFIX] if self._polls else []
-        for queue in (*queues, *map(landing_tasks.queue_for, queues), *polling):
-            if queue in existing:
-                continue
-            try:
-                self._store.define_queue(
-                    queue,
-                    lease_seconds=LEASE_SECONDS,
-                    heartbeat_seconds=HEARTBEAT_SECONDS,
-                    miss_limit=MISS_LIMIT,
-                )
-            except (Forbidden, ScopeDenied):
-                raise InvalidRequest(
-                    f"cannot find or create the queue {queue} with this API key. Run `tessera up` once with"
-                    " an admin key to create the queue, or use a key that has access to it"
-                ) from None
+        define_queues(self._store, [*queues, *map(landing_tasks.queue_for, queues), *polling])
 
     def _services(self, env: Mapping[str, str]) -> list[Part]:
         swarm, services = self._swarm, {}

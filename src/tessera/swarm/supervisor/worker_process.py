@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 import tessera
-from tessera.core import key_files
+from tessera.core import awake_time, key_files
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
@@ -38,8 +38,11 @@ def main() -> None:
     url, key_file = os.environ["TESSERA_STORE"], os.environ.get("TESSERA_KEY_FILE") or None
     runtime = real_runtime()
     try:
-        with tessera.open(url, key=key_file and key_files.read(key_file), runtime=runtime) as store:
-            _run(spec, store, store_environment(url, key_file), runtime)
+        with (
+            tessera.open(url, key=key_file and key_files.read(key_file), runtime=runtime) as store,
+            awake_time.without_pauses(runtime) as awake,
+        ):
+            _run(spec, store, store_environment(url, key_file), awake)
     except (TesseraError, OSError) as error:
         sys.exit(f"error: {error}")
 

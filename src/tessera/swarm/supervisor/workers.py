@@ -27,6 +27,7 @@ from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import GRACE_SECONDS
 from tessera.worker.reports import Listener
 from tessera.worker.slots import MayClaim
+from tessera.worker.worker import survive_pauses
 
 LONG_POLL_SECONDS: Final = 20
 
@@ -121,6 +122,7 @@ def agent_worker(
 
         watched = reporter.watch(handler, is_agent=agents.program is not None)
         worker.handles(*((*kinds, JOIN_KIND) if kinds else ()))(gate.guard(watched))
+        survive_pauses(worker)
         worker.ask_before_claims(before_claim)
         yield worker
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from tessera.core import limits, text_sizes
-from tessera.core.errors import RateLimited, StaleLease, Unavailable
+from tessera.core.errors import InvalidRequest, RateLimited, StaleLease, Unavailable
 from tessera.core.loggers import logger
 from tessera.features.transcripts.models import NewTranscriptEntry
 from tessera.swarm.transcript.text_buffer import size_of
@@ -62,7 +62,7 @@ class Outbox:
             while not self._is_rejected and (batch := self._batch or self._next_batch()):
                 self._batch = batch
                 try:
-                    self._append(self._first, [structs.asdict(entry) for entry in batch])
+                    self._store([structs.asdict(entry) for entry in batch])
                 except (Unavailable, RateLimited):
                     return False
                 except Exception as error:  # the lease has ended, or the service is older than transcripts
@@ -71,6 +71,15 @@ class Outbox:
                     self._is_rejected = True
                 self._first, self._batch = self._first + len(batch), []
         return True
+
+    def _store(self, entries: list[dict[str, Any]]) -> None:
+        try:
+            self._append(self._first, entries)
+        except InvalidRequest as error:
+            if not error.detail.startswith("first_number"):
+                raise
+            self._first = 1  # a lease that is reclaimed after a pause has a new transcript
+            self._append(self._first, entries)
 
     def _next_batch(self) -> list[NewTranscriptEntry]:
         with self._lock:

@@ -1,0 +1,167 @@
+"""A swarm's worker keeps its running program through system sleep and SIGSTOP, without a failure."""
+
+import asyncio
+
+import pytest
+
+import tessera
+from tessera.core import awake_time
+from tessera.core.limits import SECOND_US
+from tessera.swarm.supervisor.queues import CRASHES_MAX, LEASE_SECONDS, define_queues
+from tessera.testing import World
+from tessera.worker.worker import survive_pauses
+
+NIGHT_SECONDS = 8 * 3_600
+
+
+class Machine:
+    """Workers whose handler stands for an agent, and one task on a queue of `tessera up`."""
+
+    def __init__(self, cluster, monkeypatch):
+        self._cluster = cluster
+        self._monkeypatch = monkeypatch
+        self.contexts = []
+        self.is_active = True
+        self.may_finish = False
+        define_queues(cluster.store, ["agents"])
+        cluster.store.enqueue(queue="agents", kind="k", brief={}, task_id="t")
+
+    @property
+    def task(self):
+        return self._cluster.store.task("t")
+
+    def start_worker(self, parallel=1):
+        node = self._cluster.node(has_watchdog=False)
+
+        def main():
+            with awake_time.without_pauses(node.runtime) as runtime:
+                settings = {**node.settings, "runtime": runtime}
+                worker = tessera.Worker("agents", node.store, parallel=parallel, **settings)
+                worker.handles()(self._work)
+                survive_pauses(worker)
+                worker.run()
+
+        node.spawn(main)
+        self._cluster.sleep(3)
+        return node
+
+    def sleep(self, seconds):
+        self._monkeypatch.setattr(World, "now_us", World.now_us + seconds * SECOND_US)
+
+    def stop(self, seconds):
+        for node in self._cluster.nodes:
+            node.freeze(seconds + 0.1)
+        self._cluster.sleep(seconds)
+
+    def finish(self):
+        self.may_finish = True
+        self._cluster.until(lambda: self.task.state == "done")
+
+    async def _work(self, lease, context):
+        self.contexts.append(context)
+        context.shows_life(lambda: self.is_active)
+        while not self.may_finish:
+            await asyncio.sleep(10)
+
+
+@pytest.fixture
+def machine(cluster, monkeypatch):
+    return Machine(cluster, monkeypatch)
+
+
+@pytest.mark.parametrize("pause", [Machine.sleep, Machine.stop])
+@pytest.mark.parametrize("seconds", [180, NIGHT_SECONDS])
+def test_pauses_cost_nothing_if_the_reaper_wakes_first(cluster, machine, pause, seconds):
+    machine.start_worker(parallel=2)
+    machine.start_worker()
+    for _ in range(CRASHES_MAX + 1):
+        pause(machine, seconds)
+        cluster.store.reap()
+        assert machine.task.state == "ready"
+        cluster.sleep(13)
+    machine.finish()
+
+    assert (len(machine.contexts), machine.task.failures) == (1, 0)
+
+
+def test_idle_workers_leave_a_task_that_lapsed_long_ago_to_its_worker(cluster, machine):
+    """The store is on a machine that stays awake, and the queue's heartbeats are a minute apart."""
+    cluster.store.define_queue("agents", heartbeat_seconds=60, miss_limit=3)
+    holder = machine.start_worker(parallel=2)
+    machine.start_worker()
+    machine.sleep(200)
+    cluster.store.reap()
+    machine.sleep(200)
+    holder.disconnect(4)  # the network returns after the processes
+    cluster.sleep(40)
+    machine.finish()
+
+    assert (len(machine.contexts), machine.task.failures) == (1, 0)
+
+
+def test_a_handler_may_find_the_lapse_first(cluster, machine):
+    machine.start_worker()
+    machine.sleep(180)
+    machine.contexts[0].checkpoint("saved")
+
+    assert cluster.store.handover("t").checkpoint == "saved"
+
+
+def test_a_pause_just_before_the_hard_deadline(cluster, machine):
+    cluster.store.define_queue("agents", lease_seconds=300)
+    machine.start_worker()
+    cluster.sleep(250)
+    machine.sleep(180)
+    machine.finish()
+
+    assert (len(machine.contexts), machine.task.failures) == (1, 0)
+
+
+def test_a_worker_stops_if_another_has_taken_its_task(cluster, machine):
+    stale = machine.start_worker()
+    other = machine.start_worker()
+    stale.freeze(180)
+    cluster.until(lambda: stale.reports)
+    with pytest.raises(tessera.errors.StaleLease):
+        machine.contexts[0].checkpoint("stale")
+
+    assert stale.reports[0].word == "lost"
+    assert (machine.task.worker, machine.task.failures) == (other.name, 0)
+
+
+def test_a_hung_task_runs_out_of_attempts(cluster, machine):
+    cluster.store.define_queue("agents", lease_seconds=150)
+    machine.is_active = False
+    machine.start_worker()
+    cluster.until(lambda: machine.task.state == "dead", LEASE_SECONDS)
+
+    assert machine.task.failures == 3
+
+
+def test_a_task_that_kills_its_workers_fails(cluster, machine):
+    for _ in range(CRASHES_MAX):
+        machine.start_worker().kill()
+        for seconds in (101, 11):
+            cluster.sleep(seconds)
+            cluster.store.reap()
+
+    assert machine.task.state == "dead"
+
+
+def test_time_limits_omit_a_pause(cluster, node):
+    seconds = []
+
+    def main():
+        with awake_time.without_pauses(node.runtime) as runtime:
+            started_us = runtime.elapsed_us()
+            with pytest.raises(TimeoutError):
+                asyncio.run(awake_time.wait_for(asyncio.Event().wait(), 60))
+            seconds.append((runtime.elapsed_us() - started_us) / SECOND_US)
+
+    node.spawn(main)
+    cluster.sleep(10)
+    node.freeze(180)
+    cluster.until(lambda: seconds)
+
+    assert seconds[0] == pytest.approx(60, abs=2)
+    assert cluster.now == pytest.approx(240, abs=2)
