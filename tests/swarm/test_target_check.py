@@ -110,7 +110,7 @@ def test_earlier_commits_do_not_stand_in_for_a_dropped_one(history: History) -> 
 def test_reverts(history: History) -> None:
     landed = history.land("a")
     history.git("revert", "--no-edit", "-m", "1", "HEAD")
-    assert history.check() == [Verdict(None, f"reverted by {history.tip()[:8]}")]
+    assert history.check() == [Verdict(None, f"was reverted by {history.tip()[:8]}")]
     history.git("revert", "--no-edit", "HEAD")
     assert history.commits() == [landed]
 

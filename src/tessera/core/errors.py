@@ -127,7 +127,8 @@ class NotFound(TesseraError):
     """The requested item does not exist.
 
     `detail` names the missing task, queue, record or other item. Check its spelling, and check that you are
-    connected to the right store. If retention has removed a task, `removed_on` has the date.
+    connected to the right store. If retention has removed a task, `removed_on` has the date. A read with
+    `follow` also gets `ending`, with the id and final state of its last known replacement.
     """
 
     code, status, title, definite = "not_found", 404, "Not found", True

@@ -9,6 +9,7 @@ import click
 
 from tessera import models
 from tessera.cli.common import options
+from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.core.limits import EVENTS_PAGE_MAX
 from tessera.core.runtime import Runtime, real_runtime
 
@@ -163,7 +164,8 @@ def costs(
     """Show the cost of LLM calls by queue, worker, model and day.
 
     Dates that you pass are in local time, but the output groups costs by UTC day. If --since and --until are
-    the same date, the command shows that whole day.
+    the same date, the command shows that whole day. Without a period or a label, it also lists a swarm's
+    most expensive tasks.
 
     \b
     Example:
@@ -174,7 +176,14 @@ def costs(
         raise click.UsageError("--day cannot be combined with --since or --until")
     if day := day or (since if since == until else None):
         since, until = _local_day(day)
-    emit(store.costs(queue, since, until, **labels))
+    found = store.costs(queue, since, until, **labels)
+    swarms = [] if options.wants_json() else swarm_queues(store, queue)
+    if any(each.name in swarms for each in found.queues):
+        from tessera.cli.tasks.user_tasks import show_costs
+
+        show_costs(store, swarms, found, by_task=not (since or until or labels["labels"]))
+    else:
+        emit(found)
     if since or until:
         start, end = _local_time(since, "the beginning"), _local_time(until, "now")
         options.hint(f"Period: {start} to {end}")

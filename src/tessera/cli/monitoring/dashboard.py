@@ -26,6 +26,7 @@ from tessera.cli.common.text_layout import (
     Text,
     duration,
     fitted_table,
+    moment,
     view,
 )
 from tessera.cli.handover.views import answer_command
@@ -35,9 +36,9 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.money import total_text
 from tessera.core.safe_text import shortened, visible
-from tessera.core.states import state_word
+from tessera.core.states import STATES, state_word
 from tessera.core.timestamps import instant_us, rfc3339
-from tessera.features.user_tasks.names import helper_queues, with_landings
+from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, helper_queues, with_landings
 from tessera.features.user_tasks.problems import idle_since
 from tessera.features.user_tasks.stored import waiting_text
 from tessera.swarm import blockers
@@ -49,8 +50,10 @@ from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.runners import outages
 from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
+from tessera.swarm.supervisor import last_run, report, reported, summary
 from tessera.swarm.supervisor import processes as supervisor
-from tessera.swarm.supervisor import reported
+from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor.report import Report, Run
 from tessera.wake.presence import Member
 
 if TYPE_CHECKING:
@@ -73,6 +76,7 @@ class Problem(Struct, frozen=True):
     queue: str | None = None
     task_id: str | None = None
     count: int = 1
+    title: str | None = None  # of the coding task that asks a question
 
 
 class JoinedAgent(Struct, frozen=True):
@@ -99,6 +103,7 @@ class Status(Struct, frozen=True):
     unpriced_calls_24h: int
     suspended: dict[str, int]  # by queue, the `ready` tasks that the text shows as waiting
     agents: list[JoinedAgent]
+    report: Report | None = None  # of the latest `tessera up` in this repository
 
 
 class Row(Struct, frozen=True):
@@ -157,7 +162,12 @@ class Dashboard(Struct, frozen=True):
 
 
 def read_dashboard(
-    store: Tessera, root: Path | None = None, monitor: Monitor | None = None, url: str | None = None
+    store: Tessera,
+    root: Path | None = None,
+    monitor: Monitor | None = None,
+    url: str | None = None,
+    *,
+    with_report: bool = False,
 ) -> Dashboard:
     """Build the dashboard from a store. If `root` is given, include that repository's live agent sessions.
 
@@ -165,6 +175,7 @@ def read_dashboard(
     refreshes the dashboard should pass the same instance each time.
 
     Given the store's `url`, the dashboard includes the agents that have joined its queues on this machine.
+    `with_report` adds the report of the latest `tessera up` in `root`, which runs git.
     """
     counts, queues = store.counts(), store.queues()
     now_us = instant_us(counts.as_of)
@@ -189,6 +200,8 @@ def read_dashboard(
     suspended = {name: each.suspended for name, each in health.items() if each.suspended}
     swarms = {name: reported.of_queue(store, name) for name in with_landings(totals)}
     tasks = [task for own in swarms.values() for task in own]
+    found = _report(store, root, swarms) if with_report and swarms else None
+    tallied = [name for name, own in swarms.items() if own and not (found and name in found.totals)]
     agents = None if url is None else Agents(url)
     members = agents.members if agents else []
     busy = {worker.worker for worker in workers if worker.tasks}
@@ -199,7 +212,7 @@ def read_dashboard(
     problems = [
         *_killed(root),
         *islice(_expiring_keys(store), ROWS_MAX),
-        *_questions(questions[:ROWS_MAX], now_us),
+        *_questions(store, questions[:ROWS_MAX], swarms, now_us),
         *(_idle(each, now_us) for each in silent[:ROWS_MAX]),
         *islice(_blocked(blocked, now_us), ROWS_MAX),
         *(_blocked_by_dependency(store, each, now_us) for each in blockages[:ROWS_MAX]),
@@ -228,7 +241,7 @@ def read_dashboard(
         f"{f'{blocked_count} blocked, ' if blocked_count else ''}"
         f"{len(questions)}{'+' if has_more else ''} to answer, "
         f"{total_text(f'{costs.total_usd:.2f} USD', costs.unpriced)} in 24 h, {time}"
-        + "".join(f"\n{name}: {task_status.tally(own)}" for name, own in swarms.items() if own),
+        + "".join(f"\n{name}: {task_status.tally(swarms[name])}" for name in tallied),
         sections=(
             Section("Needs attention", ("", "what", "age", "worker", "queue"), problems, "Nothing."),
             Section(
@@ -242,7 +255,7 @@ def read_dashboard(
             Section(
                 "Queues",
                 ("queue", "", "running", "queued", "waiting", "failed", "done", "USD in 24 h"),
-                _queues(totals, costs, paused, stalled)[:ROWS_MAX],
+                _queues(totals, costs, paused, stalled, swarms)[:ROWS_MAX],
                 "No queues yet. Create one: tessera queues define NAME",
             ),
         ),
@@ -256,8 +269,18 @@ def read_dashboard(
             costs.unpriced,
             suspended,
             [_agent(each) for each in members],
+            found,
         ),
     )
+
+
+def _report(store: Tessera, root: Path | None, swarms: dict[str, list[UserTask]]) -> Report | None:
+    """Report the repository's latest run. If none is recorded, report all tasks of `swarms`."""
+    run, target = last_run.find(root)
+    run = run or Run(tuple(swarms))
+    if root is None or not swarms.keys() >= set(run.queues):
+        return None
+    return report.read(store, run, target, tasks=[task for queue in run.queues for task in swarms[queue]])
 
 
 def _without_suffix(row: Row, suffix: str) -> Row:
@@ -325,8 +348,8 @@ def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]
     for question in questions:
         groups.setdefault((question.queue, blockers.kind_of(question)), []).append(question)
     for (queue, kind), (first, *others) in groups.items():
-        summary, message = blockers.description(first)
-        subject = f"{len(others) + 1} tasks" if others else summary
+        first_line, message = blockers.description(first)
+        subject = f"{len(others) + 1} tasks" if others else first_line
         text = _short(f"{subject}: {message}" if subject else message)
         command = f"tessera answer {first.question_id}"
         yield Row(
@@ -340,18 +363,23 @@ def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]
         )
 
 
-def _questions(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
+def _questions(
+    store: Tessera, questions: Sequence[models.Question], swarms: Container[str], now_us: int
+) -> Iterator[Row]:
     for asked in questions:
         text, queue, task_id = _short(asked.question), asked.queue, asked.task_id
+        title = read_title(store, task_id) if queue in swarms else None
         is_review = asked.purpose == "review"
         cells = (
             "review" if is_review else "asks",
-            text,
+            f"{title}: {text}" if title else text,
             _age(asked.asked_at, now_us),
             asked.asked_by or "",
             queue,
         )
-        problem = Problem("review" if is_review else "question", text, answer_command(asked), queue, task_id)
+        problem = Problem(
+            "review" if is_review else "question", text, answer_command(asked), queue, task_id, title=title
+        )
         yield Row(asked.question_id, cells, queue, task_id, asked.question_id, is_review, problem=problem)
 
 
@@ -516,14 +544,10 @@ def _figures(
 ) -> str:
     """Count running, ready, waiting and failed tasks. In `swarms`, only the user's `tasks` count."""
     plain = [totals[name] for name in totals.keys() - {*swarms, *helper_queues(swarms)}]
-    running = sum(each.leased for each in plain) + sum(task.last.state == "leased" for task in tasks)
-    ready = sum(each.ready for each in plain) + sum(
-        task.status is task_status.Status.TO_DO and task.last.state == "ready" and task.last.queue in swarms
-        for task in tasks
-    )
-    failed = sum(each.dead for each in plain) + sum(
-        task.status is task_status.Status.FAILED for task in tasks
-    )
+    states = Counter(map(_plain_state, tasks))
+    running = sum(each.leased for each in plain) + states["leased"]
+    ready = sum(each.ready for each in plain) + states["ready"]
+    failed = sum(each.dead for each in plain) + states["dead"]
     waiting = f"{count} waiting, " if (count := sum(each.waiting for each in plain)) else ""
     return f"{running} running, {ready} queued, {waiting}{failed} failed"
 
@@ -533,12 +557,23 @@ def _queues(
     costs: models.Costs,
     paused: frozenset[str],
     stalled: Container[str],
+    swarms: dict[str, list[UserTask]],
 ) -> list[Row]:
     """Return one row per queue, starting with the queue that has the most unfinished tasks.
 
-    Tessera's internal queue, which tracks the agents' budgets, always comes last.
+    Tessera's internal queue, which tracks the agents' budgets, always comes last. A swarm's queue counts the
+    user's tasks, and stands for its merge queue too, unless that is paused or stalled.
     """
-    cost = {each.name: _dollars(each.cost_usd, each.unpriced) for each in costs.queues}
+    totals = totals | {name: _user_counts(totals[name], own) for name, own in swarms.items()}
+    spent = {each.name: [each] for each in costs.queues}
+    for name in swarms:
+        if (landings := name + LANDING_QUEUE_SUFFIX) not in paused and landings not in stalled:
+            del totals[landings]
+            spent.setdefault(name, []).extend(spent.pop(landings, ()))
+    cost = {
+        name: _dollars(sum(each.cost_usd for each in parts), sum(each.unpriced for each in parts))
+        for name, parts in spent.items()
+    }
     backlog = {name: counts.leased + counts.ready + counts.waiting for name, counts in totals.items()}
     rows = []
     for name in sorted(totals, key=lambda name: (name == approvals.QUEUE, -backlog[name], name)):
@@ -547,6 +582,21 @@ def _queues(
         state = "paused" if name in paused else "stalled" if name in stalled else ""
         rows.append(Row(f"queue {name}", (name, state, *numbers, cost.get(name, "")), name))
     return rows
+
+
+def _user_counts(counts: models.QueueHealth, tasks: Sequence[UserTask]) -> models.QueueHealth:
+    """Count each of the user's `tasks` once, by the nearest state of a plain task."""
+    states = Counter(map(_plain_state, tasks))
+    return structs.replace(counts, **{name: states[name] for name in STATES})
+
+
+def _plain_state(task: UserTask) -> str:
+    if task.status in task_status.UNFINISHED and task.last.state != "leased":
+        is_queued = task.status is task_status.Status.TO_DO and task.last.queue == task.first.queue
+        return "ready" if is_queued else "waiting"
+    if task.status is task_status.Status.FAILED:
+        return "dead"
+    return "cancelled" if task.last.state == "dead" else task.last.state
 
 
 def _age(since: str, now_us: int) -> str:
@@ -570,18 +620,28 @@ def _status(dashboard: Dashboard) -> Renderable:
     """
     width = max(shutil.get_terminal_size().columns, _WIDTH_MIN) if sys.stdout.isatty() else None
     headline = (textwrap.fill(line, width or NATURAL_WIDTH) for line in dashboard.headline.splitlines())
-    parts: list[Renderable] = [*map(Text, headline), Text(), Text("Needs attention", "bold")]
+    parts: list[Renderable] = [*map(Text, headline)]
+    found, problems = dashboard.status.report, dashboard.status.attention
+    covered = {row.last_id for row in found.tasks if row.commands} if found else set()
+    problems = [each for each in problems if each.task_id not in covered or each.count > 1]
+    if found:
+        if found.started_at:
+            parts.append(Text(f"The latest run started at {moment(found.started_at)}."))
+        parts += [Text(*line) for line in summary.lines(found, Advice(), summary.width_of(sys.stdout))]
+    if problems or not covered:
+        parts += [Text(), Text("Needs attention", "bold")]
     seen = Counter[str]()
-    for problem in dashboard.status.attention:
+    for problem in problems:
         seen[problem.type] += 1
         if seen[problem.type] <= STATUS_ROWS_MAX:
             where = f" [{problem.queue}]" if problem.queue and problem.type != "paused" else ""
             label = (f"{state_word(problem.type):10}", STYLES.get(state_word(problem.type), "yellow"))
-            lines = textwrap.wrap(visible(f"{problem.summary}{where}"), (width or NATURAL_WIDTH) - 10)
+            title = f"{problem.title}: " if problem.title else ""
+            lines = textwrap.wrap(visible(f"{title}{problem.summary}{where}"), (width or NATURAL_WIDTH) - 10)
             parts.append(Text.assemble(label, (f"\n{'':10}".join(lines), "")))
             if problem.command:
                 parts.append(Text(visible(f"{'':10}$ {problem.command}"), "dim"))
-    if not seen:
+    if not seen and not covered:
         parts.append(Text("Nothing."))
     parts += [section.table(STATUS_ROWS_MAX, width) for section in dashboard.sections[1:]]
     if max(0, *seen.values(), *(len(section.rows) for section in dashboard.sections[1:])) > STATUS_ROWS_MAX:

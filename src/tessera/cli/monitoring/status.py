@@ -24,6 +24,8 @@ def status(store: Tessera, emit: Any) -> None:
     that deals with it. Also lists the agents that have joined a queue, and explains why tasks wait for an
     agent. Use `tessera top` for a live view.
 
+    In a swarm's repository, it begins with the report of the latest `tessera up`, checked against git.
+
     \b
     Example:
       tessera status
@@ -32,7 +34,8 @@ def status(store: Tessera, emit: Any) -> None:
     from tessera.cli.monitoring.dashboard import read_dashboard
     from tessera.swarm.open_session import root_of
 
-    dashboard = read_dashboard(store, root_of(Path.cwd()), url=click.get_current_context().params["url"])
+    url = click.get_current_context().params["url"]
+    dashboard = read_dashboard(store, root_of(Path.cwd()), url=url, with_report=True)
     emit(dashboard, wire=dashboard.status)
     problems = dashboard.status.attention
     hint_at_redo(store, (each.task_id for each in problems if each.type == "dead" and each.task_id))

@@ -7,14 +7,17 @@ from typing import TYPE_CHECKING, Any, get_args
 
 import click
 
-from tessera.cli.common import answers, options
+from tessera.cli.common import answers, options, text_layout
+from tessera.cli.handover.views import answer_command
 from tessera.cli.review import commands as reviews
 from tessera.cli.review import lookup, views
+from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.safe_text import shortened, visible
 from tessera.features.user_tasks.reviews.verdicts import Decision
 from tessera.models import Question, Questions
 from tessera.swarm.blockers import all_open_questions
+from tessera.swarm.lifecycle.listing import read_title
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -50,7 +53,11 @@ def answer(
     if len(given) > 1:
         raise click.UsageError("expected one ANSWER: put quotes around text that contains spaces")
     if task_id is None:
-        emit(Questions(list(all_open_questions(store, None)), None))
+        found = list(all_open_questions(store, None))
+        if found and not options.wants_json() and swarm_queues(store, None):
+            text_layout.write(text_layout.Group(*(_with_task(store, asked) for asked in found)))
+        else:
+            emit(Questions(found, None))
         return
     asked = _question(store, task_id)
     if any(verdict.values()) and not (given and asked.purpose == "review"):
@@ -66,6 +73,16 @@ def answer(
         emit(store.answer(asked.question_id, answers.resolve(given[0], lambda: [asked]), worker=worker))
     else:
         emit(asked)
+
+
+def _with_task(store: Tessera, asked: Question) -> text_layout.Facts:
+    """Show a question under its task's title, with the command that answers it."""
+    facts: dict[str, str | None] = {
+        "task": asked.task_id,
+        "asks": asked.question,
+        "next": answer_command(asked),
+    }
+    return text_layout.Facts(read_title(store, asked.task_id), facts, "")
 
 
 def _question(store: Tessera, name: str) -> Question:

@@ -12,6 +12,7 @@ import click
 from tessera import models
 from tessera.cli.common import answers, options
 from tessera.cli.tasks import bulk, erase, handled_failures, landing_hints, logs, search
+from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.cli.tasks.waiting_hints import hint_at_agents
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
@@ -158,6 +159,9 @@ def tasks() -> None:
 def list_(store: Tessera, emit: Any, **filters: Any) -> None:
     """List tasks, oldest first.
 
+    A swarm's task has one row, with its commit and cost. To list its rounds and landings as they are stored,
+    use --json, filter by state, kind or label, or name the merge queue.
+
     \b
     Example:
       tessera tasks list --queue builds --state failed --json
@@ -167,9 +171,19 @@ def list_(store: Tessera, emit: Any, **filters: Any) -> None:
         emit(page)
         return
     from tessera.cli.tasks.views import TitledTasks
+    from tessera.features.user_tasks.names import helper_queues
 
     titles = {task.task_id: task.title for task in store.overview(**filters).tasks}
-    emit(TitledTasks(page.tasks, page.next, titles))
+    is_filtered = filters["state"] or filters["kind"] or filters["labels"]
+    swarms = [] if is_filtered else swarm_queues(store, filters["queue"])
+    folded = {*swarms, *helper_queues(swarms)}
+    plain = [task for task in page.tasks if task.queue not in folded]
+    swarm_table = None
+    if len(plain) < len(page.tasks):
+        from tessera.cli.tasks import user_tasks
+
+        swarm_table = user_tasks.table(store, swarms, {task.task_id for task in page.tasks})
+    emit(TitledTasks(plain, page.next, titles, swarm_table))
     if filters["state"] == "waiting" and any(
         queue.suspended for name, queue in store.health().queues.items() if filters["queue"] in (None, name)
     ):
@@ -241,6 +255,10 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     emit(task)
     show_messages(store, emit, task.task_id)
     show_doubts(store, emit, task.task_id)
+    if task.depends_on and task.attempts > task.failures + 1 and swarm_queues(store, task.queue):
+        options.hint(
+            "Its attempts include the checks of whether its dependencies had landed, which ran no agent."
+        )
     _mention_successor(store, task)
 
 

@@ -79,6 +79,8 @@ def enqueue(
     """Store the open items of a plan and print their ids, or only describe them if `dry_run` is set."""
     from tessera.cli.common import plan_readings
     from tessera.swarm.plans import matching, preview, storing, tasks
+    from tessera.swarm.supervisor.advice import Advice
+    from tessera.swarm.supervisor.reruns import Reruns
 
     if "queue" not in defaults:
         raise click.UsageError(f"{name} is a plan ({plan.format}): pass --queue to choose its queue")
@@ -101,19 +103,21 @@ def enqueue(
         )
     for task in planned:  # workers may rely on an export's fields being in the brief
         task.request["brief"] = {**task.item.record, **task.request["brief"]}
+    history = Reruns(store, plan, defaults["queue"], None, Advice(), ()).history
     if dry_run:
-        counts = storing.compare(store, plan, planned, defaults["queue"])
+        counts = storing.compare(store, plan, planned, defaults["queue"], history)
         if options.wants_json():
             emit({"tasks": [task.request for task in planned]})
         else:
             click.echo(preview.tree(plan, planned, counts))
     else:
-        counts = storing.store(store, plan, planned, defaults["queue"])
+        counts = storing.store(store, plan, planned, defaults["queue"], history)
         for warning in preview.warnings(plan):
             click.echo(warning, err=True)
     click.echo(preview.summary(name, plan, planned, counts), err=True)
     if not dry_run:
-        emit(models.EnqueuedBatch([task.task_id for task in planned]))
+        stored = (task for task in planned if counts.statuses[task.item] is not storing.Status.HELD)
+        emit(models.EnqueuedBatch([task.task_id for task in stored]))
 
 
 def _has_task_fields(head: str) -> bool:

@@ -140,8 +140,13 @@ def workers(answer: models.Workers) -> Renderable:
 @view
 def costs(answer: models.Costs) -> Renderable:
     """Render the total, then tables by queue, worker, model and day."""
+    return cost_tables(answer, "LLM call", "calls")
+
+
+def cost_tables(answer: models.Costs, unit: str, column: str) -> Renderable:
+    """Render costs. `unit` names what one job records, and `column` is the heading of their number."""
     priced = answer.looked - answer.unpriced
-    total = f"{answer.total_usd:.2f} USD for {priced:,} LLM call{'' if priced == 1 else 's'}"
+    total = f"{answer.total_usd:.2f} USD for {priced:,} {unit}{'' if priced == 1 else 's'}"
     parts: list[Renderable] = [Text(f"{total_text(total, answer.unpriced)}, with {answer.tokens:,} tokens.")]
     if not answer.whole:
         parts.append(Text("Older calls are not included. Select a shorter period or one queue."))
@@ -157,7 +162,7 @@ def costs(answer: models.Costs) -> Renderable:
                 (cost.name or "(none)", f"{cost.cost_usd:.2f}", cost.jobs, cost.unpriced or None)
                 for cost in entries
             )
-            parts += (Text(), text_layout.table(f"{name}, USD, calls, without a price?", rows, none=""))
+            parts += (Text(), text_layout.table(f"{name}, USD, {column}, without a price?", rows, none=""))
     return Group(*parts)
 
 

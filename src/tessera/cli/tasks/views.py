@@ -22,9 +22,10 @@ BRIEF_LINES: Final = 40
 
 
 class TitledTasks(models.Tasks, frozen=True):
-    """A page of tasks, plus their titles keyed by task id."""
+    """A page of tasks, plus their titles keyed by task id, and a table of the page's coding tasks."""
 
     titles: dict[str, str]
+    swarm_table: Renderable | None = None
 
 
 def shown_state(state: str, wait_reason: str | None) -> str:
@@ -85,7 +86,10 @@ def _tasks(answer: models.Tasks) -> Renderable:
     columns = (
         "task, title?, queue, kind, state, waits for?, priority, attempts, failures, worker?, updated, error?"
     )
-    return text_layout.table(columns, rows, none="No matching tasks.")
+    table = text_layout.table(columns, rows, none="No matching tasks.")
+    if isinstance(answer, TitledTasks) and answer.swarm_table:
+        return text_layout.Group(answer.swarm_table, Text(), table) if answer.tasks else answer.swarm_table
+    return table
 
 
 def _first_lines(lines: list[str], limit: int) -> str:

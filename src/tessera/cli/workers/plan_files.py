@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
 import click
 
 from tessera.cli.common import options, plan_readings
-from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
+from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.safe_text import visible
 from tessera.library import Tessera
 from tessera.swarm import config
-from tessera.swarm.dependencies import task_status
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.plans import identity, matching, preview, reading, storing, tasks
 from tessera.swarm.plans.model import Item, Plan
 from tessera.swarm.supervisor import default_store
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
+from tessera.swarm.supervisor.report import Run
+from tessera.swarm.supervisor.reruns import Reruns
+from tessera.swarm.supervisor.target_check import Target
 
 
 class PlanFile:
@@ -32,6 +34,7 @@ class PlanFile:
         encoding: str | None,
         *,
         sequential: bool,
+        rerun: Collection[str] = (),
         checkout: Checkout | None = None,
         open_store: Callable[[], Tessera] | None = None,
     ) -> None:
@@ -42,6 +45,7 @@ class PlanFile:
         """
         self._path = path
         self._queue = queue
+        self._rerun = rerun
         plan = reading.read(path, format, encoding)
         plan.is_sequential |= sequential
         self._plan = plan_readings.settled(
@@ -76,41 +80,40 @@ class PlanFile:
         counts = None
         try:
             with suppress(NotFound), options.opened(url, key, makes=False, retries=1) as store:
-                counts = storing.compare(store, self._plan, self.tasks, self._queue)
-                self._count_unlanded(store, counts, advice)
+                reruns = self._reruns(store, _next_target(), advice)
+                counts = storing.compare(store, self._plan, self.tasks, self._queue, reruns.history)
         except TesseraError as error:
             click.echo(f"warning: all tasks are shown as new, because the store is unavailable: {error}")
         lines = [preview.tree(self._plan, self.tasks, counts), *(_unlisted(counts, advice) if counts else ())]
         lines.append(preview.summary(str(self._path), self._plan, self.tasks, counts, advise=True))
         click.echo("\n".join(filter(None, lines)))
 
-    def store(self, store: Tessera, advice: Advice, say: Callable[[str], object]) -> None:
-        """Store the tasks, and report how many are new."""
-        counts = storing.store(store, self._plan, self.tasks, self._queue)
-        self._count_unlanded(store, counts, advice)
+    def store(self, store: Tessera, target: Target, advice: Advice, say: Callable[[str], object]) -> Run:
+        """Store the tasks, report how many are new, and return the plan's part of the run's report."""
+        reruns = self._reruns(store, target, advice)
+        counts = storing.store(store, self._plan, self.tasks, self._queue, reruns.history)
         say(preview.summary(str(self._path), self._plan, self.tasks, counts))
-        for line in (*preview.warnings(self._plan), *_unlisted(counts, advice)):
+        for line in (*preview.warnings(self._plan), *reruns.notices(), *_unlisted(counts, advice)):
             say(line)
+        return reruns.run(self.tasks, counts)
 
-    def _count_unlanded(self, store: Tessera, counts: storing.Counts, advice: Advice) -> None:
-        """Report a finished task as failed if its work could not land, as the closing summary does."""
-        done = {
-            task.task_id: task.item
-            for task in self.tasks
-            if not task.is_join and counts.statuses[task.item] is storing.Status.DONE
-        }
-        with suppress(Forbidden, NotFound, ScopeDenied):  # the landing queue is missing or unreadable
-            for task in task_status.of_queue(store, self._queue) if done else ():
-                has_stopped = task.status in (task_status.Status.FAILED, task_status.Status.CANCELLED)
-                if has_stopped and (item := done.get(task.task_ids[0])):
-                    counts.statuses[item] = storing.Status.FAILED
-                    text = (
-                        "was rejected. To redo it: "
-                        + advice.command("retry", task.task_ids[0], "-m", "COMMENT")
-                        if task.last.state == "done"
-                        else f"did not land. To try again: {advice.command('retry', task.last.task_id)}"
-                    )
-                    self._plan.warn(item, text)
+    def _reruns(self, store: Tessera, target: Target | None, advice: Advice) -> Reruns:
+        """Check the finished items against git, and plan tasks for those that `--rerun` names."""
+        is_at_root = target is None or target.checkout.root == Path.cwd()
+        arguments = [str(self._path if is_at_root else self._path.absolute()), *self._flags]
+        reruns = Reruns(store, self._plan, self._queue, target, advice, arguments, self._rerun)
+        if reruns.history.ticked:
+            self.tasks = tasks.of(self._plan, self._queue)
+        return reruns
+
+
+def _next_target() -> Target | None:
+    """Return the branch in which `tessera up` would land work, or None if it cannot run here."""
+    with suppress(InvalidRequest):
+        checkout = Checkout(Path.cwd())
+        landing = config.read(checkout.root / config.FILE).landing
+        return Target(checkout, landing.into or checkout.current_branch(), landing.push)
+    return None
 
 
 def surroundings(url: str) -> tuple[config.Swarm | None, str]:

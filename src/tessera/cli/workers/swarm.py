@@ -23,6 +23,12 @@ if TYPE_CHECKING:
 @click.option("--sequential", is_flag=True, help="Make each task wait for the one before it.")
 @click.option("--format", metavar="NAME", help="The format of TASKS. Default: detected.")
 @click.option("--encoding", metavar="NAME", help="The encoding of TASKS, if it is not Unicode.")
+@click.option(
+    "--rerun",
+    metavar="TASK",
+    multiple=True,
+    help="Run an item that was reported as not done again. `missing` selects all that are not in the target.",
+)
 @click.option("--drain", is_flag=True, help="Exit when no task is left to run or land.")
 @click.option(
     "--app", metavar="MODULE:NAME", help="Also run this Python app, or run this task of an app once."
@@ -40,6 +46,7 @@ def up(
     sequential: bool,
     format: str | None,
     encoding: str | None,
+    rerun: tuple[str, ...],
     drain: bool,
     app: str | None,
     given: str | None,
@@ -53,7 +60,7 @@ def up(
 
     TASKS is an optional plan. It can be a Markdown checklist, a Markdown table, a text file with one task per
     line, a planning tool's file or directory, or an issue tracker's export. Tasks start in the plan's order,
-    and a finished task never runs again. Add more tasks with `tessera enqueue`.
+    and a finished task runs again only with --rerun. Add more tasks with `tessera enqueue`.
 
     \b
     A line of the plan may end with settings:
@@ -66,8 +73,8 @@ def up(
     resume after the next `tessera up`.
 
     With --drain, the exit code is 1 if a task failed, could not be merged, or is blocked by a problem that
-    you must fix. It is also 1 if you stop the command while tasks are left. An unanswered question from an
-    agent keeps the command running.
+    you must fix. It is also 1 if you stop the command while tasks are left, or if the work of an open item
+    has been lost from the target branch. An unanswered question from an agent keeps the command running.
 
     --app starts a worker for durable Python tasks that call the agents. If it names a task, the command runs
     that task, prints its result and exits. After an interruption or a failure, the same command continues it.
@@ -87,12 +94,15 @@ def up(
     from tessera.swarm.supervisor import default_store, processes, units, validation
     from tessera.swarm.supervisor.advice import Advice
     from tessera.swarm.supervisor.progress import say
+    from tessera.swarm.supervisor.report import Run
+    from tessera.swarm.supervisor.target_check import Target
     from tessera.swarm.supervisor.up import RunningSwarm
     from tessera.worker.command_handler import store_environment
 
-    if tasks is None and (dry_run or sequential or format or encoding):
+    if tasks is None and (dry_run or sequential or format or encoding or rerun):
         raise click.UsageError(
-            "--dry-run, --sequential, --format and --encoding need a plan file, as in `tessera up tasks.md`"
+            "--dry-run, --sequential, --rerun, --format and --encoding need a plan file,"
+            " as in `tessera up tasks.md`"
         )
     advice = Advice(_store_flags(url, key_file))
     read_plan = partial(
@@ -100,6 +110,7 @@ def up(
         format=format,
         encoding=encoding,
         sequential=sequential,
+        rerun=rerun,
         open_store=lambda: options.opened(
             plan_files.surroundings(url)[1], _service_key(url, key_file), makes=False, retries=1
         ),
@@ -139,9 +150,8 @@ def up(
         repository = Repository(checkout, runtime, swarm.landing, say, swarm.forge)
         with options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store:
             running = RunningSwarm(swarm, repository, store, env, advice, say, runtime, workers)
-            if plan is not None:
-                plan.store(store, advice, say)
-            succeeded = running.run(signals, {task.task_id for task in listed}, drain=drain)
+            run = plan.store(store, Target.fetched(repository), advice, say) if plan else Run()
+            succeeded = running.run(signals, run, drain=drain)
             if workers and workers.task:
                 if problem := workers.report(store, click.echo):
                     raise click.ClickException(problem)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from msgspec import UNSET, Raw
+from msgspec import UNSET, Raw, to_builtins
 from msgspec.structs import replace
 
 from tessera.core import label_text
 from tessera.core.canonical_json import json_text
+from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_BRIEFS_BYTES_MAX, PAGE_MAX, PARKED_COUNTED_MAX, SECOND_US
 from tessera.core.models import NULL, ListNames, Nothing, raw
 from tessera.core.names import EVENT_TYPES, VERSION
@@ -16,7 +17,7 @@ from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import briefs, label_index, leases, lineages, stored_results
+from tessera.features.queue import briefs, label_index, leases, lineages, removed_endings, stored_results
 from tessera.features.queue import tasks as task_rows
 from tessera.features.queue.define_queue import shown
 from tessera.features.queue.limits import stalled, waiting
@@ -40,6 +41,7 @@ from tessera.features.queue.models import (
     Tasks,
     TaskView,
 )
+from tessera.features.queue.removed_tasks import was_removed
 from tessera.features.queue.rows import (
     BacklogRow,
     CountsRow,
@@ -70,7 +72,16 @@ def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames
 
 def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) -> TaskView:
     """Get one task. With `follow`, if the task was requeued, get its latest replacement instead."""
-    row = task_rows.readable_task(tx, caller, request.task_id)
+    try:
+        row = task_rows.readable_task(tx, caller, request.task_id)
+    except NotFound as error:
+        if (
+            request.follow
+            and was_removed(error)
+            and (ending := removed_endings.of_task(tx, caller, request.task_id))
+        ):
+            error.extra[removed_endings.FIELD] = to_builtins(ending)
+        raise
     if request.follow:
         row = lineages.current(tx, row)
         grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)

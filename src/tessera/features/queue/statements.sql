@@ -776,6 +776,11 @@ from json_each(:tasks) j cross join removed_tasks r on r.task = unhex(j.value)
   cross join lanes l on l.lane = r.lane cross join queues q on q.queue = l.queue
 order by r.leaf;
 
+-- name: facts_of_removed
+-- row: Text
+-- What retention has recorded about a removed task, in the format of retention/owners.py.
+select owner as value from removed_owners where task_id = :task_id;
+
 -- name: removed_tasks_keyed
 -- row: RemovedTask
 -- Get the results of removed tasks by idempotency key. `keys` is a JSON array of [key hash, packed id, token], where

@@ -87,6 +87,7 @@ class Card(Struct, frozen=True):
     pull_request: stored.Record | None
     can_retry: bool
     can_cancel: bool
+    worth_reading: tuple[stored.Excerpt, ...]
 
 
 class AskBoard(Struct, frozen=True):
@@ -238,6 +239,7 @@ class CardMaker:
             pull_request=self._pull_request(chain),
             can_retry=last.row.state in FAILED,
             can_cancel=last.row.state not in ENDED,
+            worth_reading=chain.outcome.worth_reading if isinstance(chain.outcome, stored.Landed) else (),
         )
 
     def _brief(self, step: CardTask) -> _Brief:

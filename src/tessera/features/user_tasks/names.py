@@ -13,6 +13,7 @@ from tessera.core.names import LANDING_KIND as LANDING_KIND
 
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
 WORK_FIELDS: Final = ("branch", "commit", "base", "other_bases", "includes")  # of an output, to build on it
+PLAN_ID_PREFIX: Final = "do-"  # of the tasks of a plan's items
 LANDING_QUEUE_SUFFIX: Final = ".landing"
 POLLING_QUEUE_SUFFIX: Final = ".forge"
 # A task that only waits for others, so that a task can depend on more tasks than the store allows.

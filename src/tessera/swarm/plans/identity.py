@@ -23,11 +23,12 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.core import lenient
+from tessera.features.user_tasks.names import PLAN_ID_PREFIX
 from tessera.swarm.plans import numbering, vocabulary
 from tessera.swarm.plans.model import Item, Plan
 from tessera.swarm.plans.numbering import Kind
 
-ID_PREFIX: Final = "do-"
+ID_PREFIX: Final = PLAN_ID_PREFIX
 SOURCE: Final = "plan_item"  # the key of `Source` in a brief
 _DEPENDENCIES: Final = re.compile(r"\((?:depends on|blocked by)[^()]*\)")
 _DECORATION: Final = re.compile(r"\(\d+/\d+\)|[*_`:\u2600-\u27bf\ufe0f\U0001f300-\U0001faff]")
@@ -49,6 +50,7 @@ class Source(Struct, frozen=True, omit_defaults=True):
     encoding: str | None = None
     key: str = ""  # from `id=`
     checkout: str = ""  # the directory that `file` is relative to, unless it is the agents' repository
+    was_ticked: bool = False  # the user asked for this task although the item is marked as done
 
 
 class Names:
@@ -115,6 +117,11 @@ def named_sources(
 def id_of(name: str, number: int) -> str:
     """Return the task id for one of the items that share the hash `name`. They are numbered from 1."""
     return ID_PREFIX + digest(name, str(number))
+
+
+def replacement_id(planned_id: str, stored_id: str) -> str:
+    """Return the id of the task that replaces `stored_id`, for the item whose own id is `planned_id`."""
+    return ID_PREFIX + digest(planned_id, stored_id)
 
 
 def source_in(brief: object) -> Source | None:

@@ -20,7 +20,7 @@ from tessera.features.queue.removed_tasks import was_removed
 from tessera.library import Tessera
 from tessera.swarm.plans import identity, legacy_ids, namesakes
 from tessera.swarm.plans.identity import Source
-from tessera.swarm.plans.model import Item, Plan
+from tessera.swarm.plans.model import DONE, Item, Plan
 
 _OWN_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
 _GENERATED_PREFIX: Final = "t_"
@@ -55,11 +55,13 @@ class StoredTasks:
         return True
 
 
-def match(plan: Plan, stored: StoredTasks) -> tuple[dict[Item, str], dict[Item, Source]]:
+def match(
+    plan: Plan, stored: StoredTasks, *, with_done: bool = False
+) -> tuple[dict[Item, str], dict[Item, Source]]:
     """Return the id of each item's existing task, if it has one, and every item's `Source`.
 
     An item that was moved within the plan file, or to another file, is matched by its title. A warning about
-    the move is added to `plan`.
+    the move is added to `plan`. Removed tasks are looked up for open items, and `with_done` for ticked ones.
     """
     unclaimed = {  # a replacement overwrites its predecessor
         source.id: (source, task.task_id)
@@ -80,13 +82,14 @@ def match(plan: Plan, stored: StoredTasks) -> tuple[dict[Item, str], dict[Item, 
         namesakes.renumbered(plan, identity.named_sources(plan, verbatim=each), brief_of, is_taken)
         for each in (False, True)
     )
+    wanted = {item for item in sources if item.is_open or (with_done and item.skipped == DONE)}
     found: dict[Item, str] = {}
     current = {source.id for source in sources.values()}
     earlier = [(item, source) for item, source in verbatim.items() if source.id not in current]
     for item, source in (*earlier, *sources.items()):
         if item not in found and source.id in unclaimed:
             found[item] = unclaimed.pop(source.id)[1]
-        elif item not in found and item.is_open and is_taken(source.id):
+        elif item not in found and item in wanted and is_taken(source.id):
             found[item] = source.id
     # In a tracker's export, another key is another issue, even if it has the same title.
     movable = [item for item in sources if item not in found and not (plan.is_excerpt and item.key)]
@@ -94,9 +97,18 @@ def match(plan: Plan, stored: StoredTasks) -> tuple[dict[Item, str], dict[Item, 
         missing = {item: sources[item] for item in movable if item.is_open is is_open and not item.is_group}
         taken = set(found.values())
         found |= _moved(plan, missing, [each for each in unclaimed.values() if each[1] not in taken], stored)
-    return found | _legacy(
-        plan, [item for item in sources if item.is_open and item not in found], stored
-    ), sources
+    found |= _legacy(plan, [item for item in sources if item.is_open and item not in found], stored)
+    return found | _replacements(plan, found, stored), sources
+
+
+def _replacements(plan: Plan, found: dict[Item, str], stored: StoredTasks) -> dict[Item, str]:
+    """Return the newest task of each item whose task in `found` has been removed."""
+    newest = {item: task_id for item, task_id in found.items() if stored.latest(task_id) is None}
+    sources = identity.sources_of(plan) if newest else {}
+    for item in newest:
+        while stored.is_taken(task_id := identity.replacement_id(sources[item].id, newest[item])):
+            newest[item] = task_id
+    return newest
 
 
 def stored_unasked(store: Tessera, plan: Plan, queue: str) -> set[Item]:

@@ -8,7 +8,7 @@ from typing import Final
 
 from tessera.core.safe_text import visible
 from tessera.swarm.plans.model import Item, Plan, Remark
-from tessera.swarm.plans.storing import Counts, Status
+from tessera.swarm.plans.storing import NOT_RUN, Counts, Status
 from tessera.swarm.plans.tasks import PlannedTask
 
 WARNINGS_MAX: Final = 10  # in a real run
@@ -80,8 +80,7 @@ def summary(
     line = f"tasks from {file} ({plan.format}): {', '.join(numbers)}, {skipped.total():,} skipped"
     if counts and counts.closed:
         line += f", {len(counts.closed):,} cancelled because they are no longer open"
-    ended = (Status.DONE, Status.FAILED, Status.CANCELLED)
-    unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) not in ended]
+    unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) not in NOT_RUN]
     if (free := sum("depends_on" not in task.request for task in unfinished)) > 1:
         line += f"; {free:,} may run at the same time"
         line += " (--sequential runs them in order)" if advise else ""

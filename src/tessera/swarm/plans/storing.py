@@ -38,9 +38,30 @@ class Status(StrEnum):
     REPLACED = "replaced"  # the store cannot edit dependencies, locks or the effect class
     FAILED = "failed earlier"
     CANCELLED = "cancelled earlier"
+    MISSING = "not in the target"
+    UNKNOWN = "of unknown outcome"
+    AGAIN = "to run again"
+    HELD = "held back"  # it needs an item that is not done and has no task, so it gets none either
 
 
-_WRITTEN: Final = (Status.NEW, Status.UPDATED, Status.REPLACED)
+_ENQUEUED: Final = (Status.NEW, Status.REPLACED, Status.AGAIN)
+_WRITTEN: Final = (*_ENQUEUED, Status.UPDATED)
+NOT_RUN: Final = (Status.DONE, Status.FAILED, Status.CANCELLED, Status.MISSING, Status.UNKNOWN, Status.HELD)
+
+
+@dataclass
+class History:
+    """What is known about a plan's items beyond the states of their stored tasks.
+
+    Attributes:
+        statuses: The items that are not done, although their tasks are done or have been removed.
+        holding: Those of them whose dependents must not be enqueued.
+        ticked: The items that run again although the file marks them as done.
+    """
+
+    statuses: dict[Item, Status] = field(default_factory=dict)
+    holding: set[Item] = field(default_factory=set)
+    ticked: set[Item] = field(default_factory=set)
 
 
 @dataclass
@@ -63,18 +84,22 @@ class Counts:
         return Counter(self.statuses.values())
 
 
-def compare(store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str) -> Counts:
+def compare(
+    store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str, history: History | None = None
+) -> Counts:
     """Report which of the planned tasks are new, changed or already in `queue`, without writing.
 
     `planned` is modified: a task that is already in the queue gets its existing id. Any warnings are added to
     `plan`.
     """
-    return _Changes(store, plan, planned, queue).counts
+    return _Changes(store, plan, planned, queue, history or History()).counts
 
 
-def store(store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str) -> Counts:
+def store(
+    store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str, history: History | None = None
+) -> Counts:
     """Enqueue the new tasks in `planned`, update the changed ones, and return what `compare` would."""
-    changes = _Changes(store, plan, planned, queue)
+    changes = _Changes(store, plan, planned, queue, history or History())
     changes.write()
     return changes.counts
 
@@ -82,7 +107,11 @@ def store(store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str
 class _Changes:
     """The enqueues, edits and cancellations that bring a queue's tasks in line with a plan."""
 
-    def __init__(self, store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str) -> None:
+    def __init__(
+        self, store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str, history: History
+    ) -> None:
+        self._history = history
+        self._holding: set[str] = set()  # the planned ids of the tasks for which others are held back
         self._store = store
         self._plan = plan
         self._queue = queue
@@ -126,6 +155,8 @@ class _Changes:
     def _close(self, item: Item, task_ids: Iterable[str | None]) -> None:
         """Cancel the unstarted tasks of an item that was ticked, or is skipped for another reason."""
         for task in self._unfinished(task_ids):
+            if (source := identity.source_in(task.brief)) and source.was_ticked:
+                continue
             if self._may_replace([task]):
                 self._cancelled[task.task_id] = CLOSED_IN_PLAN
                 self.counts.closed.add(task.task_id)
@@ -163,9 +194,13 @@ class _Changes:
 
     def _add(self, task: PlannedTask, stored_id: str | None) -> None:
         request = task.request
+        is_held = not self._holding.isdisjoint(request.get("depends_on", ()))
         after = [self._ids[name] for name in request.get("depends_on", ()) if name in self._ids]
         if "depends_on" in request:
             request["depends_on"] = after
+        if task.is_join and is_held:
+            self._holding.add(task.task_id)
+            return
         if task.is_join:
             task_id = JOIN_PREFIX + identity.digest(*after)
             while self._stored.is_taken(task_id) and not self._is_usable(task_id):
@@ -174,16 +209,28 @@ class _Changes:
             self._fingerprints[task_id] = self._fingerprint(after)
         else:
             task_id = request["brief"][identity.SOURCE]["id"] = self._sources[task.item].id
-            status = self.counts.statuses[task.item] = self._status(task, stored_id, after)
-            if status is Status.REPLACED:
-                task_id = identity.ID_PREFIX + identity.digest(task.task_id, str(stored_id))
-            elif stored_id is not None:
-                task_id = stored_id
-            while status is Status.NEW and task_id in self._stored.by_id:  # that task's item has moved
-                task_id = identity.ID_PREFIX + identity.digest(task_id)
-            if status in (Status.NEW, Status.REPLACED):
+            status = self._history.statuses.get(task.item) or self._status(task, stored_id, after, is_held)
+            task_id = self._id_for(task, status, stored_id or task_id)
+            if is_held and status in _ENQUEUED:
+                status = Status.HELD
+            if status is Status.HELD or task.item in self._history.holding:
+                self._holding.add(task.task_id)
+            if task.item in self._history.ticked:
+                request["brief"][identity.SOURCE]["was_ticked"] = True
+            if status in _ENQUEUED:
                 self._new[task_id] = task
+            self.counts.statuses[task.item] = status
         self._register(task, task_id)
+
+    def _id_for(self, task: PlannedTask, status: Status, task_id: str) -> str:
+        """Return `task_id`, or another id if the item needs a new task and that one is taken."""
+        if status is Status.REPLACED:
+            return identity.replacement_id(task.task_id, task_id)
+        while status is Status.AGAIN and self._stored.is_taken(task_id):
+            task_id = identity.replacement_id(task.task_id, task_id)
+        while status is Status.NEW and task_id in self._stored.by_id:  # that task's item has moved
+            task_id = identity.ID_PREFIX + identity.digest(task_id)
+        return task_id
 
     def _register(self, task: PlannedTask, task_id: str) -> None:
         """Give a planned task its id in the store, and make later tasks wait for that."""
@@ -197,7 +244,7 @@ class _Changes:
         join = self._stored.latest(join_id)
         return join is not None and join.state != "cancelled"
 
-    def _status(self, task: PlannedTask, stored_id: str | None, after: list[str]) -> Status:
+    def _status(self, task: PlannedTask, stored_id: str | None, after: list[str], is_held: bool) -> Status:
         if stored_id is None:
             return Status.NEW
         old = self._stored.latest(stored_id)
@@ -213,7 +260,8 @@ class _Changes:
             return Status.QUEUED
         request, source = task.request, identity.source_in(old.brief)
         has_new_rules = (
-            self._fingerprint(after) != self._fingerprint(old.depends_on)
+            is_held
+            or self._fingerprint(after) != self._fingerprint(old.depends_on)
             or request.get("effect_class", "read") != old.effect_class
             or (source is not None and list(source.alone) != task.item.alone)
             or (source is not None and old.brief.get(REPORT, False) != task.item.is_report)

@@ -51,7 +51,7 @@ def write(state: Path, record: Record) -> None:
 def find(root: Path | None) -> tuple[Run | None, Target | None]:
     """Return the latest run in the checkout at `root`, and the branch that should have its work.
 
-    If the run's branch has been deleted or renamed, that is the branch that the next run would use.
+    If the run's branch has been deleted or renamed, that is the branch from which the next run would start.
     """
     if root is None:
         return None, None
@@ -60,9 +60,9 @@ def find(root: Path | None) -> tuple[Run | None, Target | None]:
         landing = config.read(root / config.FILE).landing
     with suppress(InvalidRequest, GitError):
         checkout = Checkout(root)
-        if record := read(checkout):
-            run = record.run
-            if checkout.git.resolve(HEADS + record.branch):
-                return run, Target(checkout, record.branch, landing.push)
-        return run, Target(checkout, landing.into or checkout.current_branch(), landing.push)
+        record = read(checkout)
+        run = record.run if record else None
+        names = (record.branch if record else None, landing.into)
+        branch = next((name for name in names if name and checkout.git.resolve(HEADS + name)), None)
+        return run, Target(checkout, branch or checkout.current_branch(), landing.push)
     return run, None

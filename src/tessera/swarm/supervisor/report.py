@@ -63,17 +63,23 @@ class Run(Struct, frozen=True):
         listed: The tasks of that plan. They are also reported if they failed earlier.
         missing: Tasks of earlier runs, which are reported while their work is not in the target.
         unstored: The rows of the plan's unfinished items that have no task in the store.
+        superseded: The landings whose items run again.
+        is_incomplete: True if the plan has open items that this run cannot finish.
     """
 
-    queues: tuple[str, ...]
+    queues: tuple[str, ...] = ()
     started_at: str = ""
     plan: tuple[str, ...] = ()
     listed: frozenset[str] = frozenset()
     missing: frozenset[str] = frozenset()
     unstored: tuple[Row, ...] = ()
+    superseded: frozenset[str] = frozenset()
+    is_incomplete: bool = False
 
     def includes(self, task: UserTask) -> bool:
         """Return True if a task belongs in this run's report, wherever its work is."""
+        if task.status is Status.REPLACED or task.last.task_id in self.superseded:
+            return False
         has_failed = task.status is Status.FAILED and task.task_ids[0] in self.listed
         return has_failed or task.status in UNFINISHED or task.last.updated_at >= self.started_at
 
@@ -108,14 +114,15 @@ def read(
     advice = advice or Advice()
     if tasks is None:
         tasks = [task for queue in run.queues for task in reported.of_queue(store, queue)]
-    own = {task.task_ids[0] for task in tasks if run.includes(task) and task.status is not Status.REPLACED}
+    own = {task.task_ids[0] for task in tasks if run.includes(task)}
     chosen = [task for task in tasks if task.task_ids[0] in own or task.task_ids[0] in run.missing]
     rows = list(run.unstored)
     for row in rows_of(store, chosen, target, advice):
-        if row.status is Status.MISSING and run.plan and row.task_id in run.listed:
+        is_missing = row.status in (Status.MISSING, Status.UNKNOWN)
+        if is_missing and run.plan and row.task_id in run.listed:
             command = advice.command("up", *run.plan, "--rerun", row.task_id)
             rows.append(structs.replace(row, commands={RUN_AGAIN: command}))
-        elif row.status is Status.MISSING or row.task_id in own:
+        elif is_missing or row.task_id in own:
             rows.append(row)
     totals = {queue: _totals(store, queue, rows, run.started_at or None) for queue in run.queues}
     return Report(run.started_at or None, target.branch if target else None, rows, totals)

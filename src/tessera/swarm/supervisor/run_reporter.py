@@ -41,6 +41,7 @@ class RunReporter:
         previous, branch = self._previous, self._target.branch
         if previous and not previous.has_ended and previous.branch == branch:
             run = structs.replace(run, started_at=previous.run.started_at)
+        self._reported |= run.superseded
         earlier = [
             task
             for queue in run.queues

@@ -1,16 +1,19 @@
-"""Check whether the work that the store lists as landed is in the target branch. Nothing is fetched."""
+"""Check whether the work that the store lists as landed is in the target branch."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from tessera.features.user_tasks.stored import Landed
 from tessera.swarm.git import presence
 from tessera.swarm.git.checkout import HEADS, Checkout
+from tessera.swarm.git.command import GitError
 from tessera.swarm.git.presence import Finding, Presence, Wanted
 from tessera.swarm.git.remote import fetched_ref
+from tessera.swarm.git.repository import Repository
 
 COMMIT_CHARS: Final = 8
 _BRANCHES_MAX: Final = 5  # earlier targets that are searched for missing work
@@ -39,6 +42,14 @@ class Target:
     branch: str
     remote: str | None = None
 
+    @classmethod
+    def fetched(cls, repository: Repository) -> Target:
+        """Return a repository's target, after fetching what other clones have landed."""
+        if repository.remote is not None:
+            with suppress(GitError):  # the preflight reports that
+                repository.remote.fetch(repository.target)
+        return cls(repository.checkout, repository.target, repository.landing.push)
+
     def check(self, landings: Mapping[TaskIds, Landed | None]) -> dict[TaskIds, Verdict]:
         """Look for the work of each task. Its landing is None if retention has removed the outcome."""
         findings = self._find(self.branch, landings)
@@ -57,11 +68,9 @@ class Target:
         if found.presence is Presence.PRESENT:
             return Verdict(found.commit)
         if found.commit:
-            return Verdict(None, f"reverted by {found.commit[:COMMIT_CHARS]}")
+            return Verdict(None, f"was reverted by {found.commit[:COMMIT_CHARS]}")
         if landed is None:
-            return Verdict(
-                None, f"retention has removed its outcome, and no commit of {self.branch} names it"
-            )
+            return Verdict(None, "has no recorded outcome since retention, and no commit names it")
         past = f"landed in {landed.into} as {landed.landed[:COMMIT_CHARS]}"
         if elsewhere and elsewhere.presence is Presence.PRESENT:
             return Verdict(None, f"{past}; merge that branch to get it")
@@ -79,6 +88,8 @@ class Target:
             return {}
         git = self.checkout.git
         local, remote = git.resolve(HEADS + branch), self._remote_tip(branch)
+        if branch == self.branch and not (local or remote):  # it is about to be created there
+            local = git.resolve("HEAD")
         by_tip: dict[str | None, list[Wanted]] = {}
         for ids, landed in landings.items():
             is_pushed = landed is None or landed.pushed_to

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -99,13 +99,13 @@ class RunningSwarm:
         self._maintain_at_us = self._news_at_us = 0
         self._is_finishing = False
 
-    def run(self, signals: Signals, listed: Collection[str], *, drain: bool) -> bool:
+    def run(self, signals: Signals, run: Run, *, drain: bool) -> bool:
         """Run the preflight checks, and then keep all processes running until a signal arrives.
 
         With `drain`, also stop when there is nothing left to do.
 
-        `listed` holds the ids of the tasks that the user asked this run to do. Return False if any task is
-        unfinished, if a task failed during this run, or if a task in `listed` has failed at any time. Raise
+        `run` describes the plan that the user gave, if any. Return False if any task is unfinished, if a task
+        failed during this run, or if an item of the plan has failed or was lost at any time. Raise
         `InvalidRequest` if the preflight checks fail.
         """
         with job_control.pausing(self._parts, self._store_url, self._runtime):
@@ -128,7 +128,10 @@ class RunningSwarm:
             return self._drain.is_empty()
         last_target.record(self._repository, self._swarm.queues)
         reporter = RunReporter(self._store, self._repository, self._advice, self._say)
-        run = reporter.begin(Run(tuple(self._swarm.queues), self._drain.started_at, listed=frozenset(listed)))
+        run = msgspec.structs.replace(
+            run, queues=tuple(self._swarm.queues), started_at=self._drain.started_at
+        )
+        run = reporter.begin(run)
         self._say(f"{STARTED}: {self._advice.command('top')}")
         try:
             while not signals.stop.is_set():
@@ -258,4 +261,4 @@ class RunningSwarm:
         for line in leftovers.report(repository.checkout, target, tasks, with_pull_requests=False):
             self._say(line)
         reporter.end(run, tasks)
-        return is_success(tasks, run.listed, self._drain.started_at)
+        return is_success(tasks, run.listed, self._drain.started_at) and not run.is_incomplete

@@ -1,0 +1,15 @@
+"""Find out whether a command concerns a swarm, without importing the swarm's packages."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+
+def swarm_queues(store: Tessera, only: str | None) -> list[str]:
+    """Return the names of the swarms' task queues. With `only`, return at most that one."""
+    from tessera.features.user_tasks.names import with_landings
+
+    return [name for name in with_landings(store.counts().queues) if only in (None, name)]

@@ -1,0 +1,86 @@
+"""Show a swarm's tasks as their user sees them: one row each, without their rounds and landings."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from tessera import models
+from tessera.cli.common import text_layout
+from tessera.cli.common.text_layout import Renderable
+from tessera.cli.tasks.search_views import cost_tables
+from tessera.core.money import total_text
+from tessera.core.safe_text import shortened
+from tessera.features.user_tasks.names import helper_queues
+from tessera.swarm.dependencies.task_status import Status, UserTask
+from tessera.swarm.open_session import root_of
+from tessera.swarm.supervisor import last_run, report, reported, summary
+from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor.target_check import COMMIT_CHARS
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+COSTLIEST_MAX: Final = 20
+_TITLE_CHARS: Final = 60
+
+
+def table(store: Tessera, swarms: Sequence[str], task_ids: Container[str]) -> Renderable:
+    """Return a table of the user's tasks in `swarms` whose original task is among `task_ids`."""
+    run, target = last_run.find(root_of(Path.cwd()))
+    cells = []
+    for queue in swarms:
+        tasks = [task for task in reported.of_queue(store, queue) if task.task_ids[0] in task_ids]
+        rows = report.rows_of(store, tasks, target if run is None or queue in run.queues else None, Advice())
+        cells += [
+            (
+                row.task_id,
+                queue if len(swarms) > 1 else None,
+                _state(task, row),
+                row.commit and row.commit[:COMMIT_CHARS],
+                summary.cost_of(row) or None,
+                shortened(row.title, _TITLE_CHARS),
+            )
+            for task, row in zip(tasks, rows, strict=True)
+        ]
+    none = "This page has only rounds and landings of the swarm's earlier tasks."
+    return text_layout.table("task, queue?, state, commit?, cost?, title", cells, none)
+
+
+def show_costs(store: Tessera, swarms: Sequence[str], costs: models.Costs, *, by_task: bool) -> None:
+    """Print costs that include those of `swarms`, where a job is an agent's run with many model requests."""
+    has_only_runs = {each.name for each in costs.queues} <= {*swarms, *helper_queues(swarms)}
+    unit, column = ("agent run", "runs") if has_only_runs else ("job", "calls or agent runs")
+    text_layout.write(cost_tables(costs, unit, column))
+    if by_task:
+        text_layout.write(text_layout.Group(text_layout.Text(), _cost_table(store, swarms)))
+
+
+def _cost_table(store: Tessera, swarms: Sequence[str]) -> Renderable:
+    """Return a table of the most expensive tasks in `swarms`, each with all its rounds and reviews."""
+    tasks = [task for queue in swarms for task in reported.of_queue(store, queue)]
+    titles, costs = report.titles_of(store, tasks), report.costs_of(store, tasks)
+    totals = {task_id: sum(filter(None, runs)) for task_id, runs in costs.items() if runs}
+    cells = (
+        (
+            task_id,
+            total_text(f"{totals[task_id]:.2f}", costs[task_id].count(None), short=True),
+            len(costs[task_id]),
+            shortened(titles[task_id], _TITLE_CHARS),
+        )
+        for task_id in sorted(totals, key=totals.__getitem__, reverse=True)[:COSTLIEST_MAX]
+    )
+    return text_layout.table("costliest tasks, USD, runs, title", cells, none="")
+
+
+def _state(task: UserTask, row: report.Row) -> str:
+    if row.worth_reading:
+        return "landed, worth reading"
+    if row.needs_you and row.status is not Status.BLOCKED:
+        return "needs you"
+    if row.status is not Status.TO_DO:
+        return row.status
+    if task.last.queue != row.queue:
+        return "landing"
+    return "running" if task.last.state == "leased" else "queued"

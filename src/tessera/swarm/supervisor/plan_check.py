@@ -1,0 +1,106 @@
+"""Find the items of a plan whose tasks have ended, but whose work is not in the target branch."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.features.user_tasks import chains
+from tessera.features.user_tasks.removed import LookupsWithRemoved, Removed
+from tessera.features.user_tasks.stored import Landed
+from tessera.library import Tessera
+from tessera.swarm.dependencies import task_status
+from tessera.swarm.dependencies.task_status import Status, UserTask
+from tessera.swarm.lifecycle.work import stored_output
+from tessera.swarm.plans import matching
+from tessera.swarm.plans.model import DONE, Item, Plan
+from tessera.swarm.supervisor.target_check import Target, TaskIds
+
+_STOPPED: Final = (Status.FAILED, Status.DISMISSED, Status.CANCELLED)
+
+
+@dataclass(frozen=True)
+class Earlier:
+    """How the earlier task of a plan's item has ended.
+
+    Attributes:
+        retry: The `tessera` arguments that continue the stored task. Empty if it needs a new task.
+        holds: True if the item's dependents must wait, although the store has no task for them to wait for.
+        is_lost: True if its work has landed, and is certainly gone.
+    """
+
+    task_ids: TaskIds
+    last_id: str
+    status: Status
+    detail: str = ""
+    landed: Landed | None = None
+    is_stored: bool = False
+    retry: tuple[str, ...] = ()
+    holds: bool = False
+    is_lost: bool = False
+
+
+def undone_items(store: Tessera, plan: Plan, queue: str, target: Target | None) -> dict[Item, Earlier]:
+    """Return the items that are not done, although their first task is done or has been removed.
+
+    An item that is marked as done is returned only if its work has left the `target`.
+    """
+    stored = matching.StoredTasks(store, queue)
+    matched = matching.match(replace(plan, remarks=[]), stored, with_done=True)[0]
+    current: dict[str, UserTask] = {}
+    with suppress(Forbidden, NotFound, ScopeDenied):  # the landing queue is missing or unreadable
+        current = {task.task_ids[0]: task for task in task_status.of_queue(store, queue)} if matched else {}
+    found: dict[Item, Earlier] = {}
+    for item in (item for item in plan.items if item in matched and item.skipped in (None, DONE)):
+        task_id = matched[item]
+        task, latest = current.get(task_id), stored.latest(task_id)
+        if task and task.landed:
+            ids, last_id = tuple(task.task_ids), task.last.task_id
+            found[item] = Earlier(ids, last_id, Status.LANDED, landed=task.landed, is_stored=True)
+        elif latest is None or (task and latest.state == "done"):
+            found[item] = _follow(store, task_id)
+    if target is not None:
+        found |= _missing(found, target)
+    return {
+        item: each
+        for item, each in found.items()
+        if each.status is Status.MISSING or (each.detail and item.is_open)
+    }
+
+
+def _follow(store: Tessera, task_id: str) -> Earlier:
+    """Read the ending of a task of which retention may have removed any part."""
+    records = LookupsWithRemoved(
+        lambda name, follow: store.task(name, follow=follow), partial(stored_output, store)
+    )
+    if (chain := chains.follow(records, task_id)) is None:  # an older service: only git can tell
+        return Earlier((task_id,), task_id, Status.LANDED)
+    last, landed = chain.last, chain.outcome if isinstance(chain.outcome, Landed) else None
+    is_stored = not any(isinstance(each, Removed) for each in (chain.tasks[0], last))
+    ids = tuple(each.task_id for each in chain.tasks)
+    found = Earlier(ids, last.task_id, chain.status, landed=landed, is_stored=is_stored)
+    if chain.status not in _STOPPED:
+        return found
+    what = {"dead": "failed", "cancelled": "was cancelled", "done": "was rejected"}[last.state]
+    if is_stored and last.state == "done":
+        return replace(found, detail=what, retry=("retry", task_id, "-m", "COMMENT"))
+    if is_stored:
+        return replace(found, detail="did not land", retry=("retry", last.task_id))
+    if isinstance(last, Removed) and not last.is_final:
+        detail = f"{what} once, and retention has left no record of whether it was retried"
+        return replace(found, status=Status.UNKNOWN, detail=detail, holds=True)
+    return replace(found, detail=f"{what} before retention removed its task", holds=True)
+
+
+def _missing(found: dict[Item, Earlier], target: Target) -> dict[Item, Earlier]:
+    landed = {item: each for item, each in found.items() if each.status is Status.LANDED}
+    verdicts = target.check({each.task_ids: each.landed for each in landed.values()})
+    missing = {}
+    for item, each in landed.items():
+        if (verdict := verdicts[each.task_ids]).commit is None:
+            status = Status.MISSING if each.landed else Status.UNKNOWN
+            missing[item] = replace(each, status=status, detail=verdict.detail, is_lost=verdict.is_lost)
+    return missing

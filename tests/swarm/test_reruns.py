@@ -1,0 +1,144 @@
+"""Items of a plan that only seem to be done: lost from the target, or failed before retention."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import tessera
+from tessera.swarm.plans import reading, storing, tasks
+from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor.reruns import Reruns
+from tests.swarm.cli_runner import InProcess, advice_in
+from tests.swarm.project import Project
+from tests.swarm.test_summary import Scenario
+
+FIRST = "- [ ] A id=a\n"
+ALL = FIRST + "- [ ] B id=b after=a\n- [ ] C after=b\n- [ ] D\n"
+
+
+def remove_finished(store: tessera.Tessera, queue: str) -> None:
+    """Let retention remove the tasks of a swarm's queue."""
+    store.define_queue("other")
+    store.enqueue(queue="other", kind="task", brief={})  # the newest task and result are always kept
+    lease = store.claim("other", "w")
+    store.submit(lease.task_id, lease.fencing_token, {}, lease.task_id)
+    for name in (f"{queue}.landing", queue):
+        store.set_retention("tasks", name, 0)
+        store.remove_expired()
+    assert not store.tasks(queue).tasks
+
+
+class Planned(Scenario):
+    """A scenario whose tasks come from a plan."""
+
+    def up(self, text: str, *rerun: str) -> list[str]:
+        plan = reading.parse(text, "plan.md", None)
+        reruns = Reruns(self.store, plan, "work", None, Advice(), ["plan.md"], rerun)
+        planned = tasks.of(plan, "work")
+        counts = storing.store(self.store, plan, planned, "work", reruns.history)
+        self.first = planned[0].task_id
+        self.run = reruns.run(planned, counts)
+        return list(counts.statuses.values())
+
+    def end_first(self, ending: str) -> None:
+        task_id = self.first
+        if ending.startswith("retried"):
+            for _ in range(2):
+                self.fail(task_id)
+                task_id = self.store.requeue(task_id)
+        if "sent back" in ending:
+            self.succeed(self.finish(task_id), {"sent_back_as": f"again1:{task_id}", "why": "a conflict"})
+            self.add(task_id := f"again1:{task_id}")
+        endings = {
+            "failed": lambda: self.fail(task_id),
+            "cancelled": lambda: self.store.cancel(task_id, "No."),
+            "unmerged": lambda: self.fail(self.finish(task_id)),
+            "refused": lambda: self.succeed(self.finish(task_id), {"why": "No."}),
+            "accepted": lambda: self.succeed(self.finish(task_id), {"accepted_by": "me"}),
+            "landed": lambda: self.land(self.finish(task_id)),
+        }
+        endings[ending.split()[-1]]()
+
+
+def hold_and_rerun(store: tessera.Tessera, ending: str) -> None:
+    scenario = Planned(store)
+    scenario.up(FIRST)
+    scenario.end_first(ending)
+    remove_finished(store, "work")
+    status = "cancelled earlier" if ending == "cancelled" else "failed earlier"
+    assert scenario.up(ALL) == [status, "held back", "held back", "new"]
+    assert scenario.run.is_incomplete
+    assert len(store.tasks("work").tasks) == 1
+    assert scenario.up(ALL, scenario.first) == ["to run again", "new", "new", "already queued"]
+    assert store.tasks("work", "waiting").tasks[0].depends_on == [scenario.first]
+    assert scenario.up(ALL, scenario.first) == ["already queued"] * 4
+
+
+@pytest.mark.parametrize(
+    "ending", ["failed", "cancelled", "unmerged", "refused", "retried, failed", "sent back, failed"]
+)
+def test_a_removed_failure_holds_its_dependents(store: tessera.Tessera, ending: str) -> None:
+    hold_and_rerun(store, ending)
+
+
+def test_a_removed_failure_on_postgres(dsn: str) -> None:
+    with tessera.open(dsn) as store:
+        hold_and_rerun(store, "retried, sent back, refused")
+
+
+@pytest.mark.parametrize("ending", ["landed", "accepted", "retried, sent back, landed"])
+def test_a_removed_success_is_done_even_after_a_rerun(store: tessera.Tessera, ending: str) -> None:
+    scenario = Planned(store)
+    scenario.up(FIRST)
+    scenario.end_first("failed")
+    remove_finished(store, "work")
+    scenario.up(FIRST, scenario.first)
+    scenario.end_first(ending)
+    remove_finished(store, "work")
+    assert scenario.up(ALL) == ["already done", "new", "new", "new"]
+
+
+def test_an_earlier_release_left_no_record_of_retries(tmp_path: Path) -> None:
+    with tessera.open(tmp_path / "store.db") as store:
+        scenario = Planned(store)
+        scenario.up(FIRST)
+        scenario.end_first("retried, landed")
+        remove_finished(store, "work")
+        with closing(sqlite3.connect(tmp_path / "store.db")) as database, database:
+            database.execute("delete from removed_owners")
+        assert scenario.up(ALL) == ["of unknown outcome", "held back", "held back", "new"]
+        assert scenario.up(ALL.replace("[ ] A", "[x] A")) == ["new", "new", "already queued"]
+
+
+@pytest.mark.parametrize(("ticks", "is_removed"), [(False, False), (True, True)])
+def test_work_on_a_deleted_branch_runs_again_on_request(
+    project: Project, cli: InProcess, tmp_path: Path, ticks: bool, is_removed: bool
+) -> None:
+    project.write_config({"command": "echo done >> work.txt"}, landing={"tick": ticks})
+    plan = tmp_path / "plan.md"
+    plan.write_text(FIRST + "- [ ] B after=a\n")
+    up = ("up", str(plan), "--drain")
+    project.git("switch", "-c", "trial")
+    assert "Landed in trial (2)" in cli.run(*up)
+    assert ("[x] B" in plan.read_text()) == ticks
+    project.git("switch", "main")
+    project.git("branch", "-D", "trial")
+    assert "Not in main (2)" in cli.run("status")
+    if is_removed:
+        remove_finished(project.store, "fixes")
+
+    output = cli.run(*up, code=0 if ticks else 1)
+    assert "0 already done" in output
+    assert output.endswith("fixes: 2 not in the target\n")
+    assert project.files() == ["README"]
+    assert ("does not contain" in cli.run(*up, "--dry-run")) != ticks  # a ticked item is reported once
+    assert "1 to run again" in cli.paste(f"{advice_in(output)[-1]} --dry-run")
+
+    (command,) = (each for each in advice_in(output) if each.endswith("--rerun missing"))
+    assert cli.paste(f"{command} --drain").endswith("fixes: 2 landed\n")
+    assert project.git("show", "main:work.txt") == "done\ndone"
+    assert cli.paste(f"{command} --drain").endswith("fixes: no tasks in this run\n")
