@@ -274,3 +274,12 @@ def test_other_data_is_refused(text: str, message: str) -> None:
 def test_text_is_not_structured_data(text: str) -> None:
     """Lists and Markdown that resemble data are left to the Markdown reader."""
     assert structured.read(text, "plan") is None
+
+
+@pytest.mark.parametrize("row", ["Total,,,8", "Summe,,,8", "Grand total,,,"])
+def test_a_row_of_totals_gets_a_warning(row: str) -> None:
+    export = "Summary,Issue key,Status,Story Points\nTotal,APP-1,To Do,3\nAdd a cart,APP-2,To Do,5\n"
+    assert read(export, "jira").remarks == []
+    remark = read(f"{export}{row}\n", "jira").remarks[-1]
+    assert "looks like a row of totals" in remark.text
+    assert (remark.place.line, remark.is_warning) == (4, True)

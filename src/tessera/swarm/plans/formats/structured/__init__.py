@@ -40,7 +40,9 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
             header = tables.header(text, module.matches) or tables.header(text, {module.TITLE}.issubset)
             if header is None:
                 raise InvalidRequest(f"{file}:1: not a {name} export: the column {module.TITLE!r} is missing")
-            return cast(Plan, module.read(tables.rows(text, file, header)))
+            plan = cast(Plan, module.read(tables.rows(text, file, header)))
+            tables.warn_of_totals(plan)
+            return plan
     unknown.refuse_other_data(text, file, FORMATS)
     return None
 

@@ -16,11 +16,13 @@ from typing import Final, NamedTuple
 from tessera.core.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, read_rows
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX
-from tessera.swarm.plans.model import Place
+from tessera.swarm.plans.model import Item, Place, Plan
 
 _HEAD_CHARS: Final = 256 << 10
 _MARKDOWN: Final = re.compile(r"```|~~~|[-*+] ")
 _TABLE_RULE: Final = re.compile(r"[\s|:]*-+[\s:]*\|")
+_AMOUNT: Final = re.compile(r"[\d\s.,:%$€£]*")
+_TOTAL: Final = re.compile(r"\b(?:sub)?totals?\b", re.IGNORECASE)
 
 
 class Header(NamedTuple):
@@ -93,6 +95,21 @@ def rows(text: str, file: str, head: Header) -> Iterator[Row]:
             place = Place(file, reader.line_num + 1)
     except csv.Error as error:
         raise InvalidRequest(f"{place}: invalid CSV: {error}: check for a missing quote") from None
+
+
+def warn_of_totals(plan: Plan) -> None:
+    """Warn of tasks whose rows have only a label and numbers, like the totals that a spreadsheet adds."""
+    items = [item for item in plan.items if item.is_open]
+    bare = [item for item in items if _has_only_amounts(item)]
+    is_exception = len(bare) == 1 and len(items) > 1
+    for item in bare:
+        if _TOTAL.search(item.title) or (is_exception and item is items[-1]):
+            plan.warn(item, "looks like a row of totals, but becomes a task. Delete it if it is not work")
+
+
+def _has_only_amounts(item: Item) -> bool:
+    """Return True if at most one cell of an item's row is not a number."""
+    return sum(not _AMOUNT.fullmatch(str(cell)) for cell in item.record.values()) <= 1
 
 
 def _name(cell: str) -> str:
