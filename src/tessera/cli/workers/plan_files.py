@@ -4,18 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
 from tessera.cli.common import options, plan_readings
+from tessera.cli.workers import plan_prompt
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
-from tessera.core.safe_text import visible
+from tessera.core.runtime import Runtime
 from tessera.library import Tessera
+from tessera.library.admin_check import is_admin
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.plans import identity, matching, preview, reading, storing, tasks
+from tessera.swarm.plans import chosen_order, identity, matching, preview, reading, storing, tasks
 from tessera.swarm.plans.model import Item, Plan
+from tessera.swarm.plans.removed_items import was_removed
 from tessera.swarm.supervisor import default_store
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.report import Run
@@ -46,6 +50,7 @@ class PlanFile:
         self._path = path
         self._queue = queue
         self._rerun = rerun
+        self._confirmed: Reruns | None = None
         plan = reading.read(path, format, encoding)
         plan.is_sequential |= sequential
         self._plan = plan_readings.settled(
@@ -80,7 +85,7 @@ class PlanFile:
         counts = None
         try:
             with suppress(NotFound), options.opened(url, key, makes=False, retries=1) as store:
-                reruns = self._reruns(store, _next_target(), advice)
+                reruns = self._recall(store, _next_target(), advice)
                 counts = storing.compare(store, self._plan, self.tasks, self._queue, reruns.history)
         except TesseraError as error:
             click.echo(f"warning: all tasks are shown as new, because the store is unavailable: {error}")
@@ -88,17 +93,50 @@ class PlanFile:
         lines.append(preview.summary(str(self._path), self._plan, self.tasks, counts, advise=True))
         click.echo("\n".join(filter(None, lines)))
 
+    def confirm(self, store: Tessera, target: Target, advice: Advice, runtime: Runtime) -> bool:
+        """Show a new or changed plan in the terminal, and note the user's choice for `store`.
+
+        Nothing is written. Return False if the user quits.
+        """
+        self._confirmed = self._recall(store, target, advice)
+        history = self._confirmed.history
+        plan = replace(self._plan, remarks=[*self._plan.remarks])  # comparing modifies a plan and its tasks
+        planned = tasks.of(plan, self._queue)
+        counts = storing.compare(store, plan, planned, self._queue, history)
+        root = target.checkout.root
+        removed = {task.task_id for task in counts.unmatched if was_removed(task, self._path, root)}
+        if not (counts.has_changes or removed):
+            return True
+        click.echo(preview.proposal(str(self._path), plan, planned, counts, removed), err=True)
+        to_run = sum(status not in storing.NOT_RUN for status in counts.statuses.values())
+        answer = plan_prompt.ask(
+            runtime,
+            can_order=to_run > 1 and not plan.is_sequential,
+            can_drop=bool(removed) and is_admin(store),
+        )
+        if answer.orders:
+            self._put_in_order()
+        if answer.drops:
+            history.dropped = removed
+        return answer is not plan_prompt.QUIT
+
     def store(self, store: Tessera, target: Target, advice: Advice, say: Callable[[str], object]) -> Run:
         """Store the tasks, report how many are new, and return the plan's part of the run's report."""
-        reruns = self._reruns(store, target, advice)
+        reruns = self._confirmed or self._recall(store, target, advice)
         counts = storing.store(store, self._plan, self.tasks, self._queue, reruns.history)
         say(preview.summary(str(self._path), self._plan, self.tasks, counts))
         for line in (*preview.warnings(self._plan), *reruns.notices(), *_unlisted(counts, advice)):
             say(line)
         return reruns.run(self.tasks, counts)
 
-    def _reruns(self, store: Tessera, target: Target | None, advice: Advice) -> Reruns:
-        """Check the finished items against git, and plan tasks for those that `--rerun` names."""
+    def _put_in_order(self) -> None:
+        chosen_order.choose(self._plan)
+        self.tasks = tasks.of(self._plan, self._queue)
+
+    def _recall(self, store: Tessera, target: Target | None, advice: Advice) -> Reruns:
+        """Apply what earlier runs have left: a chosen order, and finished items that may need `--rerun`."""
+        if chosen_order.was_chosen(store, self._plan, self._queue):
+            self._put_in_order()
         is_at_root = target is None or target.checkout.root == Path.cwd()
         arguments = [str(self._path if is_at_root else self._path.absolute()), *self._flags]
         reruns = Reruns(store, self._plan, self._queue, target, advice, arguments, self._rerun)
@@ -136,7 +174,7 @@ def _stored(plan: Plan, queue: str, open_store: Callable[[], Tessera]) -> set[It
 
 def _unlisted(counts: storing.Counts, advice: Advice) -> Iterator[str]:
     for task in counts.unlisted[:LINES_MAX]:
-        title = visible(str(task.brief.get("do")).partition("\n")[0][:120])
+        title = preview.title_of(task)
         cancel = advice.command("tasks", "cancel", task.task_id, "--reason", "Not needed")
         yield f"still to do, but not in this list: {title}. To cancel it: {cancel}"
     if len(counts.unlisted) > LINES_MAX:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,6 +17,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.supervisor.app_workers import AppWorkers
+    from tessera.swarm.supervisor.processes import Signals
 
 
 @click.command()
@@ -56,11 +59,14 @@ def up(
     """Start the agents in `swarm.toml` and keep them running.
 
     First, Tessera fetches the git remote, and runs your `setup` and `check` commands (usually the tests) once
-    on the target branch. The agents then run until Ctrl-C or `tessera down`.
+    on the target branch. The agents then run until Ctrl-C or `tessera down`. Ctrl-Z pauses them.
 
     TASKS is an optional plan. It can be a Markdown checklist, a Markdown table, a text file with one task per
     line, a planning tool's file or directory, or an issue tracker's export. Tasks start in the plan's order,
     and a finished task runs again only with --rerun. Add more tasks with `tessera enqueue`.
+
+    In a terminal, a new or changed plan is shown first. One key starts it, runs it in order, drops the queued
+    items that have left the file, or quits. Without a key, it starts after 30 seconds.
 
     \b
     A line of the plan may end with settings:
@@ -149,8 +155,11 @@ def up(
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
         repository = Repository(checkout, runtime, swarm.landing, say, swarm.forge)
         with options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store:
+            if plan:
+                target = Target.fetched(repository)
+                _confirm(partial(plan.confirm, store, target, advice, runtime), signals, drain=drain)
             running = RunningSwarm(swarm, repository, store, env, advice, say, runtime, workers)
-            run = plan.store(store, Target.fetched(repository), advice, say) if plan else Run()
+            run = plan.store(store, target, advice, say) if plan else Run()
             succeeded = running.run(signals, run, drain=drain)
             if workers and workers.task:
                 if problem := workers.report(store, click.echo):
@@ -158,6 +167,20 @@ def up(
                 return
     if drain and not succeeded:
         raise click.exceptions.Exit(1)
+
+
+def _confirm(ask: Callable[[], bool], signals: Signals, *, drain: bool) -> None:
+    """In a terminal, call `ask`. End the command if it returns False or is interrupted."""
+    from tessera.cli.workers import plan_prompt
+    from tessera.swarm.supervisor.progress import say
+
+    if not plan_prompt.is_possible():
+        return
+    with suppress(KeyboardInterrupt), signals.interrupting():
+        if ask():
+            return
+    say("stopped: no task was stored or changed")
+    raise click.exceptions.Exit(1 if drain else 0)
 
 
 def _app_workers(address: str | None, given: str | None, checkout: Checkout) -> AppWorkers | None:
@@ -222,7 +245,6 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
       tessera down --undo
     """
     import signal
-    from contextlib import suppress
 
     from tessera.core.errors import TesseraError
     from tessera.core.runtime import real_runtime

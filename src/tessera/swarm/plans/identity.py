@@ -51,6 +51,7 @@ class Source(Struct, frozen=True, omit_defaults=True):
     key: str = ""  # from `id=`
     checkout: str = ""  # the directory that `file` is relative to, unless it is the agents' repository
     was_ticked: bool = False  # the user asked for this task although the item is marked as done
+    in_order: bool = False  # the user chose to run the plan in order
 
 
 class Names:
@@ -111,7 +112,9 @@ def named_sources(
             name = digest(file, section, paths[item])
         seen[name] += 1
         settings = tuple(item.alone), plan.given_format, plan.given_encoding, item.given_key, plan.checkout
-        yield item, name, Source(id_of(name, seen[name]), file, title, section, heading, *settings)
+        task_id = id_of(name, seen[name])
+        source = Source(task_id, file, title, section, heading, *settings, in_order=plan.has_chosen_order)
+        yield item, name, source
 
 
 def id_of(name: str, number: int) -> str:

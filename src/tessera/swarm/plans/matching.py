@@ -15,6 +15,7 @@ from typing import Any, Final
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
+from tessera.core.states import ENDED_STATES
 from tessera.features.queue.models import TaskView
 from tessera.features.queue.removed_tasks import was_removed
 from tessera.library import Tessera
@@ -44,6 +45,11 @@ class StoredTasks:
         while task is not None and task.task_id in self._successors:
             task = self._successors[task.task_id]
         return task
+
+    def unfinished(self, task_id: str) -> TaskView | None:
+        """Return the task `task_id` or its newest replacement, or None if that has ended."""
+        task = self.latest(task_id)
+        return task if task and task.state not in ENDED_STATES else None
 
     def is_taken(self, task_id: str) -> bool:
         """Return True if `task_id` is in use in any queue, or was used by a task that has been deleted."""

@@ -95,6 +95,8 @@ class Plan:
     items: list[Item] = field(default_factory=list)
     remarks: list[Remark] = field(default_factory=list)
     is_sequential: bool = False  # each item waits for the one before it
+    has_chosen_order: bool = False  # it is sequential because the user chose that in a terminal
+    is_declared_parallel: bool = False
     is_excerpt: bool = False  # an export, whose references may lead to items outside it
     unordered_steps: Place | None = None  # the start of numbered tasks for which the file states no order
     doubts: list[Doubt] = field(default_factory=list)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from tessera.core.safe_text import visible
+from tessera.features.queue.models import TaskView
 from tessera.swarm.plans.model import Item, Plan, Remark
 from tessera.swarm.plans.storing import NOT_RUN, Counts, Status
 from tessera.swarm.plans.tasks import PlannedTask
@@ -89,6 +90,28 @@ def summary(
     reasons = ", ".join(f"{count:,} {reason}" for reason, count in skipped.most_common(_NAMED_MAX))
     why = f"No item is open: {reasons}" if skipped else "It has no list items, table rows or lines to run"
     return visible(f"{line}. {why}")
+
+
+def proposal(
+    file: str, plan: Plan, planned: Sequence[PlannedTask], counts: Counts, removed: Collection[str]
+) -> str:
+    """Render all that would run if the plan were stored. `removed` has the tasks whose items have left it."""
+    lines = [tree(plan, planned, counts)]
+    if removed:
+        lines.append(visible(f"Removed from {file}, but still queued:"))
+        lines += [f"  {title_of(task)}" for task in counts.unmatched if task.task_id in removed]
+    if others := [task for task in counts.unmatched if task.task_id not in removed]:
+        lines.append("From other plans, and still queued:")
+        lines += [f"  {title_of(task)}" for task in others[:_NAMED_MAX]]
+        if len(others) > _NAMED_MAX:
+            lines.append(f"  and {len(others) - _NAMED_MAX:,} more")
+    lines.append(summary(file, plan, planned, counts))
+    return "\n".join(filter(None, lines))
+
+
+def title_of(task: TaskView) -> str:
+    """Return the title of a stored plan item, for display."""
+    return visible(str(task.brief.get("do")).partition("\n")[0][:120])
 
 
 def warnings(plan: Plan) -> list[str]:

@@ -13,7 +13,7 @@ from functools import cached_property
 from itertools import groupby
 from typing import Final
 
-from tessera.core.states import ENDED_STATES
+from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks.acceptance import REPORT
 from tessera.features.user_tasks.names import CLOSED_IN_PLAN, LEFT_PLAN, REPLACED
@@ -57,11 +57,13 @@ class History:
         statuses: The items that are not done, although their tasks are done or have been removed.
         holding: Those of them whose dependents must not be enqueued.
         ticked: The items that run again although the file marks them as done.
+        dropped: The ids of the tasks to cancel, because the user has removed their items.
     """
 
     statuses: dict[Item, Status] = field(default_factory=dict)
     holding: set[Item] = field(default_factory=set)
     ticked: set[Item] = field(default_factory=set)
+    dropped: set[str] = field(default_factory=set)
 
 
 @dataclass
@@ -70,13 +72,23 @@ class Counts:
 
     Attributes:
         statuses: The status of each unfinished plan item, such as new or already queued.
-        unlisted: Unstarted tasks in the queue that came from a plan but are not in this one.
+        unmatched: Unfinished tasks in the queue that came from a plan but are not in this one.
         closed: The ids of the unstarted tasks that are cancelled because their items are no longer open.
     """
 
     statuses: dict[Item, Status] = field(default_factory=dict)
-    unlisted: list[TaskView] = field(default_factory=list)
+    unmatched: list[TaskView] = field(default_factory=list)
     closed: set[str] = field(default_factory=set)
+
+    @property
+    def unlisted(self) -> list[TaskView]:
+        """The tasks in `unmatched` that are not running."""
+        return [task for task in self.unmatched if task.state in _UNSTARTED]
+
+    @property
+    def has_changes(self) -> bool:
+        """True if storing the plan enqueues, edits or cancels a task."""
+        return bool(self.closed) or any(status in _WRITTEN for status in self.statuses.values())
 
     @property
     def totals(self) -> Counter[Status]:
@@ -121,6 +133,7 @@ class _Changes:
         self._edited: dict[str, PlannedTask] = {}
         self._cancelled: dict[str, str] = {}  # the reason for each id
         self._fingerprints: dict[str, int] = {}
+        self._overtaken: list[str] = []  # in a chosen order, what the previous item does not wait for
         self.counts = Counts()
         matched, self._sources = matching.match(plan, stored)
         listed = {*matched.values()}
@@ -135,9 +148,12 @@ class _Changes:
             if self.counts.statuses.get(item.merged_into or item) in (None, *_WRITTEN):
                 self._close(item, [matched.get(item), *parts.get(item, {}).values()])
         listed.update(task_id for ids in parts.values() for task_id in ids.values() if task_id)
-        self.counts.unlisted = [
-            task for task in stored.from_plans if task.state in _UNSTARTED and task.task_id not in listed
-        ]
+        for old in self._unfinished(each.task_id for each in stored.from_plans if each.task_id not in listed):
+            if old.task_id in history.dropped:
+                self._cancelled[old.task_id] = CLOSED_IN_PLAN
+                self.counts.closed.add(old.task_id)
+            else:
+                self.counts.unmatched.append(old)
 
     def write(self) -> None:
         self._cancel()
@@ -184,10 +200,8 @@ class _Changes:
         self._add(task, stored_id)
 
     def _unfinished(self, task_ids: Iterable[str | None]) -> list[TaskView]:
-        found = (self._stored.latest(task_id) for task_id in task_ids if task_id)
-        return [
-            task for task in found if task and task.state not in ENDED_STATES and task.queue == self._queue
-        ]
+        found = (self._stored.unfinished(task_id) for task_id in task_ids if task_id)
+        return [task for task in found if task and task.queue == self._queue]
 
     def _may_replace(self, tasks: Sequence[TaskView]) -> bool:
         return not tasks or (self._may_edit and not any(map(self._has_started, tasks)))
@@ -196,6 +210,7 @@ class _Changes:
         request = task.request
         is_held = not self._holding.isdisjoint(request.get("depends_on", ()))
         after = [self._ids[name] for name in request.get("depends_on", ()) if name in self._ids]
+        after += self._overtaken[: DEPENDENCIES_PER_TASK_MAX - 1]
         if "depends_on" in request:
             request["depends_on"] = after
         if task.is_join and is_held:
@@ -221,6 +236,16 @@ class _Changes:
                 self._new[task_id] = task
             self.counts.statuses[task.item] = status
         self._register(task, task_id)
+        if self._plan.has_chosen_order:
+            self._overtaken = self._overtaken_by(task_id, after)
+
+    def _overtaken_by(self, task_id: str, after: list[str]) -> list[str]:
+        """Return the tasks in `after` that are not done, and that `task_id` has started ahead of."""
+        if task_id in self._new:
+            return []
+        task = self._stored.latest(task_id)
+        awaited = task.depends_on if task else ()
+        return [each for each in after if each not in awaited and self._fingerprint([each])]
 
     def _id_for(self, task: PlannedTask, status: Status, task_id: str) -> str:
         """Return `task_id`, or another id if the item needs a new task and that one is taken."""

@@ -19,6 +19,10 @@ from tessera.swarm.plans.model import Item, Plan, Remark
 JOIN_PREFIX: Final = "join-"
 CONTEXT_CHARS_MAX: Final = 4_000  # of the parents' bodies, which are copied into the brief of each part
 BACKGROUND: Final = "Background from the plan. It may also describe other tasks, which are not yours:"
+UNORDERED: Final = (
+    "These tasks are numbered, but may run at the same time. "
+    "Add the line <!-- sequential --> to run them in order, or <!-- parallel --> to confirm this."
+)
 _BACKGROUND_CHARS_MAX: Final = 24_000  # for one task
 _BACKGROUND_TOTAL_MAX: Final = 32 << 20  # for all tasks of a plan
 _NAME_CHARS_MAX: Final = 200  # of a heading or a parent's title
@@ -61,11 +65,7 @@ def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
             request["depends_on"] = depends_on
         planned[step] = PlannedTask(item, task_id, request, step.is_join)
     if plan.unordered_steps and not plan.is_sequential:
-        text = (
-            "These tasks are numbered, but may run at the same time. "
-            "Add the line <!-- sequential --> to run them in order, or <!-- parallel --> to confirm this."
-        )
-        plan.remarks.append(Remark(plan.unordered_steps, text, is_warning=True))
+        plan.remarks.append(Remark(plan.unordered_steps, UNORDERED, is_warning=True))
     return list(planned.values())
 
 

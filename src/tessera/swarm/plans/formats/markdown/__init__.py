@@ -72,6 +72,7 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
         plan.unordered_steps = _unordered_steps(document, plan)
     else:
         plan.is_sequential = document.is_sequential
+        plan.is_declared_parallel = not document.is_sequential
     if format is None:
         plan.doubts = [*plausibility.doubts(document, plan), *document.doubts]
     plan.remarks = sorted(dict.fromkeys(plan.remarks), key=lambda remark: remark.place.line)
