@@ -109,9 +109,9 @@ class RunningSwarm:
         `InvalidRequest` if the preflight checks fail.
         """
         with job_control.pausing(self._parts, self._store_url, self._runtime):
-            return self._run(signals, listed, drain=drain)
+            return self._run(signals, run, drain=drain)
 
-    def _run(self, signals: Signals, listed: Collection[str], *, drain: bool) -> bool:
+    def _run(self, signals: Signals, run: Run, *, drain: bool) -> bool:
         if self._workspaces.sandbox is not None:
             self._say(choice.summary(self._workspaces.sandbox))
             for warning in choice.missing_paths(self._workspaces.sandbox.settings, self._repository.root):
