@@ -235,7 +235,7 @@ def seconds_left(state: State, now_us: int) -> float:
 
 
 def interval_seconds(state: State) -> float:
-    """Return the seconds between heartbeats: half of the queue's `heartbeat_seconds`."""
+    """Return the seconds between heartbeats: at most half of the queue's `heartbeat_seconds`."""
     if state.survives_pauses and state.lease.heartbeat_seconds > RECLAIM_SECONDS_MAX:
         return RECLAIM_SECONDS_MAX / 2  # after a pause, the task is kept only briefly for this worker
     return max(HEARTBEAT_SECONDS_MIN, state.lease.heartbeat_seconds / 2)

@@ -17,7 +17,7 @@ import psutil
 
 from tessera.core.runtime import Runtime
 from tessera.core.supervised_process import Part
-from tessera.storage.sqlite import lock_holders
+from tessera.storage.writers import exclusive_writers
 from tessera.swarm.processes import strays
 
 TRIES_MAX: Final = 50
@@ -50,12 +50,11 @@ def pausing(parts: Sequence[Part], store_url: str, runtime: Runtime) -> Iterator
 @contextmanager
 def _workers_stopped(pids: Collection[int], store_url: str, runtime: Runtime) -> Iterator[None]:
     """Stop processes at a moment when none has a SQLite store's write lock, which other commands need."""
-    path = os.path.realpath(store_url.removeprefix("sqlite:///"))
     try:
         _send(pids, signal.SIGSTOP)
         for _ in range(TRIES_MAX):
             runtime.sleep(SETTLE_SECONDS)
-            writers = lock_holders.holders(path).writing.intersection(pids)
+            writers = exclusive_writers(store_url).intersection(pids)
             if not writers:
                 break
             _send(writers, signal.SIGCONT)
