@@ -78,7 +78,7 @@ def block_and_retry(store: tessera.Tessera) -> None:
     assert blocked.read(store) == []
     scenario.work()
     assert scenario.started[:3] == [successor, "left", "right"]
-    assert scenario.summary() == [f"work: {MANY + 3:,} finished without changes"]
+    assert scenario.summary()[-1] == f"work: {MANY + 3:,} finished without changes"
 
 
 def test_a_failure_blocks_everything_downstream_until_it_is_retried(store: tessera.Tessera) -> None:

@@ -14,6 +14,7 @@ from tessera.swarm.supervisor.report import Run
 from tessera.swarm.supervisor.run_reporter import RunReporter
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import Project
+from tests.swarm.test_dependencies import Gated
 from tests.swarm.test_summary import Scenario
 
 EXCERPT = {"reason": "Changes a test", "place": "test_tax.py", "lines": "-assert tax == 2\n+assert tax == 3"}
@@ -145,6 +146,22 @@ def test_other_commands_show_the_users_tasks(night: Night, cli: InProcess) -> No
     night.store.edit_tasks(["prices"], title="Show prices")
     assert "Show prices" in rows("answer")
     assert "Show prices: Which currency?" in cli.run("top")
+
+
+def test_a_dependent_that_only_waited(project: Project, cli: InProcess) -> None:
+    Night(project).begin()
+    scenario = Gated(project.store)
+    scenario.add("a")
+    scenario.add("b", depends_on=["a"])
+    scenario.fail(scenario.finish("a"))
+    project.store.release(*scenario.claim("b"))
+    scenario.work()
+    assert "ran no agent" in cli.run("tasks", "show", "b")
+    assert "attempts" not in cli.run("tasks", "list")
+    assert "To start it anyway: tessera answer b run" in cli.run("status")
+    cli.run("answer", "b", "run")
+    scenario.work()
+    assert scenario.started == ["b"]
 
 
 def test_the_report_fits_a_terminal(night: Night) -> None:

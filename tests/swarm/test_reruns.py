@@ -9,9 +9,11 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.plans import reading, storing, tasks
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.reruns import Reruns
+from tessera.swarm.supervisor.target_check import Target
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import Project
 from tests.swarm.test_summary import Scenario
@@ -35,12 +37,14 @@ def remove_finished(store: tessera.Tessera, queue: str) -> None:
 class Planned(Scenario):
     """A scenario whose tasks come from a plan."""
 
+    target: Target | None = None
+
     def up(self, text: str, *rerun: str) -> list[str]:
         plan = reading.parse(text, "plan.md", None)
-        reruns = Reruns(self.store, plan, "work", None, Advice(), ["plan.md"], rerun)
+        reruns = Reruns(self.store, plan, "work", self.target, Advice(), ["plan.md"], rerun)
         planned = tasks.of(plan, "work")
         counts = storing.store(self.store, plan, planned, "work", reruns.history)
-        self.first = planned[0].task_id
+        self.first = planned[0].task_id if planned else self.first
         self.run = reruns.run(planned, counts)
         return list(counts.statuses.values())
 
@@ -112,6 +116,20 @@ def test_an_earlier_release_left_no_record_of_retries(tmp_path: Path) -> None:
             database.execute("delete from removed_owners")
         assert scenario.up(ALL) == ["of unknown outcome", "held back", "held back", "new"]
         assert scenario.up(ALL.replace("[ ] A", "[x] A")) == ["new", "new", "already queued"]
+
+
+@pytest.mark.parametrize(
+    "text", [FIRST, "## Task 1: Add the table\n- [ ] Write it\n- [ ] Test it\n## Task 2: Old\n- [x] Do it\n"]
+)
+def test_the_rerun_of_a_ticked_item_survives_a_restart(project: Project, text: str) -> None:
+    scenario, ticked = Planned(project.store), text.replace("[ ]", "[x]")
+    scenario.target = Target(Checkout(project.path), "main")
+    scenario.up(text)
+    scenario.end_first("landed")
+    assert scenario.up(ticked) == []
+    assert scenario.up(ticked, "missing") == ["to run again"]
+    scenario.up(ticked)
+    assert project.store.task(scenario.first).state == "ready"
 
 
 @pytest.mark.parametrize(("ticks", "is_removed"), [(False, False), (True, True)])

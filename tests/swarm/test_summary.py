@@ -112,6 +112,7 @@ def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     lines = report_lines(store, "work", "--store", project.env.pop("TESSERA_STORE"))
     assert [line for line in lines if ": tessera " not in line] == [
         *("Landed, but not checked against git (1)", "abc  requeued"),
+        *("Finished without changes (1)", "unchanged"),
         *("Failed (3)", "dead", "it broke"),
         *("refused", "could not land: you refused it"),
         *("landing-dead", "could not land: it broke"),

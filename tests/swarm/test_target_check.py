@@ -143,7 +143,11 @@ def test_pushed_work_is_in_the_remote_branch(project: Project) -> None:
     history.git("update-ref", "--create-reflog", fetched_ref("origin", "main"), landed)
     assert history.commits("origin") == [landed]
     history.git("update-ref", "refs/remotes/origin/main", history.start)  # as after a force-push
-    assert history.commits("origin") == [None]
+    history.landings["unfetched",] = Landed("1" * 40, "main", "", "origin")
+    assert [verdict.status for verdict in history.check("origin")] == [
+        "not in the target",
+        "of unknown outcome",
+    ]
 
 
 @pytest.mark.parametrize("count", [300, pytest.param(10_000, marks=pytest.mark.slow)])

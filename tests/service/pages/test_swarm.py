@@ -11,7 +11,7 @@ from click.testing import CliRunner
 import tessera
 from tessera.cli.main import main
 from tessera.features.user_tasks import problems
-from tessera.features.user_tasks.stored import Publication, Record
+from tessera.features.user_tasks.stored import Excerpt, Landed, Publication, Record
 from tessera.service.pages.templates_rendering import path_of
 from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tests.service.pages.ui_client import Page, UiClient
@@ -93,6 +93,18 @@ def test_each_task_has_one_card_in_its_stage(
     assert columns(of_other_kind, queue) == {}
     for query in ("stage=nothing", "page=0"):
         ui.get(f"/admin/swarm?{query}", 400)
+
+
+def test_a_landing_that_is_worth_reading(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    swarm, ui = SampleSwarm(store, queue), ui_client(service.admin, "/admin")
+    excerpt = Excerpt("Changes a test", "test_tax.py", "-assert tax == 2\n+assert tax <b> 3")
+    task_id = swarm.start(swarm.add("Fix it"))
+    swarm.submit(swarm.finish(task_id), Landed("abc", "main", "b", worth_reading=(excerpt,)))
+    assert "Worth reading" in columns(ui, queue)["landed"][0]
+    page = ui.get(f"{ADD}/{task_id}").text
+    assert all(text in page for text in (excerpt.reason, excerpt.place, *excerpt.lines.splitlines()))
 
 
 def test_a_card_shows_its_issue_its_branch_and_what_it_waits_for(

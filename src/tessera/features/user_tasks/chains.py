@@ -24,7 +24,7 @@ class Status(StrEnum):
 
     LANDED = "landed"
     MISSING = "not in the target"  # it landed, but git no longer shows it there
-    UNKNOWN = "of unknown outcome"  # after retention
+    UNKNOWN = "of unknown outcome"  # after retention, or if its commit has not been fetched
     UNCHANGED = "finished without changes"
     RETURNED = "returned to a workflow"  # which has not asked to land it, or not yet to repair it
     FAILED = "failed"  # including work that could not land

@@ -101,6 +101,7 @@ def _missing(found: dict[Item, Earlier], target: Target) -> dict[Item, Earlier]:
     missing = {}
     for item, each in landed.items():
         if (verdict := verdicts[each.task_ids]).commit is None:
-            status = Status.MISSING if each.landed else Status.UNKNOWN
-            missing[item] = replace(each, status=status, detail=verdict.detail, is_lost=verdict.is_lost)
+            missing[item] = replace(
+                each, status=verdict.status, detail=verdict.detail, is_lost=verdict.is_lost
+            )
     return missing

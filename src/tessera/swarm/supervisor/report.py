@@ -158,8 +158,7 @@ def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, ad
             commands=step.commands,
         )
         if verdict.detail:
-            status = Status.MISSING if landed else Status.UNKNOWN
-            row = structs.replace(row, status=status, commands={RUN_AGAIN: next_steps.redo(task)})
+            row = structs.replace(row, status=verdict.status, commands={RUN_AGAIN: next_steps.redo(task)})
         rows.append(row)
     return rows
 

@@ -50,7 +50,7 @@ class RunReporter:
             if task.last.task_id not in self._reported and task.task_ids[0] not in run.listed
         ]
         verdicts = report.verdicts_of(earlier, self._target)
-        if missing := {task_id for task_id, verdict in verdicts.items() if verdict.commit is None}:
+        if missing := {task_id for task_id, verdict in verdicts.items() if verdict.status is Status.MISSING}:
             status = self._advice.command("status")
             self._say(
                 f"warning: earlier tasks that are no longer in {branch}: {len(missing):,}. See: {status}"

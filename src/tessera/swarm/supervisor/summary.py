@@ -45,6 +45,9 @@ def lines(report: Report, advice: Advice, width: int = _PIPE_WIDTH) -> Iterator[
     heading = f"Landed in {target}" if target else "Landed, but not checked against git"
     yield from layout.landed(heading, [row for row in landed if not row.worth_reading])
     yield from layout.landed("Landed, worth reading", [row for row in landed if row.worth_reading])
+    yield from layout.landed(
+        "Finished without changes", [row for row in rows if row.status is Status.UNCHANGED]
+    )
     headings = {Status.MISSING: f"Not in {target}", Status.UNKNOWN: "Outcome unknown"}
     for status, heading in headings.items():
         yield from layout.held_up(heading, [row for row in rows if row.status is status], MISSING_ROWS_MAX)

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from tessera.features.user_tasks.chains import Status
 from tessera.features.user_tasks.stored import Landed
 from tessera.swarm.git import presence
 from tessera.swarm.git.checkout import HEADS, Checkout
@@ -27,11 +28,20 @@ class Verdict(NamedTuple):
         commit: The target's commit that has the work, or None if there is none.
         detail: What git shows instead.
         is_lost: True if the work is certainly neither in the target nor in the branch in which it landed.
+        is_unknown: True if this repository cannot tell, as before a fetch.
     """
 
     commit: str | None
     detail: str = ""
     is_lost: bool = False
+    is_unknown: bool = False
+
+    @property
+    def status(self) -> Status:
+        """The status to report for the task."""
+        if self.commit:
+            return Status.LANDED
+        return Status.UNKNOWN if self.is_unknown else Status.MISSING
 
 
 @dataclass(frozen=True)
@@ -70,12 +80,14 @@ class Target:
         if found.commit:
             return Verdict(None, f"was reverted by {found.commit[:COMMIT_CHARS]}")
         if landed is None:
-            return Verdict(None, "has no recorded outcome since retention, and no commit names it")
+            return Verdict(
+                None, "has no recorded outcome since retention, and no commit names it", is_unknown=True
+            )
         past = f"landed in {landed.into} as {landed.landed[:COMMIT_CHARS]}"
         if elsewhere and elsewhere.presence is Presence.PRESENT:
             return Verdict(None, f"{past}; merge that branch to get it")
         if found.presence is Presence.UNSEEN:
-            return Verdict(None, f"{past}, which this clone does not have")
+            return Verdict(None, f"{past}, which this clone does not have", is_unknown=bool(landed.pushed_to))
         if found.presence is Presence.UNCLEAR:
             return Verdict(None, f"{past}; {self.branch} may have an edited version")
         origin = found if landed.into == self.branch else elsewhere
