@@ -46,7 +46,9 @@ class Shell:
 
         def has_appeared() -> bool:
             while select.select([self._descriptor], [], [], 0)[0]:
-                self._unread += os.read(self._descriptor, 65_536)
+                output = os.read(self._descriptor, 65_536)
+                sys.stderr.write(output.decode(errors="replace"))  # for the report of a failed test
+                self._unread += output
             return text.encode() in self._unread
 
         until(has_appeared)

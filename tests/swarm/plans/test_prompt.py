@@ -121,7 +121,9 @@ def test_a_long_plan_ends_with_its_summary(up: Up) -> None:
 
 def test_in_a_shell(project: Project) -> None:
     """Ctrl-C stores nothing. A background job and a command with piped input do not ask."""
-    project.write_config({"command": "true", "queue": "new"}, landing={"check": "false"})
+    project.write_config(
+        {"command": "true", "queue": "new"}, landing={"check": "false", "preflight": "require"}
+    )
     project.write("plan.md", "- [ ] Add the home page")
     project.write("other.md", "- [ ] Add the help page")
     with shell_in(project) as shell:
@@ -132,5 +134,6 @@ def test_in_a_shell(project: Project) -> None:
         assert "new" not in project.store.counts().queues
         for arguments in ("plan.md & wait", "other.md < <(echo q)"):
             shell.start(f"up {arguments}")
-            assert ASKED not in shell.read_until()
+            assert ASKED not in shell.read_until("fails on main")
+            shell.read_until()
     assert project.store.counts().queues["new"].ready == 2
