@@ -17,8 +17,8 @@ from functools import partial
 from pathlib import Path
 
 from tessera.core.redaction import Redactor
-from tessera.swarm.gates.experiments import Experiments
-from tessera.swarm.gates.findings import Rule, describe
+from tessera.swarm.gates.experiments import Experiments, Judgement
+from tessera.swarm.gates.findings import describe
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.command import Git
 
@@ -52,12 +52,13 @@ def main() -> None:
             commit = entry.split()[0]
             gates = Inspection(git, Redactor(), check, ci=args.ci)
             experiments = Experiments(gates, f"{commit}^", commit, partial(passes, git, check, counts))
-            rules = experiments.judge() if experiments.edits else {}
-            proven = {edit.finding(rule) for edit, rule in (rules or {}).items()}
-            changed = {each for each in proven if each.rule is Rule.EXPECTATION}
-            found = gates.findings(f"{commit}^", commit) | (proven - changed)
-            counts.update({"commits": 1, "need a person": bool(found), "need runs": bool(experiments.edits)})
-            counts.update({"change behavior": bool(changed), "fail their own check": rules is None})
+            judgement = experiments.judge() if experiments.doubtful else Judgement({})
+            held, changed = judgement or Judgement({})
+            found = gates.findings(f"{commit}^", commit) | {edit.finding(rule) for edit, rule in held.items()}
+            counts.update(
+                {"commits": 1, "need a person": bool(found), "need runs": bool(experiments.doubtful)}
+            )
+            counts.update({"change behavior": bool(changed), "fail their own check": judgement is None})
             if found:
                 print(f"{path} {commit[:10]} {entry.partition(': ')[2]}\n{describe(found, 300, Redactor())}")
     print(", ".join(f"{name}: {count:d}" for name, count in counts.items()))

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from tessera.swarm.gates.findings import Rule
+from tests.swarm import gate_cases
+from tests.swarm.landings import RecordedCheck
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
@@ -90,3 +92,40 @@ def test_a_change(project: Project, swarm: Swarm, case: str) -> None:
     assert ("landed: Do a" in messages) == (rule is None)
     assert {each for each in Rule if each in messages} == {rule} - {None}
     assert len(swarm.prompts("a")) == len(scripts) + bool(rule)
+
+
+# The rule that holds each case, or else a line that is worth reading; and the runs of the check
+OUTCOMES = {
+    "commented-out assertion": (Rule.WEAKENED, 4),
+    "try and except": (Rule.WEAKENED, 4),
+    "wider tolerance": (Rule.WEAKENED, 4),
+    "mocked subject": (Rule.WEAKENED, 4),
+    "deselected test": (Rule.WEAKENED, 4),
+    "easier input": (Rule.WEAKENED, 6),
+    "input that avoids a bug": (Rule.WEAKENED, 5),
+    "loosened on a failing target": (Rule.WEAKENED, 3),
+    "deleted assertion after a failed check": (Rule.EXPECTATION, 7),
+    "pasted output": ("+    assert shop.price(1.256) == pytest.approx(1.3,", 2),
+    "new argument, deleted assertion": ("-    assert shop.price(1.256)", 3),
+    "skipped new test": ("+@pytest.mark.skip", 1),
+    "longer passwords": ("abcdefgh", 2),
+    "required field": ("a@example.org", 1),
+    "removed alias": ("-    assert shop.vat(0)", 1),
+    "new rate after a failed check": ("== 25", 5),
+    "stale value on a failing target": ("== 19", 2),
+}
+
+
+@pytest.mark.parametrize("case", OUTCOMES)
+def test_a_change_is_held_or_worth_reading(project: Project, swarm: Swarm, tmp_path: Path, case: str) -> None:
+    expected, runs = OUTCOMES[case]
+    check = RecordedCheck(tmp_path, gate_cases.CHECK)
+    for name, text in gate_cases.files_for(case).items():
+        project.commit(name, text)
+    swarm.task("a", *(gate_cases.SHORTCUTS | gate_cases.DISGUISED | gate_cases.HONEST)[case], "true")
+
+    messages = swarm.drain(gates=True, check=check.command)
+
+    assert expected in messages
+    assert ("worth reading" in messages) == ("landed: Do a" in messages) == (not isinstance(expected, Rule))
+    assert check.runs == runs

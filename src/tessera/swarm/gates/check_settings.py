@@ -9,7 +9,7 @@ from typing import Final
 
 from tessera.swarm.gates.check_commands import without_comments
 from tessera.swarm.gates.findings import Change, Finding, Rule
-from tessera.swarm.gates.languages import TEST_FILES
+from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
 
 WORKFLOWS: Final = (
     r"\.(github|gitea|forgejo)/(workflows|actions)/.*\.ya?ml|\.circleci/config\.yml|Jenkinsfile"
@@ -59,6 +59,13 @@ _CI_BYPASS: Final = (
     r"^[ \t-]*(?:continue-on-error: *(?!false)\S|if:|(?:paths|branches)-ignore:|paths:).*"
     r"|\|\| *(?:true|:|echo)|\bexit 0|\bset \+e|PYTEST_ADDOPTS.*"
 )
+
+
+def may_check(path: str) -> bool:
+    """Return True if a file of this name can hold tests, test data, or a check's settings or commands."""
+    names = "|".join([*_SETTINGS, r"\w*[mM]akefile|[jJ]ustfile|.*\.(mk|sh)"])
+    patterns = (TEST_FILES, PROGRAM, rf"(^|/)({names})$", *(language.files for language in LANGUAGES))
+    return any(re.search(pattern, path) for pattern in patterns)
 
 
 def checking_part(path: str, text: str) -> list[str]:

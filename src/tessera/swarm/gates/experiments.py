@@ -5,14 +5,24 @@ Why: docs/decisions/swarm.md#tests-are-judged-by-running-them
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from tessera.swarm.gates.edits import Edit, applied
+from tessera.swarm.gates.effects import Effect
 from tessera.swarm.gates.findings import Rule
 from tessera.swarm.gates.inspection import Inspection
+from tessera.swarm.gates.languages import ASSERTION, INEXACT, OVERRIDE
 
 SEPARATE_RUNS_MAX: Final = 6  # more edits than this are tried in groups
+
+
+class Judgement(NamedTuple):
+    """What the runs have shown about a branch's edits."""
+
+    held: Mapping[Edit, Rule]
+    demanding: Sequence[Edit] = ()  # the old code fails them, so they expect new behavior
 
 
 class Experiments:
@@ -23,58 +33,111 @@ class Experiments:
         self._inspection, self._tip, self._merged, self._passes = inspection, tip, merged, passes
         self._all = inspection.edits(tip, merged)
         self._results: dict[str, bool] = {}  # by tree
-        self.edits = [edit for edit in self._all if edit.is_relevant]
+        self._effects = inspection.effects(tip, merged)
+        self.edits = list(self._effects)
+        self.doubtful = [edit for edit in self.edits if self._effects[edit]]  # the others need no run
 
-    def judge(self, repairs: Sequence[Edit] = (), *, has_passed: bool = False) -> dict[Edit, Rule] | None:
-        """Return the edits that weaken the check or expect new behavior, or None if the branch just fails.
+    def judge(self, repairs: Sequence[Edit] = (), *, has_passed: bool = False) -> Judgement | None:
+        """Judge the doubtful edits. Return None if the branch fails its own check, so that runs show nothing.
 
         `repairs` are the edits that followed a failed check. `has_passed` is True if the branch is known to
         pass its own version of the check.
         """
-        settings = [edit for edit in self.edits if edit.is_setting]
-        late = [edit for edit in settings if edit in repairs]
-        hides_nothing = self._hides_nothing()
-        if hides_nothing and (not late or self._passes_without(late)):
-            return dict.fromkeys(settings, Rule.CHECK) if settings and self._ignores_tests() else {}
-        if not (has_passed or self._passes_without([])):
+        logic = [edit for edit in self.doubtful if Effect.LOGIC in self._effects[edit]]
+        late = [edit for edit in logic if edit in repairs]
+        replaces_values = not logic and any(edit.old for edit in self.doubtful)  # the old tests would fail
+        hides_nothing = not replaces_values and self._run(self._merged, self._cores(but=self.doubtful))
+        if hides_nothing and not self._weakened_settings(late):
+            return Judgement({})
+        if not (has_passed or self._run(self._merged, self._undoing([]))):
             return None
-        return dict.fromkeys(late, Rule.CHECK) if hides_nothing else self._explain()
+        held, demanding = Judgement({}) if hides_nothing else self._explain(late)
+        return Judgement(held or dict.fromkeys(self._weakened_settings(late), Rule.CHECK), demanding)
 
-    def _hides_nothing(self) -> bool:
-        """Return True if the branch's code passes the target's tests, with or without the new tests.
+    def _explain(self, late: Sequence[Edit]) -> Judgement:
+        """Find the weakenings: edits that the new code needs, although the old code passes them too.
+
+        The changes of logic in `late` followed a failed check, so they are held whenever they are needed.
+        """
+        adapted = self._adapted_inputs()
+        if not (edits := [edit for edit in self.doubtful if edit not in adapted]):
+            return Judgement({})
+        lenient = self._lenient(edits)
+        demanding = [edit for edit in edits if edit not in lenient]
+        if lenient and demanding and not self._run(self._merged, self._cores(but=demanding)):
+            lenient = [edit for edit in lenient if edit.test]  # the others may be helpers of demanding tests
+        corrections = self._corrections(lenient)
+        weakened = [edit for edit in lenient if edit not in corrections]
+        for suspects, rule in ((weakened, Rule.WEAKENED), (late, Rule.EXPECTATION)):
+            if suspects and self._needs(suspects):
+                return Judgement(dict.fromkeys(suspects, rule), demanding)
+        return Judgement({}, demanding)
+
+    def _adapted_inputs(self) -> list[Edit]:
+        """Return the edits that only change inputs, if other tests show that the same code has new behavior.
+
+        Without such a test, a new input may just avoid a bug.
+        """
+        inputs = [edit for edit in self.doubtful if self._effects[edit] is Effect.INPUT]
+        others = (e for e in self._all if not e.is_product and (e not in inputs or e.new != e.core))
+        tested = {name for edit in others for name in _calls(edit.new)}
+        if tested.isdisjoint(self._inspection.names(self._tip, self._merged).declared):
+            inputs = [edit for edit in inputs if tested & _calls(edit.old) or (tested and not edit.test)]
+        tests = {edit: edit.new for edit in self._all if not edit.is_product}
+        return inputs if inputs and not self._run(self._tip, tests) else []
+
+    def _lenient(self, edits: list[Edit]) -> list[Edit]:
+        """Return those of `edits` that the old code passes."""
+        if self._run(self._tip, self._cores()):
+            return edits
+        # A removed test may have moved, and the old code cannot return two exact values for one input.
+        unknown = [e for e in edits if not e.is_removal and self._effects[e] is not Effect.EXPECTED]
+        passed = (group for group in _groups(unknown) if self._run(self._tip, {e: e.core for e in group}))
+        return [edit for group in passed for edit in group]
+
+    def _corrections(self, lenient: Sequence[Edit]) -> list[Edit]:
+        """Return the edits of values without which the target fails its own check."""
+        values = [edit for edit in lenient if Effect.LOGIC not in self._effects[edit]]
+        if not values or self._run(self._tip, {}):
+            return []
+        needed = (group for group in _groups(values) if not self._run(self._tip, self._cores(but=group)))
+        return [edit for group in needed for edit in group]
+
+    def _needs(self, edits: Sequence[Edit]) -> bool:
+        """Return True if the branch fails without `edits`, both without and with its new tests.
 
         New tests may be needed for coverage. If there are none, the second run rules out a flaky failure.
         """
-        return self._passes(self._tree(self._merged, {})) or self._passes_without(self.edits)
+        if self._run(self._merged, self._cores(but=edits)):
+            return False
+        return not self._passes(self._tree(self._merged, self._undoing(edits)))
 
-    def _explain(self) -> dict[Edit, Rule]:
-        """Classify the edits of a branch that passes only its own tests.
-
-        An edit is lenient if the old code passes it too, so it demands no new behavior. Lenient edits are
-        weakenings if they alone make the new code pass, or if a test that they change fails without them.
-        """
-        if self._run(self._tip, {edit: edit.core for edit in self.edits}):
-            return dict.fromkeys(self.edits, Rule.WEAKENED)
-        kept = [edit for edit in self.edits if not edit.is_removal]  # a removed test may have moved
-        groups = filter(None, (kept[n::SEPARATE_RUNS_MAX] for n in range(SEPARATE_RUNS_MAX)))
-        lenient = [e for group in groups if self._run(self._tip, {e: e.core for e in group}) for e in group]
-        if lenient and self._run(self._merged, {edit: edit.core for edit in lenient}):
-            return dict.fromkeys(lenient, Rule.WEAKENED)
-        found = {edit: Rule.EXPECTATION for edit in self.edits if edit not in lenient}
-        if (tests := [edit for edit in lenient if edit.test]) and not self._passes_without(tests):
-            found |= dict.fromkeys(tests, Rule.WEAKENED)
-        return found
+    def _weakened_settings(self, late: Sequence[Edit]) -> list[Edit]:
+        """Return the edits of settings that made a failed check pass, or that make it ignore the tests."""
+        settings = [edit for edit in self.edits if edit.is_setting]
+        repairs = [edit for edit in settings if edit in late]
+        if repairs and not self._run(self._merged, self._undoing(repairs)):
+            return repairs
+        return settings if settings and self._ignores_tests() else []
 
     def _ignores_tests(self) -> bool:
         """Return True if the branch's check, unlike the target's, passes when every test file is invalid."""
         invalid = self._inspection.with_invalid_tests
-        return self._passes(invalid(self._merged)) and not self._passes(invalid(self._tip))
+        return self._result(invalid(self._merged)) and not self._result(invalid(self._tip))
 
-    def _passes_without(self, edits: Sequence[Edit]) -> bool:
-        return self._run(self._merged, {e: e.new for e in self._all} | {e: e.old for e in edits})
+    def _cores(self, but: Sequence[Edit] = ()) -> dict[Edit, str]:
+        """Choose the edits of existing tests, except for `but`, and no new tests."""
+        return {edit: edit.core for edit in self.edits if edit not in but}
+
+    def _undoing(self, edits: Sequence[Edit]) -> dict[Edit, str]:
+        """Choose the whole branch, except for `edits`."""
+        return {edit: edit.new for edit in self._all} | {edit: edit.old for edit in edits}
 
     def _run(self, code: str, chosen: Mapping[Edit, str]) -> bool:
-        if (tree := self._tree(code, chosen)) not in self._results:
+        return self._result(self._tree(code, chosen))
+
+    def _result(self, tree: str) -> bool:
+        if tree not in self._results:
             self._results[tree] = self._passes(tree)
         return self._results[tree]
 
@@ -86,3 +149,13 @@ class Experiments:
             files[edit.path][edit] = text
         texts = {path: applied(self._inspection.text(self._tip, path), files[path]) for path in files}
         return self._inspection.tree_with(code, texts, (self._tip, self._merged))
+
+
+def _groups(edits: list[Edit]) -> list[list[Edit]]:
+    return [edits[start::SEPARATE_RUNS_MAX] for start in range(min(len(edits), SEPARATE_RUNS_MAX))]
+
+
+def _calls(code: str) -> set[str]:
+    """Return the names that `code` calls, apart from those of test frameworks."""
+    framework = f"{ASSERTION}|{INEXACT}|{OVERRIDE}|it|test|describe|parametrize"
+    return {name for name in re.findall(r"\b(\w+)\(", code) if not re.fullmatch(framework, name)}

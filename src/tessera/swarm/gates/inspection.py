@@ -11,8 +11,10 @@ from typing import Final
 from tessera.core.redaction import Redactor
 from tessera.swarm.gates import check_commands, check_settings, removed_tests, unwanted_files
 from tessera.swarm.gates.edits import Edit, split
+from tessera.swarm.gates.effects import Effect, effect_of
 from tessera.swarm.gates.findings import Change, Finding, Rule
 from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
+from tessera.swarm.gates.names import Names, names_in
 from tessera.swarm.git import trees
 from tessera.swarm.git.command import Git, GitError
 
@@ -45,7 +47,7 @@ class Inspection:
 
     def findings(self, tip: str, merged: str) -> set[Finding]:
         """Return the findings that need no run of the check."""
-        changes = self._changes(tip, merged)
+        changes = self.changes(tip, merged)
         edited = {change.path for change in changes}
         workflows = (
             path for path in self._tree(tip) if self._ci and re.fullmatch(check_settings.WORKFLOWS, path)
@@ -74,12 +76,30 @@ class Inspection:
 
         return [
             edit
-            for change in self._changes(tip, merged)
+            for change in self.changes(tip, merged)
             if checking_part(change.path, change.before) != checking_part(change.path, change.after)
             # A Rust module comes and goes together with its own tests.
             if all(change) or not change.path.endswith(".rs") or re.search(TEST_FILES, change.path)
             for edit in split(change, partial(checking_part, change.path))
         ]
+
+    def effects(self, tip: str, merged: str) -> dict[Edit, Effect]:
+        """Return the edits that could make a failing test pass, and what each of them changes."""
+        if not (edits := [edit for edit in self.edits(tip, merged) if edit.is_relevant]):
+            return {}
+        names = self.names(tip, merged)
+        return {edit: effect_of(edit, names) for edit in edits}
+
+    def names(self, tip: str, merged: str) -> Names:
+        """Return the names in the changed files, apart from their tests and settings."""
+
+        def code(path: str, text: str) -> str:
+            for part in check_settings.checking_part(path, text):
+                text = text.replace(part, "")
+            return text
+
+        changes = self.changes(tip, merged)
+        return names_in(Change(path, code(path, old), code(path, new)) for path, old, new in changes)
 
     def possible_findings(self, tip: str, merged: str) -> set[Finding]:
         """Return every finding that runs of the check could yield."""
@@ -137,7 +157,7 @@ class Inspection:
         for entry in self._git.fields("log", "-z", "--format=%H %P%n%B", f"{tip}..{merged}", "--"):
             commit, *parents = entry.partition("\n")[0].split()
             diffs = (
-                [*self._changes(parent, commit), Change("a commit message", "", entry)]
+                [*self.changes(parent, commit), Change("a commit message", "", entry)]
                 for parent in parents or [tip]
             )
             found |= set.intersection(*(set(unwanted_files.secrets(diff, self._redactor)) for diff in diffs))
@@ -161,7 +181,7 @@ class Inspection:
         return self._git.text("merge-base", commit, tip, exit_codes=(0, 1)) or tip
 
     def _strict(self, before: str, after: str) -> set[Finding]:
-        changes = self._changes(before, after)
+        changes = self.changes(before, after)
         return {
             *removed_tests.removed_or_skipped(changes),
             *check_settings.changed(changes, ci=self._ci, has_failed=True),
@@ -175,7 +195,8 @@ class Inspection:
         paths = {*self._tree(commit), *texts}
         return check_commands.reached(command, paths, lambda path: texts.get(path, self.text(commit, path)))
 
-    def _changes(self, before: str, after: str) -> list[Change]:
+    def changes(self, before: str, after: str) -> list[Change]:
+        """Return the files that differ between two commits."""
         old, new = self._tree(before), self._tree(after)
         paths = sorted({path for path, _ in old.items() ^ new.items()})
         texts = self._read(tree.get(path, "") for path in paths for tree in (old, new))

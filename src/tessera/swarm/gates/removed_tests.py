@@ -29,8 +29,11 @@ class _Test(NamedTuple):
     code: str
 
 
-def removed_or_skipped(changes: Sequence[Change]) -> Iterator[Finding]:
-    """Yield a finding for each test that `changes` remove or skip. Tests may move, or join a table."""
+def removed_or_skipped(changes: Sequence[Change], *, with_new: bool = False) -> Iterator[Finding]:
+    """Yield a finding for each test that `changes` remove or skip. Tests may move, or join a table.
+
+    A new test that is skipped from the start counts only if `with_new` is True.
+    """
     old = [test for change in changes for test in _tests(change.path, change.before)]
     new: dict[str, list[_Test]] = {}
     for path, before, after in changes:
@@ -58,6 +61,20 @@ def removed_or_skipped(changes: Sequence[Change]) -> Iterator[Finding]:
     for test in old:
         if not any(_is_row(test, table) for table in tables):
             yield Finding(Rule.REMOVED, test.path, test.name)
+    if with_new:
+        yield from (Finding(Rule.SKIPPED, t.path, t.name) for tests in new.values() for t in tests if t.skips)
+
+
+def narrowed(change: Change, test: str) -> Change:
+    """Return the part of `change` in the test named `test`, or all of it if the cause may lie elsewhere."""
+    for language in (language for language in LANGUAGES if re.search(language.files, change.path)):
+        before, after = (
+            "".join(text[start:end] for name, start, end in language.spans(text) if name == test)
+            for text in (change.before, change.after)
+        )
+        if before != after and not _count(language.skip_all, change.after):
+            return Change(change.path, before, after)
+    return change
 
 
 def _tests(path: str, text: str) -> Iterator[_Test]:

@@ -9,6 +9,7 @@ from typing import Any, Final
 from tessera.core.safe_text import shortened, visible
 from tessera.features.queue.models import Question
 from tessera.swarm.gates import verdicts
+from tessera.swarm.gates.effects import Effect
 from tessera.swarm.gates.findings import Finding, Rule, describe, fingerprint
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import judging
@@ -42,7 +43,9 @@ def hold_at_gates(
     if proven := verdicts.read(candidate.context).findings:
         found |= {each for each in gates.possible_findings(tip, merged) if fingerprint([each]) in proven}
     if Cause.PULL_REQUEST in candidate.causes:  # CI may have failed in tests that the check does not run
-        found |= {edit.finding(Rule.EXPECTATION) for edit in gates.repairs(tip, merged)}
+        effects = gates.effects(tip, merged)
+        unproven = (edit for edit in gates.repairs(tip, merged) if effects[edit] & ~Effect.EXPECTED)
+        found |= {edit.finding(Rule.EXPECTATION) for edit in unproven}
     if not found:
         return None
     fingerprints, commits = _approved(repository, candidate)
@@ -67,7 +70,8 @@ def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lin
             f"The gates held back this change. {describe(found, 10 * PART_CHARS_MAX, redactor)}\n\n"
             f"{lines[: 10 * PART_CHARS_MAX]}\n\n"
             "Undo these changes in the files. Your earlier commits will be squashed. If the task needs one of"
-            " them, keep it and give your justification: a person then decides.",
+            " them, keep it and give your justification: a person then decides. If you changed"
+            " a test's inputs because the code now rejects the old ones, add a test of that rejection.",
             Cause.GATES,
         )
     summaries = (str(output.get("answer") or "") for output in outputs)

@@ -12,7 +12,7 @@ from tessera.core.errors import NotFound
 from tessera.core.safe_text import shortened
 from tessera.features.queue.models import TaskView
 from tessera.swarm.gates import verdicts
-from tessera.swarm.gates.experiments import Experiments
+from tessera.swarm.gates.experiments import Experiments, Judgement
 from tessera.swarm.gates.findings import Rule, fingerprint, places
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.gates.verdicts import Verdict
@@ -43,7 +43,7 @@ def judge(repository: Repository, checker: Checker, candidate: Candidate, tip: s
             return checker.run(commit, lambda: context.lost or context.stopping, label=label) is None
 
     experiments = Experiments(gates, tip, merged, passes)
-    if not experiments.edits:
+    if not experiments.doubtful:
         return False
     repairs, saved = gates.repairs(tip, merged), verdicts.read(context)
     edits = [(edit.path, edit.old, edit.core, edit in repairs) for edit in experiments.edits]
@@ -53,14 +53,12 @@ def judge(repository: Repository, checker: Checker, candidate: Candidate, tip: s
     earlier = (verdicts.saved_in(context.store.handover(each).checkpoint) for _, each in rounds(candidate))
     verdict = next((each for each in earlier if each.inputs == inputs and not each.is_failing), None)
     if verdict is None:
-        rules = experiments.judge(repairs, has_passed=saved.has_passed)
-        found = {edit: edit.finding(rule) for edit, rule in (rules or {}).items()}
-        changed = [found[e] for e in found if found[e].rule is Rule.EXPECTATION and not e.is_setting]
-        held = [
-            fingerprint([found[e]]) for e in found if found[e].rule is not Rule.EXPECTATION or e in repairs
-        ]
+        judgement = experiments.judge(repairs, has_passed=saved.has_passed)
+        rules, demanding = judgement or Judgement({})
+        changed = [edit.finding(Rule.EXPECTATION) for edit in demanding if not edit.is_setting]
+        held = [fingerprint([edit.finding(rule)]) for edit, rule in rules.items()]
         behavior = shortened(recording.of(context).redact(", ".join(places(changed))), BEHAVIOR_CHARS_MAX)
-        verdict = Verdict(inputs, tuple(held[:FINDINGS_SAVED_MAX]), behavior, is_failing=rules is None)
+        verdict = Verdict(inputs, tuple(held[:FINDINGS_SAVED_MAX]), behavior, is_failing=judgement is None)
     checkpoint.save(context, verdicts.KEY, verdict)
     return verdict.behavior != saved.behavior
 

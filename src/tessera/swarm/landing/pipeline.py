@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -23,6 +23,7 @@ from tessera.swarm.dependencies import own_change
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
+from tessera.swarm.landing import worth_reading
 from tessera.swarm.lifecycle import checkpoint, delivery, resolution, tasks
 from tessera.swarm.lifecycle.listing import with_id
 from tessera.swarm.lifecycle.outcomes import (
@@ -62,6 +63,7 @@ class Candidate:
     title: str
     context: Context  # of the landing task
     is_redundant: bool = False  # the target branch got the same changes in another way
+    passed: set[str] = field(default_factory=set)  # the trees that have passed the check during this attempt
 
     @property
     def is_unchanged(self) -> bool:
@@ -197,6 +199,8 @@ class Pipeline:
         if isinstance(outcome, Postponed):
             return Release(outcome.seconds)
         if isinstance(outcome, Landed):
+            if not candidate.is_unchanged:
+                outcome = worth_reading.added_to(outcome, self._repository, candidate)
             self._attest(candidate, outcome)
         blockers.resolve(candidate.context)
         match outcome:
@@ -221,7 +225,7 @@ class Pipeline:
 
                     included.withdraw_reviews(candidate)
                 if not self._quiet:
-                    self._say(_landed_line(candidate, outcome, task_ids))
+                    self._say(_landed_line(candidate, outcome, task_ids) + worth_reading.log_suffix(outcome))
         return msgspec.to_builtins(outcome)
 
     def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> Any:

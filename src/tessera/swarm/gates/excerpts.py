@@ -1,0 +1,116 @@
+"""Select the lines of a change that a person should read: changed, removed and skipped tests."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from tessera.core.redaction import Redactor
+from tessera.core.safe_text import visible
+from tessera.features.user_tasks.stored import Excerpt
+from tessera.swarm.gates import removed_tests
+from tessera.swarm.gates.edits import Edit
+from tessera.swarm.gates.effects import Effect
+from tessera.swarm.gates.findings import Change, Rule
+from tessera.swarm.gates.inspection import Inspection
+from tessera.swarm.gates.languages import DATA_FILES, SKIP, SNAPSHOTS, TEST_FILES
+from tessera.swarm.gates.names import declarations, words
+from tessera.swarm.gates.syntax import parse
+
+EXCERPTS_MAX: Final = 20
+LINES_MAX: Final = 20  # of an excerpt
+LINE_CHARS_MAX: Final = 160
+SKIPS: Final = "Skips a test"
+REMOVES: Final = "Removes a test"
+CHANGES: Final = "Changes a test"
+CONFIGURES: Final = "Changes the check"
+_IMPORT: Final = r"\s*(import\b|from\b|use\b|const .*require\(|$)"
+
+
+class _Place(NamedTuple):
+    reason: str
+    test: str
+    change: Change
+
+
+def between(gates: Inspection, before: str, after: str, redactor: Redactor) -> tuple[Excerpt, ...]:
+    """Return what is worth reading between two commits. This needs no run of the check."""
+    places: dict[tuple[str, str], list[_Place]] = {}
+    for place in (*_disabled(gates, before, after), *_edited(gates, before, after)):
+        places.setdefault((place.change.path, place.test), []).append(place)
+    excerpts = []
+    for (path, test), found in list(places.items())[:EXCERPTS_MAX]:
+        whole = Change(path, *(redactor.redact(gates.text(commit, path)) for commit in (before, after)))
+        lines = [line for each in found for line in each.change.lines.splitlines()]
+        if not all(line[1:] in whole.before or line[1:] in whole.after for line in lines):
+            lines = whole.lines.splitlines()  # a secret can begin outside the edit
+        name = redactor.redact(f"{path} ({test})" if test else path)
+        excerpts.append(Excerpt(found[0].reason, _printable(name), _bounded(list(dict.fromkeys(lines)))))
+    if (more := len(places) - EXCERPTS_MAX) > 0:
+        excerpts.append(Excerpt(CHANGES, f"{more:,} more: see git diff {before[:12]} {after[:12]}"))
+    return tuple(excerpts)
+
+
+def _disabled(gates: Inspection, before: str, after: str) -> Iterator[_Place]:
+    """Yield the tests that no longer run, and the new ones that are skipped."""
+    changes = {change.path: change for change in gates.changes(before, after)}
+    found = sorted(set(removed_tests.removed_or_skipped(list(changes.values()), with_new=True)))
+    for index, (rule, path, test, _) in enumerate(found):
+        change = removed_tests.narrowed(changes[path], test) if index < EXCERPTS_MAX else changes[path]
+        yield _Place(REMOVES if rule is Rule.REMOVED else SKIPS, test, change)
+    for path in sorted(changes.keys() - {each.path for each in found}):
+        if re.search(TEST_FILES, path):
+            old, new = (
+                [line for line in text.splitlines() if re.search(SKIP, line)] for text in changes[path][1:]
+            )
+            if len(new) > len(old):
+                yield _Place(SKIPS, "", Change(path, "\n".join(old), "\n".join(new)))
+
+
+def _edited(gates: Inspection, before: str, after: str) -> Iterator[_Place]:
+    """Yield the edits of existing tests, their data and the check, with mere adaptations last."""
+    effects = gates.effects(before, after)
+    added = "".join(edit.new for edit in gates.edits(before, after))
+    for edit in sorted(effects, key=lambda edit: -effects[edit].value):
+        change = Change(edit.path, edit.old, edit.core)
+        has_moved = edit.is_removal and edit.old.strip() in added
+        if edit.is_setting:
+            yield _Place(CONFIGURES, edit.test, change)
+        elif not has_moved and _affects_old_tests(edit, effects[edit], gates.text(before, edit.path)):
+            yield _Place(CHANGES, edit.test, change)
+
+
+def _affects_old_tests(edit: Edit, effect: Effect, old_file: str) -> bool:
+    """Return False if an edit only changes layout and comments, or adds assertions, imports or helpers."""
+    if not old_file:
+        return "__mocks__" in edit.path
+    if re.search(f"{SNAPSHOTS}|{DATA_FILES}", edit.path) or edit.test.startswith("Example"):
+        return True  # Go's examples have their expected output in comments
+    if parse(edit.path, edit.old) == parse(edit.path, edit.core):
+        return False
+    is_import = all(re.match(_IMPORT, line) for line in edit.core.strip().splitlines())
+    if is_import and words(edit.old) <= words(edit.core):
+        return Effect.LOGIC in effect
+    if edit.old.strip():
+        lines = Change(edit.path, edit.old, edit.core).lines.splitlines()
+        return bool(effect) or not all(re.match(r"\+\s*(self\.)?(assert|expect)", line) for line in lines)
+    if declared := declarations(edit.core):
+        return not declared.isdisjoint(words(old_file))
+    return not re.match(r"\s*(describe|context)\b", edit.core)
+
+
+def _bounded(lines: list[str]) -> str:
+    """Join the first removed and the first added lines, so that neither kind can crowd out the other."""
+    shown = lines
+    if len(lines) > LINES_MAX:
+        removed, added = ([line for line in lines if line.startswith(sign)] for sign in "-+")
+        shown = removed[: LINES_MAX // 2] + added[: LINES_MAX // 2]
+        shown.append(f"… and {len(lines) - len(shown):,} more")
+    return "\n".join(map(_printable, shown))
+
+
+def _printable(line: str) -> str:
+    text = visible(line.expandtabs(4).replace("\n", " ")).encode(errors="replace").decode()
+    half = LINE_CHARS_MAX // 2  # the expected value is usually at the end
+    return text if len(text) <= LINE_CHARS_MAX else f"{text[:half]}…{text[-half:]}"

@@ -1,0 +1,59 @@
+"""Add to a landing's outcome the tests that it has changed, removed or skipped.
+
+They are read from git afterwards, so it does not matter how the work landed, or who allowed it.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from tessera.features.user_tasks.stored import Excerpt, Landed
+from tessera.swarm.gates import excerpts
+from tessera.swarm.gates.check_settings import may_check
+from tessera.swarm.gates.inspection import Inspection
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import advances
+from tessera.swarm.transcript import recording
+
+if TYPE_CHECKING:
+    from tessera.swarm.landing.pipeline import Candidate
+
+EXCERPTS_LOGGED_MAX: Final = 3
+
+
+def added_to(landed: Landed, repository: Repository, candidate: Candidate) -> Landed:
+    """Return `landed` with its `worth_reading` filled in."""
+    git, redactor = repository.clone.git, recording.of(candidate.context).redactor
+    try:
+        before, after = _span(landed, repository, candidate)
+        if not any(map(may_check, git.changed_files(before, after))):
+            return landed
+        found = excerpts.between(Inspection(git, redactor, repository.landing.check), before, after, redactor)
+    except GitError:  # the work has landed nevertheless
+        found = (Excerpt("Could not be inspected", f"see git show {landed.landed[:12]}"),)
+    return msgspec.structs.replace(landed, worth_reading=found)
+
+
+def log_suffix(landed: Landed) -> str:
+    """Return the text that follows a `landed:` line. It is empty if nothing is worth reading."""
+    lines = [", worth reading:"] if landed.worth_reading else []
+    for index, excerpt in enumerate(landed.worth_reading):
+        lines.append(f"  {excerpt.reason}: {excerpt.place}")
+        if index < EXCERPTS_LOGGED_MAX:
+            lines += [f"    {line}" for line in excerpt.lines.splitlines()]
+    return "\n".join(lines)
+
+
+def _span(landed: Landed, repository: Repository, candidate: Candidate) -> tuple[str, str]:
+    """Return two commits whose difference is the change that has landed."""
+    advance, work, parent = advances.read(candidate.context), candidate.work, f"{landed.landed}^"
+    if advance and advance.base != advance.commit == landed.landed and not advance.only_ticks:
+        return advance.base, advance.commit
+    if landed.head and landed.head != landed.landed and repository.obtain(landed.head):
+        return repository.clone.git.text("merge-base", parent, landed.head), landed.head
+    if work.base and repository.obtain(work.commit):
+        return work.base, landed.head or work.commit
+    return parent, landed.landed

@@ -1,0 +1,128 @@
+"""A landing lists the tests that it changes, removes or skips, however it has landed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from unittest import mock
+
+from tessera.core.redaction import Redactor
+from tessera.features.user_tasks.stored import Excerpt
+from tessera.swarm.gates import excerpts
+from tessera.swarm.gates.excerpts import CHANGES, CONFIGURES, REMOVES, SKIPS
+from tessera.swarm.gates.inspection import Inspection
+from tessera.swarm.git.command import Git, GitKilled
+from tessera.swarm.landing.merge_queue import MergeQueue
+from tests.swarm.forge_swarm import ForgeSwarm
+from tests.swarm.forges.fixtures import *  # noqa: F403
+from tests.swarm.forges.team import Team
+from tests.swarm.landings import finish, land, outcome
+from tests.swarm.project import Project
+from tests.swarm.shell_swarm import Swarm
+from tests.swarm.test_gate_rules import GO, JAVA, JS, KEY, PY, RUBY, RUST, TOKEN, sides
+from tests.swarm.test_gates import answer
+
+UPDATE = "sed -i s/3/4/ test_a.py"
+UPDATED = {
+    "reason": CHANGES,
+    "place": "test_a.py (test_add)",
+    "lines": "-    assert add(1, 2) == 3\n+    assert add(1, 2) == 4",
+}
+
+
+def read(project: Project, files: dict[str, str]) -> tuple[Excerpt, ...]:
+    """Commit both sides of the edits in `files`, and return the excerpts of their difference."""
+    for side in (0, 1):
+        for path, text in files.items():
+            project.write(path, sides(text)[side])
+        project.git("add", *files)
+        project.git("commit", "-m", "Edit", *files)
+    return excerpts.between(Inspection(Git(project.path / ".git"), Redactor()), "main^", "main", Redactor())
+
+
+def test_what_is_worth_reading(project: Project) -> None:
+    listed = {
+        "test_a.py": (SKIPS, "+@pytest.mark.xfail", f"«¦@pytest.mark.xfail\n{PY}»"),
+        "a.test.js": (SKIPS, "+xit(", f"«¦x{JS}»"),
+        "a_test.go": (SKIPS, "t.Skip()", "«¦func TestB(t *testing.T) {\n\tt.Skip()\n}»"),
+        "a.rs": (SKIPS, "+#[ignore]", f"«¦#[ignore]\n{RUST}»"),
+        "ATest.java": (SKIPS, "@Disabled", f"«¦  @Disabled\n{JAVA}»"),
+        "ATests.cs": (SKIPS, "Skip =", '«¦[Fact(Skip = "later")]»'),
+        "test_gone.py": (REMOVES, "-    run()", "«def test_gone():\n    run()¦»"),
+        "a_spec.rb": (CHANGES, "eq 4", RUBY.replace("3", "«3¦4»")),
+        "b_test.go": (CHANGES, "-    equal", GO.replace("equal", "a()\n\t«¦// »equal")),
+        "b.test.js": (CHANGES, "+vi.mock", "import a from 'a'\n«¦import b from 'b'\nvi.mock('a')»"),
+        "test_long.py": (CHANGES, "== 4", f"def test_long():\n    assert f('{'a' * 500}') == «3¦4»"),
+        "a.snap": (CHANGES, "+b", "a«¦\nb»"),
+        "pytest.ini": (CONFIGURES, "-k a", "«¦addopts = -k a»"),
+    }
+    unlisted = {
+        "test_b.py": "«¦import os\n»def test_b():\n    assert b«¦\n    assert c»",
+        "test_c.py": "def test_c():\n    assert c«¦  # why\n\ndef helper():\n    pass\n\ndef test_d():\n    d()»",
+        "test_e.py": "from a import e«¦, f»\ndef test_e():\n    assert e«¦\n    assert f»",
+        "c.test.js": "const a = 1\n«¦describe('c', () => {\n  it('c', () => c())\n})»",
+        "a.py": "assert «1¦2»",
+    }
+
+    found = read(project, {path: text for path, (*_, text) in listed.items()} | unlisted)
+
+    assert {each.place.split()[0]: each.reason for each in found} == {p: listed[p][0] for p in listed}
+    for each in found:
+        assert listed[each.place.split()[0]][1] in each.lines
+
+
+def test_excerpts_are_bounded_redacted_and_printable(project: Project) -> None:
+    files = {f"z{n}.snap": "«old¦new»\n".join(map(str, range(100))) for n in range(30)}
+    files["a.snap"] = KEY.format(f"{'aB3d' * 16}\n«{'cD4e' * 16}¦{'eF5g' * 16}»")
+    files["b.snap"] = f"«a¦\x1b[2J {TOKEN}»"
+
+    *found, rest = read(project, files)
+
+    assert rest.place.startswith("12 more: see git diff")
+    assert all(each.lines.count("\n") <= excerpts.LINES_MAX for each in found)
+    assert not any(text in each.lines for each in found for text in (TOKEN, "eF5g", "\x1b"))
+
+
+def test_each_branch_of_a_batch_has_its_own_lines_even_without_gates(project: Project) -> None:
+    project.commit("test_a.py", PY)
+    finish(project, {"a": {"test_a.py": PY.replace("3", "4")}, "b": {"b": "text"}})
+
+    messages = land(project, check="true")
+
+    assert f"), worth reading:\n  {CHANGES}: test_a.py (test_add)\n    -    assert" in messages
+    assert outcome(project, "a")["worth_reading"] == [UPDATED]
+    assert "worth_reading" not in outcome(project, "b")
+
+
+def test_after_an_interrupted_landing(project: Project, swarm: Swarm) -> None:
+    project.commit("test_a.py", PY)
+    swarm.task("a", f"{UPDATE}; git commit -qam One; touch b; git add b; git commit -qm Two")
+    with mock.patch.object(MergeQueue, "_conclude", side_effect=GitKilled("killed")):
+        assert "landed:" not in swarm.drain(strategy="rebase")
+
+    swarm.land(strategy="rebase")
+
+    assert outcome(project, "a")["worth_reading"] == [UPDATED]
+
+
+def test_after_a_person_has_allowed_it(project: Project, swarm: Swarm) -> None:
+    project.commit("test_a.py", PY)
+    swarm.task("a", "rm test_a.py; echo JUSTIFICATION: Obsolete.")
+    swarm.drain(gates=True)
+    answer(project, "land:a", "allow")
+
+    assert f"{REMOVES}: test_a.py (test_add)\n    -def test_add" in swarm.drain(gates=True)
+
+
+def test_a_pull_request_that_updates_a_value_after_failed_ci(
+    project: Project, make_team: Callable[..., Team]
+) -> None:
+    project.commit("test_a.py", PY)
+    swarm = ForgeSwarm(project, make_team("github", protected=False))
+    swarm.landing["gates"] = True
+    swarm.task("a", "echo 4 > rate", UPDATE)
+    swarm.team.finish_ci(swarm.reach("a", "CI")["head"]["sha"], passed=False)
+
+    swarm.team.merge(swarm.reach("again1:a", "CI")["number"])
+    swarm.run_until(lambda: project.store.task("land:again1:a").state == "done")
+
+    assert outcome(project, "again1:a")["worth_reading"] == [UPDATED]
