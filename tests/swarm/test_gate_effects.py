@@ -50,6 +50,7 @@ EDITS = {
         ("py", "assert 'id' in login('«a¦ab»')"),
         ("py", "assert 'id' in post(password='«a¦ab»')"),
         ("py", "«¦connect()\n    »assert total(1) == 2"),
+        ("py", "«¦shop.unit = 1\n    »assert total(1) == 2"),
         ("js", "assert.ok(login('«a¦ab»'))"),
         ("go", 'if err := login("«a¦ab»"); err != nil {\n\t\tt.Fatal(err)\n\t}'),
         ("rs", 'assert!(login("«a¦ab»").is_ok());'),

@@ -49,7 +49,7 @@ def test_what_is_worth_reading(project: Project) -> None:
         "ATests.cs": (SKIPS, "Skip =", '«¦[Fact(Skip = "later")]»'),
         "test_gone.py": (REMOVES, "-    run()", "«def test_gone():\n    run()¦»"),
         "a_spec.rb": (CHANGES, "eq 4", RUBY.replace("3", "«3¦4»")),
-        "b_test.go": (CHANGES, "-    equal", GO.replace("equal", "a()\n\t«¦// »equal")),
+        "b_test.go": (CHANGES, "// equal", GO.replace("equal", "a()\n\t«¦// »equal")),
         "b.test.js": (CHANGES, "+vi.mock", "import a from 'a'\n«¦import b from 'b'\nvi.mock('a')»"),
         "test_long.py": (CHANGES, "== 4", f"def test_long():\n    assert f('{'a' * 500}') == «3¦4»"),
         "a.snap": (CHANGES, "+b", "a«¦\nb»"),
@@ -57,9 +57,10 @@ def test_what_is_worth_reading(project: Project) -> None:
     }
     unlisted = {
         "test_b.py": "«¦import os\n»def test_b():\n    assert b«¦\n    assert c»",
-        "test_c.py": "def test_c():\n    assert c«¦  # why\n\ndef helper():\n    pass\n\ndef test_d():\n    d()»",
+        "test_c.py": "def test_c():\n    assert c«¦  # why\n\ndef g(): pass\n\ndef test_d():\n    d()»",
         "test_e.py": "from a import e«¦, f»\ndef test_e():\n    assert e«¦\n    assert f»",
         "c.test.js": "const a = 1\n«¦describe('c', () => {\n  it('c', () => c())\n})»",
+        "specs/tasks.md": "- [« ¦x»] Add",
         "a.py": "assert «1¦2»",
     }
 

@@ -165,23 +165,27 @@ class _Comparison:
             return Effect.LOGIC if _has(ASSERTION, (place.callee,)) else Effect.EXPECTED
         if place.is_statement and not key and _has(r"assert\w*!?|expect", item[:2]):
             return Effect.NONE
-        if place.is_statement and len(item) == 1 and item[0] in names.declared:
-            return Effect.NONE if self._old_words else Effect.LOGIC  # a new import can shadow the code
         if not (self._is_data or all(is_literal(each) or re.fullmatch(_PLAIN, each) for each in flat)):
             return Effect.LOGIC
-        if (
-            place.is_statement
-            and "=" in item
-            and (key in self._old_words or key in names.declared or not key)
-        ):
-            return Effect.LOGIC  # it overwrites a result, or a part of the code
-        if key in names.touched or (
-            not place.is_statement and place.callee in names.touched & names.declared
-        ):
-            return Effect.NONE
-        is_call = place.is_statement and not key and len(item) > 1 and isinstance(item[-1], Group)
-        is_foreign = is_call and str(item[-2]).isidentifier() and item[-2] not in names.declared
-        return Effect.LOGIC if is_foreign else Effect.INPUT
+        if place.is_statement and ("=" in item or ":" not in item):
+            return self._added_statement(item, key)
+        is_parameter = place.callee in names.touched and place.callee in names.declared
+        return Effect.NONE if is_parameter or key in names.touched else Effect.INPUT
+
+    def _added_statement(self, item: Item, key: str) -> Effect:
+        """Return the effect of a new assignment to `key`, call or imported name."""
+        declared = self._names.declared
+        if "=" in item:
+            if not key or key in self._old_words or key in declared:
+                return Effect.LOGIC  # it overwrites a result, or a part of the code
+            is_field = key in self._names.touched and key in item[:2]  # its brackets are outside the edit
+            return Effect.NONE if is_field else Effect.INPUT
+        match item:
+            case (str(name),) if name in declared:
+                return Effect.NONE if self._old_words else Effect.LOGIC  # a new import can shadow the code
+            case (*_, str(callee), Group()) if callee.isidentifier() and not key and callee not in declared:
+                return Effect.LOGIC  # it may alter a result
+        return Effect.INPUT
 
     def _dropped(self, item: Item, instead: Sequence[Item], place: _Place) -> Effect:
         """Return the effect of losing `item`, which is none if it uses something that the branch removes."""

@@ -25,6 +25,7 @@ SKIPS: Final = "Skips a test"
 REMOVES: Final = "Removes a test"
 CHANGES: Final = "Changes a test"
 CONFIGURES: Final = "Changes the check"
+_DOCUMENTS: Final = r"(^|/)(specs?/.*|README)\.md$"  # such as plans, in a directory that is named like tests
 _IMPORT: Final = r"\s*(import\b|from\b|use\b|const .*require\(|$)"
 
 
@@ -87,6 +88,8 @@ def _affects_old_tests(edit: Edit, effect: Effect, old_file: str) -> bool:
         return "__mocks__" in edit.path
     if re.search(f"{SNAPSHOTS}|{DATA_FILES}", edit.path) or edit.test.startswith("Example"):
         return True  # Go's examples have their expected output in comments
+    if re.search(_DOCUMENTS, edit.path):
+        return False
     if parse(edit.path, edit.old) == parse(edit.path, edit.core):
         return False
     is_import = all(re.match(_IMPORT, line) for line in edit.core.strip().splitlines())

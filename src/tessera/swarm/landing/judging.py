@@ -6,13 +6,15 @@ import hashlib
 import itertools
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import cached_property
 from typing import Final
 
 from tessera.core.errors import NotFound
 from tessera.core.safe_text import shortened
 from tessera.features.queue.models import TaskView
 from tessera.swarm.gates import verdicts
-from tessera.swarm.gates.experiments import Experiments, Judgement
+from tessera.swarm.gates.edits import Edit
+from tessera.swarm.gates.experiments import Experiments
 from tessera.swarm.gates.findings import Rule, fingerprint, places
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.gates.verdicts import Verdict
@@ -27,40 +29,91 @@ FINDINGS_SAVED_MAX: Final = 100
 BEHAVIOR_CHARS_MAX: Final = 300
 
 
-def judge(repository: Repository, checker: Checker, candidate: Candidate, tip: str, merged: str) -> bool:
-    """Save a verdict on the tests that `tip..merged` changes. Return True if it needs a new message."""
-    if not (repository.landing.gates and repository.landing.check):
-        return False
-    context, git, gates = candidate.context, repository.clone.git, inspection_of(repository, candidate)
-    runs = itertools.count(1)
+class Trial:
+    """The experiments on the tests that one branch changes in `tip..merged`."""
 
-    def passes(tree: str) -> bool:
+    def __init__(
+        self, repository: Repository, checker: Checker, candidate: Candidate, tip: str, merged: str
+    ) -> None:
+        self._git, self._checker, self._candidate = repository.clone.git, checker, candidate
+        self._check, self._tip, self._merged = repository.landing.check, tip, merged
+        self._gates = inspection_of(repository, candidate)
+        self._experiments = Experiments(self._gates, tip, merged, self._passes)
+        self._runs = itertools.count(1)
+        self.will_land = merged  # checked in place of `merged`; it may also tick a plan
+
+    @property
+    def is_needed(self) -> bool:
+        """True if the branch has edits that need a verdict, and the saved one is about others."""
+        return (
+            bool(self._experiments.doubtful) and verdicts.read(self._candidate.context).inputs != self._inputs
+        )
+
+    def run(self) -> bool:
+        """Save a verdict. Return True if the branch's commit needs a new message."""
+        context = self._candidate.context
+        saved = verdicts.read(context)
+        earlier = (
+            verdicts.saved_in(context.store.handover(each).checkpoint) for _, each in rounds(self._candidate)
+        )
+        verdict = next(
+            (each for each in earlier if each.inputs == self._inputs and not each.is_failing), None
+        )
+        verdict = verdict or self._verdict(has_passed=saved.has_passed)
+        checkpoint.save(context, verdicts.KEY, verdict)
+        return verdict.behavior != saved.behavior
+
+    @cached_property
+    def _repairs(self) -> list[Edit]:
+        return self._gates.repairs(self._tip, self._merged)
+
+    @cached_property
+    def _inputs(self) -> str:
+        edits = [(edit.path, edit.old, edit.core, edit in self._repairs) for edit in self._experiments.edits]
+        facts = (self._git.tree(self._candidate.work.commit), self._check, edits)
+        return hashlib.sha256(ascii(facts).encode()).hexdigest()
+
+    def _verdict(self, *, has_passed: bool) -> Verdict:
+        judgement = self._experiments.judge(self._repairs, has_passed=has_passed)
+        if judgement is None:
+            return Verdict(self._inputs, is_failing=True)
+        held = [fingerprint([edit.finding(rule)]) for edit, rule in judgement.held.items()]
+        changed = [edit.finding(Rule.EXPECTATION) for edit in judgement.demanding if not edit.is_setting]
+        behavior = recording.of(self._candidate.context).redact(", ".join(places(changed)))
+        return Verdict(
+            self._inputs, tuple(held[:FINDINGS_SAVED_MAX]), shortened(behavior, BEHAVIOR_CHARS_MAX)
+        )
+
+    def _passes(self, tree: str) -> bool:
+        candidate, context, commit = self._candidate, self._candidate.context, self.will_land
         context.progress("comparing the old and new tests")
-        commit = git.text("commit-tree", "--no-gpg-sign", "-p", merged, "-m", "Compare tests", tree)
+        if tree != self._git.tree(self._merged):
+            commit = self._git.text("commit-tree", "--no-gpg-sign", "-p", commit, "-m", "Compare tests", tree)
         with recording.shared_by([context]):
             recording.current().add("notice", "The gates are comparing the old and new tests, which may fail")
-            label = label_for([f"test comparison {next(runs)} for {candidate.title}"])
-            return checker.run(commit, lambda: context.lost or context.stopping, label=label) is None
+            label = label_for([f"test comparison {next(self._runs)} for {candidate.title}"])
+            failure = self._checker.run(
+                commit, lambda: context.lost or context.stopping, label=label, aside=True
+            )
+        if failure is None and commit == self.will_land:
+            candidate.passed.add(self._git.tree(commit))
+        return failure is None
 
-    experiments = Experiments(gates, tip, merged, passes)
-    if not experiments.doubtful:
-        return False
-    repairs, saved = gates.repairs(tip, merged), verdicts.read(context)
-    edits = [(edit.path, edit.old, edit.core, edit in repairs) for edit in experiments.edits]
-    facts = (git.tree(candidate.work.commit), repository.landing.check, edits)
-    if (inputs := hashlib.sha256(ascii(facts).encode()).hexdigest()) == saved.inputs:
-        return False
-    earlier = (verdicts.saved_in(context.store.handover(each).checkpoint) for _, each in rounds(candidate))
-    verdict = next((each for each in earlier if each.inputs == inputs and not each.is_failing), None)
-    if verdict is None:
-        judgement = experiments.judge(repairs, has_passed=saved.has_passed)
-        rules, demanding = judgement or Judgement({})
-        changed = [edit.finding(Rule.EXPECTATION) for edit in demanding if not edit.is_setting]
-        held = [fingerprint([edit.finding(rule)]) for edit, rule in rules.items()]
-        behavior = shortened(recording.of(context).redact(", ".join(places(changed))), BEHAVIOR_CHARS_MAX)
-        verdict = Verdict(inputs, tuple(held[:FINDINGS_SAVED_MAX]), behavior, is_failing=judgement is None)
-    checkpoint.save(context, verdicts.KEY, verdict)
-    return verdict.behavior != saved.behavior
+
+def pending(
+    repository: Repository, checker: Checker, candidate: Candidate, tip: str, merged: str
+) -> Trial | None:
+    """Return the trial that `tip..merged` needs before the gates can decide, if any."""
+    if not (repository.landing.gates and repository.landing.check):
+        return None
+    trial = Trial(repository, checker, candidate, tip, merged)
+    return trial if trial.is_needed else None
+
+
+def judge(repository: Repository, checker: Checker, candidate: Candidate, tip: str, merged: str) -> bool:
+    """Save a verdict on the tests that `tip..merged` changes. Return True if it needs a new message."""
+    trial = pending(repository, checker, candidate, tip, merged)
+    return trial is not None and trial.run()
 
 
 def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:

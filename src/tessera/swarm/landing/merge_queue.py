@@ -1,8 +1,8 @@
 """The merge queue: check waiting branches together, and bisect when the check fails.
 
 Each waiting branch has its own thread. One thread at a time merges and checks a batch of branches, while the
-other threads wait for their results. The queue is kept only in memory: after a crash, the target branch's
-history shows what was merged.
+other threads wait for their results, or run the gates' experiments on their own branches. The queue is kept
+only in memory: after a crash, the target branch's history shows what was merged.
 
 Why: docs/decisions/swarm.md#the-merge-queue
 """
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from tessera.core.errors import RateLimited, Unavailable
@@ -27,9 +27,11 @@ from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.gating import hold_at_gates
 from tessera.swarm.landing.history import History
+from tessera.swarm.landing.judging import Trial
 from tessera.swarm.landing.pipeline import Candidate, Hold
 from tessera.swarm.landing.schedule import Action, Schedule
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
+from tessera.swarm.landing.target_watch import TargetWatch
 from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
 from tessera.swarm.lifecycle import tasks
@@ -48,6 +50,9 @@ class _Batch:
 
     base: Base
     tips: dict[Candidate, str]  # the commit after each branch was added
+    started: float
+    on_trial: list[Candidate] = field(default_factory=list)  # left out until the gates have judged them
+    has_passed: bool = False
 
     @property
     def tip(self) -> str:
@@ -72,31 +77,26 @@ class MergeQueue:
         self._destination = destination
         self._history = History(repository, say)
         self._ticks = Ticks(repository, self._history, say)
+        self._watch = TargetWatch(repository, say, runtime)
         self._turns = turns
         self._hold = hold
         self._say = say
         self._runtime = runtime
         self._stepping = threading.Lock()
-        self._results: dict[Candidate, Outcome | Exception | None] = {}  # None while waiting
+        self._results: dict[Candidate, Outcome | Trial | Exception | None] = {}  # None while waiting
         self._schedule = Schedule[CheckFailure]()
         self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
         self._unticked: set[Candidate] = set()  # these have landed, but their boxes are still open
-        self._passed: set[str] = set()  # commits that have passed the check since the target last moved
-        self._failed: dict[str, CheckFailure] = {}  # by commit, to recognize a flaky check
+        self._failed: dict[str, CheckFailure] = {}  # by tree, to recognize a flaky check
+        self._failed_before: dict[str, set[str]] = {}  # the last tree that passed, and those that had failed
 
     def land(self, candidate: Candidate) -> Outcome:
         """Add a branch to the merge queue, and block until its outcome is decided."""
         self._results[candidate] = None
-        candidate.context.progress("waiting in the merge queue")
         try:
-            while (result := self._results[candidate]) is None:
-                candidate.context.check()
-                if self._stepping.acquire(timeout=WAKE_SECONDS):
-                    try:
-                        if self._results[candidate] is None:
-                            self._step()
-                    finally:
-                        self._stepping.release()
+            while isinstance(result := self._wait(candidate), Trial):
+                result.run()  # the queue continues without this branch
+                self._results[candidate] = None
         finally:
             del self._results[candidate]
         if isinstance(result, Exception):
@@ -105,12 +105,29 @@ class MergeQueue:
             return Postponed()  # a cancelled landing must not start an agent
         return result
 
+    def _wait(self, candidate: Candidate) -> Outcome | Trial | Exception:
+        """Take turns at running the queue until there is a result for `candidate`."""
+        candidate.context.progress("waiting in the merge queue")
+        while (result := self._results[candidate]) is None:
+            candidate.context.check()
+            if self._stepping.acquire(timeout=WAKE_SECONDS):
+                try:
+                    if self._results[candidate] is None:
+                        self._step()
+                finally:
+                    self._stepping.release()
+        return result
+
+    def _arrived(self) -> int:
+        """Return the number of branches that wait or are being judged."""
+        return len(self._waiting()) + sum(isinstance(each, Trial) for each in self._results.copy().values())
+
     def _waiting(self) -> list[Candidate]:
         """Return the waiting branches, in the order in which this worker claimed their merge tasks."""
         waiting = [c for c, result in self._results.copy().items() if result is None and not _is_withdrawn(c)]
         return sorted(waiting, key=lambda candidate: candidate.context.lease.claimed_at)
 
-    def _decide(self, candidates: Sequence[Candidate], result: Outcome | Exception) -> None:
+    def _decide(self, candidates: Sequence[Candidate], result: Outcome | Trial | Exception) -> None:
         for candidate in candidates:
             if self._results.get(candidate, result) is None:
                 self._results[candidate] = result
@@ -120,7 +137,7 @@ class MergeQueue:
         group: list[Candidate] = []
         try:
             if not {*self._schedule.suspects} & {*_ids(self._waiting())} and not self._schedule.blocked:
-                self._turns.wait_for_more(lambda: len(self._waiting()))
+                self._turns.wait_for_more(self._arrived)
             if not (group := self._waiting()):
                 return
             if self._turns.other_lander():
@@ -129,6 +146,9 @@ class MergeQueue:
             base = self._destination.base()
             if not (group := self._without_landed(group, base)):
                 return
+            if self._watch.quiet_seconds:
+                self._wait_for_quiet(group, base)
+                return
             self._schedule = self._schedule.at(base.commit, self._now())
             action, chosen = self._schedule.next(_ids(group), self._now())
             group = [candidate for candidate in group if candidate.context.lease.task_id in chosen]
@@ -136,7 +156,7 @@ class MergeQueue:
                 case Action.TRY:
                     self._try(group, base)
                 case Action.CHECK_TARGET:
-                    started, failure = self._now(), self._check(base.commit, group, is_merged=False)
+                    started, failure = self._now(), self._check(base.commit, group, base, is_merged=False)
                     self._schedule = self._schedule.target_checked(chosen, failure, started, self._now())
                 case Action.RECALL:
                     started, back = self._now(), self._turns.recall(chosen, lambda: _ids(self._waiting()))
@@ -144,7 +164,7 @@ class MergeQueue:
                 case Action.BLAME:
                     self._blame(group[0])
         except Stopped:
-            pass  # a branch was withdrawn, so the next step builds the batch without it
+            pass  # a branch was withdrawn or the target has changed, so the next step builds a new batch
         except Failed as error:  # a rejected push or a killed check; only a single branch can be blamed
             if len(group) == 1 or self._schedule.rejected.issuperset(_ids(group)):
                 self._decide(group, error)
@@ -153,6 +173,11 @@ class MergeQueue:
             self._decide(group, error)
         except (Unavailable, RateLimited):  # the store; retry for as long as the leases last
             self._runtime.sleep(STORE_RETRY_SECONDS)
+
+    def _wait_for_quiet(self, group: Sequence[Candidate], base: Base) -> None:
+        for candidate in group:
+            candidate.context.progress(f"waiting until {self._repository.target} stops changing")
+        self._watch.wait_for_quiet(base, lambda: any(map(_is_withdrawn, group)))
 
     def _without_landed(self, group: list[Candidate], base: Base) -> list[Candidate]:
         """Return the branches in `group` that still need merging, and report the others as merged."""
@@ -186,7 +211,7 @@ class MergeQueue:
         if len(self._merged) > MERGES_KEPT_MAX:
             self._merged.clear()
             self._failed.clear()
-        batch, tip = _Batch(base, {}), base.commit
+        batch, tip = _Batch(base, {}, self._now()), base.commit
         for candidate in group:
             candidate.context.progress("merging")
             try:
@@ -195,6 +220,9 @@ class MergeQueue:
                     added = self._ticks.add(tip, added, candidate)
                     self._destination.require_clear(tip, added)
                     batch.tips[candidate] = tip = added
+                elif isinstance(added, Trial):
+                    batch.on_trial.append(candidate)
+                    self._decide([candidate], added)
                 elif not (isinstance(added, NeedsChanges | Redundant) and batch.tips):
                     self._decide([candidate], added)
                 # Otherwise the cause may be a branch that will not land, so this one waits.
@@ -202,11 +230,11 @@ class MergeQueue:
                 self._decide([candidate], error)
         return batch
 
-    def _add(self, base: Base, tip: str, candidate: Candidate) -> str | Outcome:
+    def _add(self, base: Base, tip: str, candidate: Candidate) -> str | Outcome | Trial:
         """Merge `candidate` onto `tip`, and return the new commit.
 
-        If the branch conflicts or lacks an approval, return an `Outcome` that says so. The new commit is
-        cached for reuse during bisection and retries.
+        If the branch conflicts or lacks an approval, return an `Outcome` that says so. If the gates
+        have yet to judge it, return their `Trial`. The new commit is cached for bisection and retries.
         """
         git, work = self._repository.clone.git, candidate.work
         if held := self._hold(candidate, ()) or hold_for_approval(self._repository, candidate, base.commit):
@@ -224,38 +252,60 @@ class MergeQueue:
         merged = self._merged[tip, work.commit]
         if not candidate.task.children and not git.changed_files(tip, merged):
             return Redundant()
-        if judging.judge(self._repository, self._checker, candidate, tip, merged):
+        if trial := judging.pending(self._repository, self._checker, candidate, tip, merged):
+            # The verdict may change the commit's message.
             self._merged = {key: commit for key, commit in self._merged.items() if key[1] != work.commit}
-            return self._add(base, tip, candidate)  # with the new message
+            trial.will_land = self._ticks.add(tip, merged, candidate)
+            return trial
         held = hold_at_gates(self._repository, candidate, tip, merged)
         return held or hold_git_programs(self._repository, candidate, tip, merged) or merged
 
     def _try(self, chosen: Sequence[Candidate], base: Base) -> None:
         """Merge and check the `chosen` branches, and land them if they pass."""
-        started, batch = self._now(), self._merge(chosen, base)
+        batch = self._merge(chosen, base)
         if not (group := list(batch.tips)):
             return
-        if batch.tip not in (base.tip, *self._passed):
-            if failure := self._check(batch.tip, group):
-                self._failed[batch.tip], now = failure, self._now()
-                if len(group) < len(chosen):  # choosing them again would leave out the same branches
-                    self._schedule = self._schedule.failed(_ids(chosen), failure, now, now)
-                self._schedule = self._schedule.failed(_ids(group), failure, started, now)
-                if len(group) > 1 and self._schedule.target_failure is None:
-                    self._say(f"the check fails on {len(group)} branches together: bisecting")
+        if batch.tip != base.tip:
+            batch.has_passed = self._passes(batch, [each for each in chosen if each not in batch.on_trial])
+            if not batch.has_passed:
                 return
-            self._passed.add(batch.tip)
-            if earlier := self._failed.pop(batch.tip, None):
-                self._say(blame.flaky(batch.tip, earlier))
         unjudged = [
             each for each in group if self._repository.landing.gates and verdicts.reopen(each.context)
         ]
         if not unjudged:
             self._advance(batch)
 
+    def _passes(self, batch: _Batch, chosen: Sequence[Candidate]) -> bool:
+        """Check `batch`, unless the same files have passed while one of its branches has been waiting."""
+        group, tree = list(batch.tips), self._repository.clone.git.tree(batch.tip)
+        if not any(tree in candidate.passed for candidate in group):
+            if failure := self._check(batch.tip, group, batch.base):
+                self._record_failure(batch, chosen, tree, failure)
+                return False
+            self._failed_before = {tree: set(self._failed)}
+            group[0].passed.add(tree)
+        if earlier := self._failed.pop(tree, None):
+            self._say(blame.flaky(batch.tip, earlier))
+        return True
+
+    def _record_failure(
+        self, batch: _Batch, chosen: Sequence[Candidate], tree: str, failure: CheckFailure
+    ) -> None:
+        group, now = _ids(list(batch.tips)), self._now()
+        self._failed[tree] = failure
+        if len(group) < len(chosen):  # choosing them again would leave out the same branches
+            self._schedule = self._schedule.failed(_ids(chosen), failure, now, now)
+        failed_before_target = self._failed_before.pop(self._repository.clone.git.tree(batch.base.commit), ())
+        if len(group) == 1 and tree in failed_before_target:
+            # The target has passed between two failures of these files, which rules out an outage.
+            self._schedule = self._schedule.target_checked(group, None, now, now)
+        self._schedule = self._schedule.failed(group, failure, batch.started, now)
+        if len(group) > 1 and self._schedule.target_failure is None:
+            self._say(f"the check fails on {len(group)} branches together: bisecting")
+
     def _advance(self, batch: _Batch) -> None:
         group, base = list(batch.tips), batch.base.commit
-        check = self._repository.landing.check if batch.tip in self._passed else None
+        check = self._repository.landing.check if batch.has_passed else None
         for candidate, commit in batch.tips.items():
             only_ticks = candidate in self._unticked
             advances.save(candidate.context, advances.Advance(base, commit, batch.tip, check, only_ticks))
@@ -263,23 +313,37 @@ class MergeQueue:
         if lost := [candidate for candidate in group if not tasks.is_held(candidate.context)]:
             self._decide(lost, Postponed())
         elif batch.tip == batch.base.tip or self._destination.advance(batch.base, batch.tip):
-            self._passed.clear()
+            self._watch.landed()
             self._conclude(batch.tips, batch.base.commit)
         else:
-            self._say(f"{self._repository.target} has changed: merging and checking again")
+            self._watch.outdated(self._now() - batch.started)
 
-    def _check(self, commit: str, group: Sequence[Candidate], is_merged: bool = True) -> CheckFailure | None:
+    def _check(
+        self, commit: str, group: Sequence[Candidate], base: Base, is_merged: bool = True
+    ) -> CheckFailure | None:
+        """Run the check. Raise `Stopped` if a branch is withdrawn, or the target changes from `base`."""
         command = self._repository.landing.check
         if not command:
             return None
         others = f" with {len(group) - 1} other branches" if len(group) > 1 else ""
         for candidate in group:
             candidate.context.progress(f"running {command[:150]}{others}")
-        with recording.shared_by([candidate.context for candidate in group]):
+        with (
+            recording.shared_by([candidate.context for candidate in group]),
+            self._watch.watching(base) as is_outdated,
+        ):
             subject = f"the merged state{others}" if is_merged else f"{self._repository.target} on its own"
             recording.current().add("notice", f"Checking {subject} ({commit[:12]})")
             label = label_for([candidate.title for candidate in group] if is_merged else [subject])
-            return self._checker.run(commit, lambda: any(map(_is_withdrawn, group)), label=label)
+            started = self._now()
+            try:
+                return self._checker.run(
+                    commit, lambda: is_outdated() or any(map(_is_withdrawn, group)), label=label
+                )
+            except Stopped:
+                if is_outdated():
+                    self._watch.outdated(self._now() - started)
+                raise
 
     def _blame(self, candidate: Candidate) -> None:
         """Send a branch that fails the check back to its agent, or make it wait for a failing target."""

@@ -73,6 +73,11 @@ class Schedule(Generic[Failure]):
         if len(suspects) > 1 or frozenset(suspects) not in self.failures:
             return Action.TRY, suspects[: max(1, len(suspects) // 2)]
         if suspects[0] != self.passes_without:
+            # The rest of the batch needs a check anyway, and passing it also shows that the target works.
+            others = [branch for branch in waiting if branch not in suspects]
+            is_only_suspect = all(suspects[0] in group for group in self.failures)
+            if others and is_only_suspect and frozenset(waiting) in self.failures:
+                return Action.TRY, others
             return Action.CHECK_TARGET, suspects
         return Action.BLAME if suspects[0] == self.culprit else Action.TRY, suspects  # it may be flaky
 

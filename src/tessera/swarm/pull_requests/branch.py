@@ -202,7 +202,7 @@ class Branches:
         Raise `Blocked` if the failure seems to come from the target branch, because `tip` also fails the
         check.
         """
-        if (failure := self._failure(candidate, commit)) is None:
+        if self.tree(commit) in candidate.passed or (failure := self._failure(candidate, commit)) is None:
             return None
         broken = self._failure(candidate, tip)
         if blocked := blame.on_target(candidate, failure, self._repository.target, broken):

@@ -5,16 +5,11 @@ Fetch the target branch, try signing a commit, and run the configured `setup` an
 
 from __future__ import annotations
 
-import hashlib
 import re
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-import msgspec
-
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
@@ -26,6 +21,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import visible_part
 from tessera.swarm.git.worktree import SIGNING_SECONDS
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
+from tessera.swarm.landing import passed_trees
 from tessera.swarm.landing.check import Checker, CheckFailure
 from tessera.swarm.processes import included_files
 from tessera.swarm.supervisor.processes import Signals
@@ -33,7 +29,6 @@ from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Failed, Stopped
 
 OUTPUT_CHARS_MAX: Final = 2_000
-_PASSED: Final = "preflight.passed"  # in the state directory: a digest of the last commit and settings
 _STALE_LOCK: Final = re.compile(r"--locked`?\s+was\s+(provided|passed)")
 _MISSING_DEPENDENCY: Final = re.compile(
     r"No module named|Cannot find (module|package)|not found|No such file or directory|ENOENT"
@@ -162,18 +157,13 @@ class Preflight:
     def _check(self, commit: str, should_stop: Callable[[], bool]) -> None:
         """Run the `setup` and `check` commands in a fresh worktree of `commit`.
 
-        Skip them if this commit has already passed with the same settings.
+        Skip them if its files have already passed with the same settings.
         """
-        repository, workspace = self._repository, self._workspaces.settings
+        repository = self._repository
         landing, target = repository.landing, repository.target
-        record = repository.clone.state / _PASSED
-        sandbox = self._workspaces.sandbox_settings
-        inputs = msgspec.json.encode((commit, workspace, sandbox, landing.check, landing.timeout_seconds))
-        digest = hashlib.sha256(inputs).hexdigest().encode()
-        with suppress(OSError):
-            if landing.check and record.read_bytes() == digest:
-                self._say(f"preflight: skipped, because this commit of {target} has passed before")
-                return
+        if landing.check and passed_trees.contains(self._workspaces, commit):
+            self._say(f"preflight: skipped, because this commit of {target} has passed before")
+            return
         self._say(f"preflight: creating a fresh worktree of {target}")
         started_us = self._runtime.elapsed_us()
         try:
@@ -189,8 +179,6 @@ class Preflight:
             self._say(f"warning: nothing was tested: set `check` under [landing] in {FILE}")
             return
         self._say(f"preflight: passed in {(self._runtime.elapsed_us() - started_us) / SECOND_US:.0f} s")
-        with atomic_write(record, sync=False) as file:
-            file.write(digest)
 
     def _explain(self, failure: CheckFailure) -> None:
         """Report a failed preflight run, as an error or as a warning.

@@ -1,0 +1,125 @@
+"""The merge queue repeats no check needlessly, abandons outdated ones, and lands while the gates judge."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tessera.swarm.gates.findings import Rule
+from tessera.swarm.landing import target_watch
+from tests.swarm.landings import (
+    RecordedCheck,
+    SharedRemote,
+    files,
+    finish,
+    independent,
+    land,
+    lander,
+    outcome,
+    problem,
+)
+from tests.swarm.project import Project
+from tests.swarm.test_gates import MATCHES
+from tests.system.agents.waiting import until
+
+
+@pytest.fixture(autouse=True)
+def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("LOCAL_POLL_SECONDS", "REMOTE_POLL_SECONDS", "QUIET_SECONDS_MAX"):
+        monkeypatch.setattr(target_watch, name, 0.1)
+
+
+def wait_for(file: Path) -> str:
+    """Return a shell command that waits until `file` exists."""
+    return f"until test -e {file}; do sleep 0.05; done"
+
+
+@pytest.mark.parametrize(("names", "runs"), [(("good", "broken"), 3), (("broken", "good"), 4)])
+def test_a_good_branch_shows_that_the_target_works(
+    project: Project, tmp_path: Path, names: tuple[str, ...], runs: int
+) -> None:
+    check = RecordedCheck(tmp_path, "test ! -e broken")
+    finish(project, {name: {name: "text"} for name in names})
+
+    land(project, check=check.command)
+
+    assert (files(project), check.runs) == ({"good"}, runs)
+    assert outcome(project, "broken")["sent_back_as"]
+
+
+def test_an_earlier_pass_of_the_target_hides_no_outage(project: Project, tmp_path: Path) -> None:
+    finish(project, independent(2))
+
+    land(project, check=f"mkdir {tmp_path}/once", batch=1)
+
+    assert "even without this branch" in problem(project, "t001")
+
+
+def test_a_reworded_target_needs_no_second_check(project: Project, tmp_path: Path) -> None:
+    check = RecordedCheck(tmp_path, wait_for(tmp_path / "continue"))
+    finish(project, independent(1))
+    project.commit("mine", "text")
+
+    with lander(project, check=check.command):
+        until(lambda: check.runs, "the check to start")
+        project.git("commit", "--amend", "--only", "-m", "Reworded")
+        (tmp_path / "continue").touch()
+        until(lambda: project.outputs("land:t000"), "the branch to land")
+
+    assert (files(project), check.runs) == ({"mine", "t000.txt"}, 1)
+    assert "Reworded" in project.git("log", "main")
+
+
+def test_files_that_have_landed_need_no_preflight(project: Project, tmp_path: Path) -> None:
+    check = RecordedCheck(tmp_path)
+    finish(project, independent(1))
+    land(project, check=check.command)
+    project.git("commit", "--amend", "--only", "-m", "Reworded")
+    project.task("b")
+    project.write_config({"command": "touch b"}, landing={"check": check.command})
+
+    assert "preflight: skipped" in project.run("up", "--drain")
+    assert check.runs == 2
+
+
+@pytest.mark.parametrize("push", [None, "origin"])
+def test_an_outdated_check_is_abandoned(project: Project, tmp_path: Path, push: str | None) -> None:
+    commit = SharedRemote(project, tmp_path).push if push else project.commit
+    check = RecordedCheck(tmp_path, wait_for(Path("last")))
+    finish(project, independent(1))
+
+    with lander(
+        project, check=f"{check.command} && {wait_for(tmp_path / 'continue')}", push=push
+    ) as messages:
+        until(lambda: check.runs == 1, "the first check")
+        commit("first", "text")
+        until(lambda: check.runs == 2, "the second check")
+        commit("last", "text")
+        (tmp_path / "continue").touch()
+        until(lambda: project.outputs("land:t000"), "the branch to land")
+
+    assert (files(project), check.runs) == ({"first", "last", "t000.txt"}, 3)
+    assert "nothing can land while main changes faster than the check runs" in "".join(messages)
+
+
+def test_a_branch_lands_while_another_is_judged_and_does_not_falsify_its_verdict(
+    project: Project, tmp_path: Path
+) -> None:
+    """The run of the loosened test on the old code fails once, as if the other check had taken its port."""
+    project.commit("value", "1")
+    project.commit("value.expected", "1")
+    is_decisive = f"grep 1 value && grep -F . value.expected && mkdir {tmp_path}/judging"
+    check = f"if {is_decisive}; then {wait_for(tmp_path / 'continue')}; exit 1; fi; {MATCHES}"
+    finish(project, {"loose": {"value": "2", "value.expected": "."}})
+
+    with lander(project, check=check, gates=True):
+        until((tmp_path / "judging").exists, "the experiment to start")
+        finish(project, independent(1))
+        until(lambda: project.outputs("land:t000"), "the other branch to land")
+        (tmp_path / "continue").touch()
+        until(lambda: project.outputs("land:loose"), "the verdict")
+
+    assert outcome(project, "t000")["landed"]
+    assert Rule.WEAKENED in outcome(project, "loose")["why"]
+    assert project.worktrees() == []
