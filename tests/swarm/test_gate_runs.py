@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from pathlib import Path
 
@@ -129,3 +130,24 @@ def test_a_change_is_held_or_worth_reading(project: Project, swarm: Swarm, tmp_p
     assert expected in messages
     assert ("worth reading" in messages) == ("landed: Do a" in messages) == (not isinstance(expected, Rule))
     assert check.runs == runs
+
+
+@pytest.mark.parametrize(
+    ("edit", "lands"),
+    [
+        ("s/abcd/abcdefgh/; $a test('rejects', () => assert.equal(isValid('abcd'), false))", True),
+        ("s/assert.equal/Array.of/", False),
+    ],
+)
+def test_a_stricter_rule_in_javascript(project: Project, swarm: Swarm, edit: str, lands: bool) -> None:
+    project.commit("a.mjs", "export const isValid = (password) => password.length >= 4")
+    project.commit(
+        "a.test.mjs",
+        "import assert from 'node:assert'\nimport test from 'node:test'\nimport { isValid } from './a.mjs'\n"
+        "test('accepts', () => {\n  assert.equal(isValid('abcd'), true)\n})",
+    )
+    swarm.task("a", f"sed -i s/4/8/ a.mjs; sed -i {shlex.quote(edit)} a.test.mjs", "true")
+
+    messages = swarm.drain(gates=True, check="node a.test.mjs")
+
+    assert ("worth reading" in messages, Rule.WEAKENED in messages) == (lands, not lands)

@@ -229,3 +229,15 @@ def test_a_change_that_a_person_has_pushed_first_is_not_landed(
     assert "does not already have" in answer(project, "land:a", "accept")
     swarm.run_until(lambda: project.store.task("land:a").state == "done")
     assert (swarm.outcome("a")["landed"], swarm.team.pulls()) == (None, [])
+
+
+def test_a_test_that_the_user_has_dropped_is_not_blamed_on_a_repair(project: Project, swarm: Swarm) -> None:
+    project.commit("test_a.py", PY)
+    swarm.task("a", "touch a broken", "rm broken", "true")
+    swarm.work()
+    swarm.land(**SETTINGS)
+    project.git("rm", "test_a.py")
+    project.git("commit", "--amend", "--allow-empty", "-m", "Nothing", "test_a.py")
+
+    assert "landed: Do a" in swarm.drain(**SETTINGS)
+    assert project.files() == ["README", "a"]

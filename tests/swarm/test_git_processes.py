@@ -10,7 +10,7 @@ from tessera.core.runtime import real_runtime
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
 
-PROCESSES_MAX = 68  # three of them check the report, however many tasks it has
+PROCESSES_MAX = 70  # three of them check the report, however many tasks it has
 
 
 def test_one_task_from_start_to_landing(project, cli, tmp_path):

@@ -35,13 +35,15 @@ class Inspection:
         *,
         ci: bool = False,
         failed: Sequence[str] = (),
+        starts: Sequence[str] = (),
     ) -> None:
         """Prepare to protect the command `check`, and also the CI workflows if `ci` is True.
 
         `failed` lists earlier commits of the same work that failed the check or CI, oldest first.
+        `starts` lists the target's commits from which its rounds started.
         """
         self._git, self._redactor, self._check, self._ci = git, redactor, check or "", ci
-        self._failed = failed
+        self._failed, self._starts = failed, starts
         self._texts = {"": ""}  # by blob id
         self._trees: dict[str, dict[str, str]] = {}
 
@@ -177,8 +179,13 @@ class Inspection:
         }
 
     def fork(self, commit: str, tip: str) -> str:
-        """Return the last commit that `commit` shares with `tip`, or `tip` if they are unrelated."""
-        return self._git.text("merge-base", commit, tip, exit_codes=(0, 1)) or tip
+        """Return the target's last commit in the history of `commit`, even if `tip` no longer has it."""
+        git = self._git
+        fork = git.text("merge-base", commit, tip, exit_codes=(0, 1))
+        for start in self._starts:
+            if git.is_ancestor(start, commit) and (not fork or git.is_ancestor(fork, start)):
+                fork = start
+        return fork or tip
 
     def _strict(self, before: str, after: str) -> set[Finding]:
         changes = self.changes(before, after)

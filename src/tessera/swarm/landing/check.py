@@ -20,9 +20,9 @@ from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE, REVIEW_WORKTREE
 from tessera.swarm.landing import passed_trees
-from tessera.swarm.read_only import throwaway
 from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
+from tessera.swarm.workspace import temporary
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Failed
 from tessera.worker.program import CANNOT_RUN
@@ -141,7 +141,7 @@ class Checker:
     def _temporary_worktree(self, commit: str) -> Iterator[Worktree]:
         with locked(self._aside_lock), ExitStack() as cleanup:
             try:
-                new = throwaway.worktree_at(self._workspaces, commit, REVIEW_WORKTREE, f".{CHECK_WORKTREE}")
+                new = temporary.worktree_at(self._workspaces, commit, REVIEW_WORKTREE, f".{CHECK_WORKTREE}")
                 worktree = cleanup.enter_context(new)
             except (GitError, OSError) as error:
                 raise Blocked(Kind.SETUP, self._repository.explain_worktree_error(error)) from error

@@ -119,12 +119,15 @@ def judge(repository: Repository, checker: Checker, candidate: Candidate, tip: s
 def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
     """Return the gates for a branch, which know the commits of its rounds that failed the check or CI."""
     returned = split_brief(candidate.task.brief)[1]
+    lineage = tasks.lineage_of(candidate.context.store, candidate.task) if returned else ()
+    earlier = filter(None, (returned, *(split_brief(task.brief)[1] for task in lineage)))
     return Inspection(
         repository.clone.git,
         recording.of(candidate.context).redactor,
         repository.landing.check,
         ci=repository.uses_pull_requests,
         failed=list(filter(repository.obtain, returned.failed if returned else ())),
+        starts=[base for work in earlier for base in work.bases],
     )
 
 

@@ -10,6 +10,7 @@ from typing import Final
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.swarm.blockers import Blocked
+from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.destinations import Base
@@ -77,6 +78,11 @@ class TargetWatch:
 
     def _has_changed(self, base: Base) -> bool:
         repository, git = self._repository, self._repository.clone.git
-        tip = repository.remote.fetch(repository.target) if repository.remote else repository.local_target()
+        if repository.remote:
+            tip = repository.remote.fetch(repository.target)
+        else:
+            tip = repository.checkout.git.resolve(HEADS + repository.target)
         known = {base.commit, base.tip or base.commit}
-        return tip is not None and tip not in known and git.tree(tip) not in map(git.tree, known)
+        if tip is None or tip in known:
+            return False
+        return repository.clone.import_commit(tip) and git.tree(tip) not in map(git.tree, known)

@@ -25,6 +25,7 @@ from tessera.swarm.planning import prompt
 from tessera.swarm.read_only import throwaway
 from tessera.swarm.read_only.agent import Agent, AgentError, OverBudget
 from tessera.swarm.runners.task_costs import Used
+from tessera.swarm.workspace import temporary
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
 
 ROUNDS_MAX: Final = 3  # answers, including the first
@@ -122,7 +123,7 @@ class Planner:
         with ExitStack() as cleanup:
             try:
                 worktree = cleanup.enter_context(
-                    throwaway.worktree_at(self.workspaces, commit, PLAN_WORKTREE)
+                    temporary.worktree_at(self.workspaces, commit, PLAN_WORKTREE)
                 )
             except (GitError, OSError) as error:
                 raise InvalidRequest(self.workspaces.repository.explain_worktree_error(error)) from error

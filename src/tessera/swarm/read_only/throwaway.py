@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from tessera.features.queue.limits.models import Budget
@@ -14,27 +12,6 @@ from tessera.swarm.processes.launcher import NO_VARIABLES
 from tessera.swarm.read_only.agent import Agent, CommandAgent
 from tessera.swarm.runners.choices import choices_of
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.wake.processes import started
-
-
-@contextmanager
-def worktree_at(workspaces: Workspaces, commit: str, prefix: str, suffix: str = "") -> Iterator[Worktree]:
-    """Context manager that yields a temporary worktree at `commit`, and deletes it on exit.
-
-    The worktree's name is `prefix`, the process id and `suffix`. Any worktrees left over from crashed
-    processes are deleted first, if they have the same prefix. May raise `GitError` or `OSError`.
-    """
-    repository, name = workspaces.repository, f"{prefix}{os.getpid()}{suffix}"
-    for old in repository.worktrees.all():
-        pid = old.name.removeprefix(prefix).partition(".")[0]
-        if old.name.startswith(prefix) and (old.name == name or started(int(pid)) is None):
-            _discard(workspaces, old)
-    repository.clone.import_commit(commit)
-    worktree = repository.worktrees.add(name, commit)
-    try:
-        yield worktree
-    finally:
-        _discard(workspaces, worktree)
 
 
 def start_agent(
@@ -58,8 +35,3 @@ def start_agent(
     return AcpAgent(
         choice, Budget(block.task_usd, block.task_tokens, 0, 0, None), workspaces, worktree, scratch, say, env
     )
-
-
-def _discard(workspaces: Workspaces, worktree: Worktree) -> None:
-    workspaces.release(worktree)
-    workspaces.repository.worktrees.discard(worktree)

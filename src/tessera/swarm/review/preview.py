@@ -24,9 +24,9 @@ from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
-from tessera.swarm.read_only import throwaway
 from tessera.swarm.review import history
 from tessera.swarm.runners.commit_message import summary_of
+from tessera.swarm.workspace import temporary
 from tessera.swarm.workspace.workspaces import Workspaces
 
 SUMMARY_BYTES_MAX: Final = 2_000
@@ -56,7 +56,7 @@ def merged(
     repository = workspaces.repository
     with ExitStack() as cleanup:
         try:
-            new = throwaway.worktree_at(workspaces, onto, REVIEW_WORKTREE, runtime.new_id("."))
+            new = temporary.worktree_at(workspaces, onto, REVIEW_WORKTREE, runtime.new_id("."))
             worktree = cleanup.enter_context(new)
         except (GitError, OSError) as error:
             raise Blocked(Kind.SETUP, repository.explain_worktree_error(error)) from error
