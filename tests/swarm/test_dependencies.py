@@ -33,7 +33,8 @@ class Gated(Scenario):
         self.started: list[str] = []
         self.messages: list[str] = []
         self._worker = Worker(["work"], store, name="w")
-        self._worker.handles()(Gate(store, self.messages.append, has_lander=True).guard(self._agent))
+        self.gate = Gate(store, self.messages.append, has_lander=True)
+        self._worker.handles()(self.gate.guard(self._agent))
 
     async def _agent(self, lease: Any, context: Any) -> object:
         self.started.append(lease.task_id)
@@ -136,6 +137,30 @@ def test_a_task_that_was_ready_waits_for_the_requeue_and_its_landing(
     scenario.land(landing)
     scenario.work()
     assert scenario.started == ["b"]
+
+
+def test_a_landing_is_awaited_without_repeated_claims(store: tessera.Tessera, world: World) -> None:
+    scenario = Gated(store)
+
+    def poll(seconds: int) -> None:
+        for _ in range(seconds):
+            world.pass_seconds(1)
+            if not scenario.gate.claim_delay(["work"]):
+                scenario.work()
+
+    scenario.add("a")
+    scenario.add("b", depends_on=["a"])
+    landing = scenario.finish("a")
+    poll(20)
+    assert store.task("b").attempts == 1
+    poll(20)
+    assert store.task("b").attempts == 2
+    scenario.add("other")
+    poll(10)
+    assert scenario.started == ["other"]
+    scenario.land(landing)
+    poll(1)
+    assert scenario.started == ["other", "b"]
 
 
 def test_a_parent_receives_a_subtask_whose_sibling_failed(store: tessera.Tessera) -> None:

@@ -9,14 +9,17 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.core.errors import NotFound
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.plans import reading, storing, tasks
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.reruns import Reruns
 from tessera.swarm.supervisor.target_check import Target
+from tessera.testing import serving
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import Project
 from tests.swarm.test_summary import Scenario
+from tests.system.model.engines import D1
 
 FIRST = "- [ ] A id=a\n"
 ALL = FIRST + "- [ ] B id=b after=a\n- [ ] C after=b\n- [ ] D\n"
@@ -92,6 +95,27 @@ def test_a_removed_failure_holds_its_dependents(store: tessera.Tessera, ending: 
 def test_a_removed_failure_on_postgres(dsn: str) -> None:
     with tessera.open(dsn) as store:
         hold_and_rerun(store, "retried, sent back, refused")
+
+
+@pytest.mark.external
+def test_a_removed_failure_on_d1() -> None:
+    with D1() as stores, tessera.open(stores.new_store()) as store:
+        hold_and_rerun(store, "retried, sent back, refused")
+
+
+def test_a_service_reports_an_ending_only_to_readers_of_its_queue(tmp_path: Path) -> None:
+    with tessera.open(path := str(tmp_path / "store.db")) as store:
+        scenario = Planned(store)
+        scenario.up(FIRST)
+        scenario.end_first("failed")
+        remove_finished(store, "work")
+        keys = {name: store.issue_key(scopes=["view"], queues=[name]).key for name in ("work", "other")}
+    with serving(path) as service:
+        for queue, key in keys.items():
+            with tessera.open(service.url, key=key) as store, pytest.raises(NotFound) as caught:
+                store.task(scenario.first, follow=True)
+            ending = {"task_id": scenario.first, "state": "dead", "outcome": {}}
+            assert caught.value.extra.get("ending") == (ending if queue == "work" else None)
 
 
 @pytest.mark.parametrize("ending", ["landed", "accepted", "retried, sent back, landed"])

@@ -46,7 +46,7 @@ def plan(tx: Transaction, tasks: Sequence[EndedTask], lineages: Lineages) -> lis
 
 
 def _outcomes(tx: Transaction, tasks: Sequence[EndedTask]) -> Iterator[Owner]:
-    """Yield the facts from which `tessera up` can tell whether a plan's item was done."""
+    """Yield the facts from which `tessera up` determines whether a plan's item was done."""
     queues = {row.queue for row in tx.all("all_queues") if row.name.endswith(LANDING_QUEUE_SUFFIX)}
     landings = [task.serial for task in tasks if task.queue in queues and task.state == DONE]
     rows = tx.all("last_outputs", serials=json_text(landings)) if landings else []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
@@ -33,6 +33,8 @@ POSTPONE_SHARE: Final = 0.1
 POSTPONE_SECONDS_MAX: Final = 30.0
 PULL_REQUEST_SECONDS_MAX: Final = 300.0  # a pull request may be open for weeks
 CLAIMS_PER_SECOND_MAX: Final = 5  # of all tasks that one dependency postpones
+WATCH_POLL_SECONDS: Final = 0.5
+WATCH_SECONDS_MAX: Final = 30  # without a claim, which also expires leases and starts schedules
 RECHECK_SECONDS: Final = 60  # doubles with each park
 
 
@@ -67,6 +69,7 @@ class Gate:
         self._say = say
         self._has_lander, self._lands, self._gates = has_lander, lands, gates
         self._postponed: dict[str, set[str]] = {}  # task ids by dependency
+        self._postponed_at_us = 0  # of the latest task, by the store's clock
         self._reported: set[str] = set()  # the ids of failed tasks
 
     def guard(self, handler: Handler) -> Handler:
@@ -89,6 +92,24 @@ class Gate:
             return await handler(lease, context)
 
         return guarded
+
+    def claim_delay(self, queues: Sequence[str]) -> float:
+        """Return the seconds to wait if a claim could only get a task that must be postponed again, or 0.
+
+        Each claim counts as an attempt, so the worker reads the dependencies' states instead.
+        """
+        ready: set[str] = set()
+        for queue in queues if self._postponed else ():
+            page = self._store.find_tasks(queue=queue, state="ready")
+            if page.next or instant_us(page.as_of) - self._postponed_at_us >= WATCH_SECONDS_MAX * SECOND_US:
+                return 0
+            ready.update(task.task_id for task in page.tasks)
+        runnable = set(ready)
+        for task_id, dependents in self._postponed.copy().items():
+            dependency = resolution.resolve(self._store, task_id) if runnable & dependents else None
+            if dependency and self._must_wait_for(dependency):
+                runnable -= dependents
+        return WATCH_POLL_SECONDS if ready and not runnable else 0
 
     def _decide(self, context: Context) -> Any:
         """Check the task's dependencies, and return None if its agent may start.
@@ -179,7 +200,8 @@ class Gate:
         assert dependency.deciding is not None
         postponed = self._postponed.setdefault(dependency.task_id, set())
         postponed.add(lease.task_id)
-        waited = (instant_us(lease.claimed_at) - instant_us(dependency.deciding.created_at)) / SECOND_US
+        self._postponed_at_us = instant_us(lease.claimed_at)
+        waited = (self._postponed_at_us - instant_us(dependency.deciding.created_at)) / SECOND_US
         longest = PULL_REQUEST_SECONDS_MAX if self._pull_requests else POSTPONE_SECONDS_MAX
         backoff = min(POSTPONE_SHARE * waited, longest)
         return Release(max(POSTPONE_SECONDS, backoff, len(postponed) / CLAIMS_PER_SECOND_MAX))

@@ -76,7 +76,7 @@ def _follow(store: Tessera, task_id: str) -> Earlier:
     records = LookupsWithRemoved(
         lambda name, follow: store.task(name, follow=follow), partial(stored_output, store)
     )
-    if (chain := chains.follow(records, task_id)) is None:  # an older service: only git can tell
+    if (chain := chains.follow(records, task_id)) is None:  # an older service: only git has the outcome
         return Earlier((task_id,), task_id, Status.LANDED)
     last, landed = chain.last, chain.outcome if isinstance(chain.outcome, Landed) else None
     is_stored = not any(isinstance(each, Removed) for each in (chain.tasks[0], last))

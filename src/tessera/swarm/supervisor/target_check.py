@@ -28,7 +28,7 @@ class Verdict(NamedTuple):
         commit: The target's commit that has the work, or None if there is none.
         detail: What git shows instead.
         is_lost: True if the work is certainly neither in the target nor in the branch in which it landed.
-        is_unknown: True if this repository cannot tell, as before a fetch.
+        is_unknown: True if this repository lacks the evidence, as before a fetch.
     """
 
     commit: str | None

@@ -118,7 +118,8 @@ def agent_worker(
             if drain and await asyncio.to_thread(monitor.blocks_everything, spec.queues):
                 say("stopping: the remaining tasks depend on tasks that failed. To see them: tessera status")
                 worker.stop()
-            return await may_claim()
+            decision = await may_claim()
+            return await asyncio.to_thread(gate.claim_delay, spec.queues) or decision
 
         watched = reporter.watch(handler, is_agent=agents.program is not None)
         worker.handles(*((*kinds, JOIN_KIND) if kinds else ()))(gate.guard(watched))
