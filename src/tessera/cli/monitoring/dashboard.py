@@ -611,6 +611,15 @@ def _dollars(amount: float, unpriced: int) -> str:
     return total_text(f"{amount:.2f}", unpriced, short=True) if amount else ""
 
 
+def _report_lines(found: Report, pull_requests: Container[str]) -> Iterator[Text]:
+    """Lay out a report, without the tasks that only wait for `pull_requests`, which have their own table."""
+    if found.started_at:
+        yield Text(f"The latest run started at {moment(found.started_at)}.")
+    rows = [row for row in found.tasks if row.commands or row.task_id not in pull_requests]
+    for line in summary.lines(structs.replace(found, tasks=rows), Advice(), summary.width_of(sys.stdout)):
+        yield Text(*line)
+
+
 @view
 def _status(dashboard: Dashboard) -> Renderable:
     """Lay out the output of `tessera status`.
@@ -625,9 +634,7 @@ def _status(dashboard: Dashboard) -> Renderable:
     covered = {row.last_id for row in found.tasks if row.commands} if found else set()
     problems = [each for each in problems if each.task_id not in covered or each.count > 1]
     if found:
-        if found.started_at:
-            parts.append(Text(f"The latest run started at {moment(found.started_at)}."))
-        parts += [Text(*line) for line in summary.lines(found, Advice(), summary.width_of(sys.stdout))]
+        parts += _report_lines(found, {row.shown_id for row in dashboard.rows})
     if problems or not covered:
         parts += [Text(), Text("Needs attention", "bold")]
     seen = Counter[str]()
