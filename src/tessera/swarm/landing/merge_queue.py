@@ -87,6 +87,7 @@ class MergeQueue:
         self._schedule = Schedule[CheckFailure]()
         self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
         self._unticked: set[Candidate] = set()  # these have landed, but their boxes are still open
+        self._passed: set[str] = set()  # trees that have passed the check since the last landing
         self._failed: dict[str, CheckFailure] = {}  # by tree, to recognize a flaky check
         self._failed_before: dict[str, set[str]] = {}  # the last tree that passed, and those that had failed
 
@@ -276,14 +277,14 @@ class MergeQueue:
             self._advance(batch)
 
     def _passes(self, batch: _Batch, chosen: Sequence[Candidate]) -> bool:
-        """Check `batch`, unless the same files have passed while one of its branches has been waiting."""
+        """Check `batch`, unless the same files have passed since the last landing, or in a branch's trial."""
         group, tree = list(batch.tips), self._repository.clone.git.tree(batch.tip)
-        if not any(tree in candidate.passed for candidate in group):
+        if tree not in self._passed and not any(tree in candidate.passed for candidate in group):
             if failure := self._check(batch.tip, group, batch.base):
                 self._record_failure(batch, chosen, tree, failure)
                 return False
             self._failed_before = {tree: set(self._failed)}
-            group[0].passed.add(tree)
+            self._passed.add(tree)
         if earlier := self._failed.pop(tree, None):
             self._say(blame.flaky(batch.tip, earlier))
         return True
@@ -313,6 +314,7 @@ class MergeQueue:
         if lost := [candidate for candidate in group if not tasks.is_held(candidate.context)]:
             self._decide(lost, Postponed())
         elif batch.tip == batch.base.tip or self._destination.advance(batch.base, batch.tip):
+            self._passed.clear()
             self._watch.landed()
             self._conclude(batch.tips, batch.base.commit)
         else:
