@@ -481,6 +481,7 @@ def test_commits_are_signed_and_a_rewritten_branch_is_respected(
 
 def test_a_pull_request_does_not_restore_what_a_force_push_has_removed(project, make_team):
     swarm = ForgeSwarm(project, make_team("github", protected=False))
+    swarm.rules["merge"] = True
     team = swarm.team
     removed = team.push("main", {"staff.csv": "private"})
     swarm.task("a", "touch a")

@@ -155,8 +155,9 @@ class Branches:
             raise Blocked(
                 Kind.REMOTE,
                 f"its pull request has commits that were removed from {target}. To drop them, run:"
-                f" git rebase --onto {tip[:12]} {dropped[:12]} {head[:12]}"
-                f" && git push --force-with-lease={branch}:{head[:12]} {remote} HEAD:{branch}",
+                f" git checkout {head[:12]} && git rebase --onto {tip[:12]} {dropped[:12]}"
+                f" && git push --force-with-lease={branch}:{head[:12]} {remote} HEAD:{branch}"
+                " && git checkout -",
             )
 
     def updated(self, head: str, tip: str) -> str | list[str]:

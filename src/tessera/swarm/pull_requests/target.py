@@ -131,6 +131,7 @@ class PullRequestTarget:
         visit.set_head(head)
         state.handle(*_cancellations(visit, observed.comments))
         state.tip = visit.branches.tip()
+        visit.branches.require_current_history(pull_request.branch, head, state.tip)
         conflicts = visit.branches.conflicts(head, state.tip)
         if isinstance(conflicts, str):
             if visit.branches.push(conflicts, pull_request.branch, head):
