@@ -2181,6 +2181,7 @@ class AsyncVerbs:
         period: str = "total",
         usd: float | None = None,
         tokens: int | None = None,
+        shared_with: Iterable[str] = (),
     ) -> models.Budget:
         """Return what a queue or an agent's task has spent and may spend. The caller enforces the limit.
 
@@ -2190,6 +2191,7 @@ class AsyncVerbs:
             period: "total", or for a queue "day" (UTC).
             usd: The dollars that need no approval. Default: unlimited.
             tokens: The tokens that need no approval. Default: unlimited.
+            shared_with: Up to 1,000 other tasks or families whose costs and approvals count too.
 
         Returns:
             What was spent, and the given amounts plus those that people have granted.
@@ -2197,7 +2199,10 @@ class AsyncVerbs:
         Raises:
             NotFound: The queue or task does not exist.
         """
-        return await self._call("check_budget", scope=scope, name=name, period=period, usd=usd, tokens=tokens)
+        newer = {"shared_with": list(shared_with)} if shared_with else {}
+        return await self._call(
+            "check_budget", scope=scope, name=name, period=period, usd=usd, tokens=tokens, **newer
+        )
 
     async def workflow_waits(
         self, task_id: str, *, limit: int = 100, after: str | None = None

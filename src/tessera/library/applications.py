@@ -171,6 +171,7 @@ class ApplicationMethods:
         period: str = "total",
         usd: float | None = None,
         tokens: int | None = None,
+        shared_with: Iterable[str] = (),
     ) -> models.Budget:
         """Return what a queue or an agent's task has spent and may spend. The caller enforces the limit.
 
@@ -180,6 +181,7 @@ class ApplicationMethods:
             period: "total", or for a queue "day" (UTC).
             usd: The dollars that need no approval. Default: unlimited.
             tokens: The tokens that need no approval. Default: unlimited.
+            shared_with: Up to 1,000 other tasks or families whose costs and approvals count too.
 
         Returns:
             What was spent, and the given amounts plus those that people have granted.
@@ -187,7 +189,10 @@ class ApplicationMethods:
         Raises:
             NotFound: The queue or task does not exist.
         """
-        return self._call("check_budget", scope=scope, name=name, period=period, usd=usd, tokens=tokens)
+        newer = {"shared_with": list(shared_with)} if shared_with else {}  # an older service rejects it
+        return self._call(
+            "check_budget", scope=scope, name=name, period=period, usd=usd, tokens=tokens, **newer
+        )
 
     def workflow_waits(
         self, task_id: str, *, limit: int = 100, after: str | None = None

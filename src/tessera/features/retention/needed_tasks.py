@@ -16,9 +16,10 @@ from tessera.core.states import CANCELLED, DEAD, ENDED
 from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.tasks import named
 from tessera.features.queue.waits.cleanup import id_for
-from tessera.features.retention import sweeps
+from tessera.features.retention import earlier_rounds, sweeps
 from tessera.features.retention.rows import EndedTask, WaiterRow
 from tessera.features.retention.sweeps import Sweep
+from tessera.features.user_tasks.names import with_landings
 from tessera.storage.port import Transaction
 
 
@@ -33,10 +34,13 @@ class NeededTasks:
         self._tx, self._sweep = tx, sweep
         self.lineages = Lineages(tx)
         periods = sweeps.periods(tx)
+        queues = tx.all("all_queues")
+        swarms = with_landings({queue.name for queue in queues})
+        self._swarms = {queue.queue for queue in queues if queue.name in swarms}
         # Per queue, the time up to which finished tasks have expired.
         self.cutoffs = {
             queue.queue: tx.now - keep_us
-            for queue in tx.all("all_queues")
+            for queue in queues
             if (keep_us := periods.period_us("tasks", queue.name)) is not None
         }
 
@@ -59,6 +63,7 @@ class NeededTasks:
         if not tasks:
             return set()
         needed = self.outputs(tasks)
+        needed |= earlier_rounds.continued(self._tx, [task for task in tasks if task.queue in self._swarms])
         serials = json_text([task.serial for task in tasks])
         referenced = {
             row.value for row in self._tx.all("tasks_referenced", serials=serials, now=self._tx.now)

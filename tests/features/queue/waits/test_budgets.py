@@ -55,6 +55,8 @@ def test_rejections(harness: StoreHarness) -> None:
         refused(harness, "not_found", harness.store.check_budget, scope, "none")
         refused(harness, "forbidden", harness.key(queues=["other"]).check_budget, scope, name)
     refused(harness, "invalid_request", harness.store.check_budget, "task", "t", period="day")
+    refused(harness, "invalid_request", harness.store.check_budget, "queue", "q", shared_with=["t"])
+    refused(harness, "not_found", harness.store.check_budget, "task", "t", shared_with=["none"])
 
 
 def test_a_changed_setting_does_not_multiply_approvals(family: Family) -> None:
@@ -84,6 +86,20 @@ def test_a_family_shares_costs_and_grants_and_two_answers_grant_once(family: Fam
         assert budget().usd == 28
         spend(family, 6, lease)
     assert family.worker.check_budget("task", family.id).spent_usd == 0
+
+
+def test_tasks_that_share_a_budget_add_up_their_costs_and_grants(family: Family) -> None:
+    def budget():
+        return family.worker.check_budget("task", first.task_id, usd=5, shared_with=[second.task_id] * 2)
+
+    family.update(children=family.children(g="ab"))
+    first, second = family.claim("a"), family.claim("b")
+    spend(family, 4, first)
+    spend(family, 3, second)
+    ask_for_task(family, second, budget())
+    answer(family)
+    assert (budget().usd, budget().spent_usd, budget().spent_tokens) == (12, 7, 20)
+    assert family.worker.check_budget("task", first.task_id).spent_usd == 4
 
 
 def test_an_overshoot_asks_once_even_if_it_grows_and_has_both_units(family: Family) -> None:

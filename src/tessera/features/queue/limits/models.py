@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
+
+from msgspec import Meta
 
 from tessera.core.models import Answer, BudgetTokens, BudgetUsd, KnownId, LabelValue, ListNames, Model, Name
 
@@ -23,6 +25,8 @@ class CheckBudget(Model, frozen=True):
     """The dollars that need no approval. Default: unlimited."""
     tokens: BudgetTokens | None = None
     """The tokens that need no approval. Default: unlimited."""
+    shared_with: Annotated[list[KnownId], Meta(max_length=1_000)] = []
+    """Other tasks or families whose costs and approvals count too, such as a coding task's later rounds."""
 
 
 class Budget(Answer, frozen=True):

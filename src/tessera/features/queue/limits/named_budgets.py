@@ -40,8 +40,9 @@ def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: Che
     new = empty(tx, request.scope, request.name, request.period, _queue(tx, caller, request))
     stored: BudgetRow | None = tx.one("budget_to_change", budget=new.budget)
     budget = stored.at(rfc3339(tx.now)) if stored else with_recorded_costs(tx, new)
-    usd, tokens = _approved_limits(tx, budget)
-    current = budget.resized(request.usd, request.tokens)
+    others = _sharing(tx, caller, request)
+    usd, tokens = _approved_limits(tx, [budget, *others])
+    current = _combined(budget, others, request)
     limits = ((usd, current.allowed_usd), (tokens, current.allowed_tokens))
     # Only an approval of the current limit covers its overshoot. After any other, spending has continued.
     if stored and any(
@@ -55,7 +56,26 @@ def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: Che
         tx.save("save_budget" if stored else "insert_named_budget", budget)
         tx.save_any("flag_budgets", [budget])
     runtime.reach("check_budget.written")
-    return budget.resized(request.usd, request.tokens).to_model()
+    return _combined(budget, others, request).to_model()
+
+
+def _sharing(tx: Transaction, caller: Caller, request: CheckBudget) -> list[BudgetRow]:
+    """Return what the other tasks that share a budget have spent."""
+    if request.shared_with and request.scope == "queue":
+        raise InvalidRequest("shared_with: only tasks can share a budget; omit this field")
+    others = []
+    for task_id in sorted(set(request.shared_with) - {request.name}):
+        queue = tasks.readable_task(tx, caller, task_id).queue
+        others.append(with_recorded_costs(tx, empty(tx, request.scope, task_id, "total", queue)))
+    return others
+
+
+def _combined(budget: BudgetRow, others: list[BudgetRow], request: CheckBudget) -> BudgetRow:
+    """Return `budget` with the caller's amounts, and with what `others` have spent too."""
+    usd = sum(each.spent_usd for each in (budget, *others))
+    tokens = sum(each.spent_tokens for each in (budget, *others))
+    resized = budget.resized(request.usd, request.tokens)
+    return replace(resized, spent_usd=usd, spent_tokens=min(tokens, INTEGER_MAX))
 
 
 def _queue(tx: Transaction, caller: Caller, request: CheckBudget) -> int:
@@ -93,14 +113,20 @@ def with_recorded_costs(tx: Transaction, budget: BudgetRow) -> BudgetRow:
     )
 
 
-def _approved_limits(tx: Transaction, budget: BudgetRow) -> tuple[float, int]:
-    """Return the highest limits, in dollars and tokens, that people have allowed a budget to exceed."""
+def _questions(tx: Transaction, budget: BudgetRow) -> list[int]:
+    """Return the numbers of the answered questions that may be about a budget."""
     if budget.scope == "queue":
         rows = tx.all("questions_of_queue_budget", prefix=f"budget:{budget.name}:{budget.period or 'all'}")
     else:
         rows = tx.all("questions_of_family", name=budget.name, scope=budget.scope)
+    return [row.value for row in rows]
+
+
+def _approved_limits(tx: Transaction, budgets: list[BudgetRow]) -> tuple[float, int]:
+    """Return the highest limits, in dollars and tokens, that people have allowed `budgets` to exceed."""
+    numbers = [number for budget in budgets for number in _questions(tx, budget)]
     highest = {"USD": 0.0, "tokens": 0.0}
-    for question in handover.questions(tx, [row.value for row in rows]):
+    for question in handover.questions(tx, numbers):
         if question.purpose == "budget" and bytes(question.answer) == b'"allow"':
             with suppress(KeyError, ValueError):  # a workflow's question has no such subject
                 unit = question.subject["unit"]
