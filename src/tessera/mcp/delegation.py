@@ -19,6 +19,7 @@ from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import acceptance, calls, chains, stored
 from tessera.features.user_tasks.related_tasks import Lookups
 from tessera.library.user_tasks import steering
+from tessera.library.user_tasks.cancelling import Canceller
 from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Request, Status, Tell
 
 if TYPE_CHECKING:
@@ -28,7 +29,6 @@ ANSWER_CHARS_MAX: Final = 5_000  # Codex shows 12,000 characters of a result
 FILES_CHARS_MAX: Final = 2_000
 TEXT_CHARS_MAX: Final = 800  # of a question, an error or a progress line
 TITLE_CHARS_MAX: Final = 100
-CANCEL_ATTEMPTS_MAX: Final = 3
 _UNFINISHED: Final = (chains.Status.TO_DO, chains.Status.WAITING)
 _ASK_USER: Final = "Show the question to the user, who can answer it in `tessera top`. Do not answer it."
 _NO_SWARM: Final = "No swarm is running, so the task cannot continue. Ask the user to run `tessera up`."
@@ -104,11 +104,10 @@ class Delegation:
         return msgspec.structs.replace(self._progress(request.task_id), delivery=delivery)
 
     def _cancel(self, request: Cancel) -> Progress:
-        for _ in range(CANCEL_ATTEMPTS_MAX):
-            if (chain := self._chain(request.task_id)).status not in _UNFINISHED:
-                break
-            with suppress(InvalidState):  # it has just ended, and a landing or another round may follow
-                self.store.cancel(chain.last.task_id, request.reason or "Cancelled by the delegating agent")
+        if (chain := self._chain(request.task_id)).status in _UNFINISHED:
+            canceller = Canceller(self.store, request.reason or "Cancelled by the delegating agent")
+            with suppress(InvalidState):  # it is too late, as the result shows
+                canceller.cancel(chain.last.task_id)
         return self._progress(request.task_id)
 
     def _progress(self, task_id: str, offset: int = 0) -> Progress:

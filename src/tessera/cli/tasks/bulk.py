@@ -21,6 +21,7 @@ from tessera.core.paging import all_pages
 from tessera.core.safe_text import visible
 
 if TYPE_CHECKING:
+    from tessera.features.triage.models import FoundTask
     from tessera.library import Tessera
 
 SAMPLE: Final = 5  # tasks shown before a bulk change
@@ -162,11 +163,19 @@ def cancel_many(store: Tessera, emit: Any, reason: str, **selection: Any) -> Non
     Their unfinished child tasks are cancelled too, at any depth. Without --state, the filters match every
     unfinished task. In a terminal, the command asks for confirmation unless you name tasks.
 
+    A coding agent's task is unfinished until it lands. The exit code is 1 if its landing cannot be stopped.
+
     \b
     Example:
       tessera tasks cancel --queue builds --state queued --reason "the branch is gone"
     """
-    _change(store, emit, "cancel", partial(store.cancel_tasks, reason=reason), UNFINISHED, **selection)
+    from tessera.library.user_tasks.cancelling import Canceller
+
+    canceller = Canceller(store, reason)
+    continued = {} if selection["task_ids"] or selection["state"] else canceller.continued_tasks()
+    _change(store, emit, "cancel", canceller.cancel_many, UNFINISHED, continued=continued, **selection)
+    if canceller.may_land:  # for a task that has ended, scripts rely on exit code 0
+        raise click.exceptions.Exit(1)
 
 
 @click.command()
@@ -260,9 +269,13 @@ def _change(
     dry_run: bool,
     yes: bool,
     preview: Preview | None = None,
+    continued: dict[str, str] | None = None,
     **filters: Any,
 ) -> None:
-    """Run a bulk command such as cancel on the tasks selected by id or filter, and print the result."""
+    """Run a bulk command such as cancel on the tasks selected by id or filter, and print the result.
+
+    Filters also match the done tasks in `continued`, which maps each to its unfinished round or landing.
+    """
     filters = options.given(**filters)
     if preview and not (filters or dry_run):
         preview(task_ids, not yes)
@@ -274,7 +287,8 @@ def _change(
         if action in ("requeue", "dismiss"):
             filters["unresolved"] = True
         searches = [{**filters, "state": each} for each in ((state,) if state else default_states)]
-        matches = _confirmed_matches(store, searches, action, preview, dry_run=dry_run, yes=yes)
+        extra = _continued_matches(store, searches, continued) if continued else []
+        matches = _confirmed_matches(store, searches, extra, action, preview, dry_run=dry_run, yes=yes)
         if not dry_run:
             _report(emit, _apply(action, apply, matches))
     elif filters:
@@ -349,25 +363,35 @@ def _is_queue(store: Tessera, name: str) -> bool:
     return is_unknown(store, name) and any(queue.name == name for queue in store.queues())
 
 
+def _continued_matches(
+    store: Tessera, searches: list[dict[str, Any]], continued: dict[str, str]
+) -> list[FoundTask]:
+    """Return the matching tasks in `continued`, unless `searches` already find their unfinished part."""
+    found = set(_matching_ids(store, searches, "cancel"))
+    wanted = {task_id for task_id, part in continued.items() if part not in found}
+    pages = all_pages(store.find_tasks, limit=PAGE_MAX, **searches[0] | {"state": "done"}) if wanted else ()
+    return [task for page in pages for task in page.tasks if task.task_id in wanted]
+
+
 def _confirmed_matches(
     store: Tessera,
     searches: list[dict[str, Any]],
+    extra: list[FoundTask],
     action: str,
     preview: Preview | None,
     *,
     dry_run: bool,
     yes: bool,
 ) -> list[str]:
-    """Preview the matching tasks, ask for confirmation in a terminal, and return their ids."""
+    """Preview the matching and `extra` tasks, ask for confirmation in a terminal, and return their ids."""
     from tessera.features.triage.full_pages import full_page
 
     now = store.counts().as_of  # the user does not confirm tasks that change after this
     searches = [{"until": now, **search} for search in searches]
-    count = sum(store.count_tasks(**search) for search in searches)
+    count = len(extra) + sum(store.count_tasks(**search) for search in searches)
     _announce(count, action)
-    sample = [task for each in searches for task in full_page(store.find_tasks, SAMPLE, **each).tasks][
-        :SAMPLE
-    ]
+    sample = [task for each in searches for task in full_page(store.find_tasks, SAMPLE, **each).tasks]
+    sample = [*extra, *sample][:SAMPLE]
     for task in sample:
         click.echo(f"  {task.task_id}  {task.queue}  {visible(task.title or task.kind)}", err=True)
     if count > len(sample):
@@ -378,7 +402,7 @@ def _confirmed_matches(
         return []
     if not yes and sys.stdin.isatty():
         click.confirm(f"{action.capitalize()} {count}?", abort=True, err=True)
-    return _matching_ids(store, searches, action)
+    return [task.task_id for task in extra] + _matching_ids(store, searches, action)
 
 
 def _matching_ids(store: Tessera, searches: list[dict[str, Any]], action: str) -> list[str]:

@@ -385,16 +385,19 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
     """Cancel a task and its unfinished child tasks, at any depth.
 
     A running task stops at its worker's next heartbeat. Tasks that depend on the cancelled task stop waiting
-    for it. To cancel many tasks, or to be able to undo, use `tessera tasks cancel`.
+    for it. A coding agent's task can be cancelled until it lands. To cancel many tasks, or to be able to
+    undo, use `tessera tasks cancel`.
 
     \b
     Example:
       tessera cancel t_0198c2 "no longer needed"
     """
+    from tessera.library.user_tasks.cancelling import Canceller
+
     if (reason is None) == (reason_option is None):
         raise click.UsageError('give one reason, as in: tessera cancel TASK "no longer needed"')
     try:
-        emit(store.cancel(task_id, reason or reason_option or ""))
+        emit(Canceller(store, reason or reason_option or "").cancel(task_id))
     except InvalidState as error:
         if advice := landing_hints.next_step(store, task_id, "cancel"):
             raise InvalidState(f"{error.detail}. {advice}", **error.extra) from None

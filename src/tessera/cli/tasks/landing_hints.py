@@ -63,8 +63,7 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
     if work.state in (State.LANDED, State.DONE):
         return redo if action == "requeue" and is_coding_task(store, task_id) else rerun
     if work.state is not State.FAILED:
-        cancel = f'tessera tasks cancel {work.deciding.task_id} --reason "not needed"'
-        return f"The work of {task_id} has not landed yet. To withdraw it: {cancel}"
+        return f"The work of {task_id} has not landed yet" if action == "requeue" else None
     if work.retry_id is None and (link := link_of(store, work.deciding)):
         return f"The pull request of {task_id} is closed. To continue, reopen {link.url}. {redo}"
     if work.retry_id is None:

@@ -15,7 +15,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATE_WORDS
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import cancelled_jobs, dependencies, label_index, tasks, transitions
+from tessera.features.queue import cancelled_jobs, dependencies, label_index, target_moves, tasks, transitions
 from tessera.features.queue.dependencies import Waiter
 from tessera.features.queue.limits import budget_questions, reservations, task_groups
 from tessera.features.queue.models import Cancel, TaskView
@@ -50,6 +50,7 @@ def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -
     grants.require_effect_class(caller, task.effect)
     if task.state in ENDED:
         raise InvalidState(f"the task is already {STATE_WORDS[task.state]}")
+    target_moves.require_not_moving(tx, task)
     planned = plan_cancellation(tx, [task])
     view = tasks.view(tx, caller, transitions.cancelled(task, tx.now, request.reason))
     runtime.reach("cancel.read")

@@ -7,6 +7,7 @@ the change id. The id encodes the start time, so an undo knows where in the log 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import Final
 
@@ -23,7 +24,7 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lineage.selection import Selection, check_mode
 from tessera.features.lineage.succession import Succession
-from tessera.features.queue import event_log, tasks, transitions
+from tessera.features.queue import event_log, target_moves, tasks, transitions
 from tessera.features.queue.cancel import plan_cancellation, write_cancellation
 from tessera.features.queue.event_search import first_event_at, next_event_seq
 from tessera.features.queue.rows import EventRow, TaskRow
@@ -95,7 +96,7 @@ def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Can
     grants.require_admin(caller)
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     change_id = request.change_id or new_id(tx, runtime)
-    rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_cancel)
+    rows, passed_over = each_allowed(tx, caller, request.task_ids, partial(_may_cancel, tx))
     if request.unstarted:
         passed_over |= _started(tx, rows)
         rows = [row for row in rows if row.task_id not in passed_over]
@@ -206,10 +207,11 @@ def _may_dismiss(caller: Caller, row: TaskRow) -> None:
         raise InvalidState(f"the task is {STATE_WORDS[row.state]}, not failed")
 
 
-def _may_cancel(caller: Caller, row: TaskRow) -> None:
+def _may_cancel(tx: Transaction, caller: Caller, row: TaskRow) -> None:
     grants.require_effect_class(caller, row.effect)
     if row.state in ENDED:
         raise InvalidState(f"the task is already {STATE_WORDS[row.state]}")
+    target_moves.require_not_moving(tx, row)
 
 
 def _started(tx: Transaction, rows: Sequence[TaskRow]) -> dict[str, str]:

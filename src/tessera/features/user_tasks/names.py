@@ -19,6 +19,7 @@ POLLING_QUEUE_SUFFIX: Final = ".forge"
 # A task that only waits for others, so that a task can depend on more tasks than the store allows.
 JOIN_KIND: Final = "tessera.join"
 REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation
+CONTINUED: Final = "Continued as {}"  # a person has started this later round
 CLOSED_IN_PLAN: Final = "Its item in the plan is no longer open"
 LEFT_PLAN: Final = (REPLACED, CLOSED_IN_PLAN)  # tasks that were cancelled for these reasons are not reported
 WITHDRAWN: Final = old_markers.NOTE_TEXTS["issue_closed"]  # why an issue's task was cancelled

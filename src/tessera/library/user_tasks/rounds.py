@@ -13,7 +13,14 @@ from typing import TYPE_CHECKING, Any, Final
 from tessera.core.errors import InvalidState
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks.calls import CALL_KIND
-from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, Cause, derived_id
+from tessera.features.user_tasks.names import (
+    CONTINUED,
+    LANDING_QUEUE_SUFFIX,
+    RETURNED,
+    WORK_FIELDS,
+    Cause,
+    derived_id,
+)
 from tessera.features.user_tasks.related_tasks import steps_of
 
 if TYPE_CHECKING:
@@ -123,7 +130,7 @@ class Round:
         for task in reversed(self.earlier):
             with suppress(InvalidState):  # it has just ended
                 if task.state in UNFINISHED:
-                    self.store.cancel(task.task_id, f"Continued as {self.task.task_id}")
+                    self.store.cancel(task.task_id, CONTINUED.format(self.task.task_id))
                 elif task.state == "dead":
                     self.store.dismiss_tasks([task.task_id])
 

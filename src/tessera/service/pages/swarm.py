@@ -16,7 +16,7 @@ from tessera import models
 from tessera.core.errors import InvalidRequest, InvalidState
 from tessera.features.access import grants
 from tessera.features.access.guard import Guarded
-from tessera.features.queue.models import Cancel, QueueRef, TaskRef, TaskSpec
+from tessera.features.queue.models import QueueRef, TaskRef, TaskSpec
 from tessera.features.user_tasks import cards, details, problems
 from tessera.features.user_tasks.cards import AskBoard, Board
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
@@ -24,6 +24,7 @@ from tessera.features.user_tasks.stages import Stage
 from tessera.features.user_tasks.work import work_in
 from tessera.library import Tessera
 from tessera.library.user_tasks import steering
+from tessera.library.user_tasks.cancelling import Canceller
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.page_store import with_store
@@ -150,8 +151,10 @@ class SwarmPages(Handlers):
         """
         card = (await self._details(request)).card
         if card.can_cancel:
-            params = Cancel(task_id=card.last_id, reason="Cancelled on the swarm board")
-            await self._actions.write(request, "cancel", params)
+            reason = "Cancelled on the swarm board"
+            await with_store(
+                self._actions, request, lambda store, _: Canceller(store, reason).cancel(card.last_id)
+            )
         elif card.position.stage is not Stage.CANCELLED:
             raise InvalidState("the task has already ended, so it was not cancelled")
         return self._return(request, card)

@@ -13,14 +13,13 @@ from tessera.core.errors import InvalidState, NotFound
 from tessera.core.purposes import NoteKind
 from tessera.features.user_tasks.names import WITHDRAWN
 from tessera.library import Tessera
+from tessera.library.user_tasks.cancelling import Canceller
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.task_status import UNFINISHED, UserTask
 from tessera.swarm.forges.model import Issue
 from tessera.swarm.issues.text import TaskText
-from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import ORIGIN, Origin, generation_of, withdrawn_at
-from tessera.swarm.lifecycle.resolution import State
 
 
 class IssueTasks:
@@ -97,14 +96,8 @@ class IssueTasks:
 
     def cancel(self, task_id: str) -> None:
         """Cancel a task's remaining work, including its retries, review rounds, merge and subtasks."""
-        while (current := resolution.resolve(self._store, task_id)) and current.task:
-            if current.state not in (State.UNFINISHED, State.LANDING):
-                for member in landing_tasks.lineage_of(self._store, current.task):
-                    for child in member.children:
-                        self.cancel(child)
-                return
-            with suppress(InvalidState):  # it has just ended
-                self._store.cancel((current.landing or current.task).task_id, WITHDRAWN)
+        with suppress(InvalidState, NotFound):  # it has ended, or is landing
+            Canceller(self._store, WITHDRAWN).cancel(task_id)
 
     def _withdrawal(self, task: UserTask) -> str | None:
         if (task_id := id_of(task)) not in self._withdrawn_at:

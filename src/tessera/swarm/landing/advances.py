@@ -6,12 +6,14 @@ saved record supplies both facts.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
 import msgspec
 
 from tessera.core.errors import StaleLease
+from tessera.features.queue import target_moves
 from tessera.features.user_tasks.stored import Advance as Advance
 from tessera.swarm.lifecycle import checkpoint
 from tessera.worker import Context
@@ -32,3 +34,20 @@ def save(context: Context, advance: Advance) -> None:
 def read(context: Context) -> Advance | None:
     """Return the record that this merge task last saved before moving the target branch, or None."""
     return msgspec.convert(checkpoint.read(context, _KEY), Advance | None)
+
+
+def announce_move(context: Context, commit: str) -> bool:
+    """Make it too late to cancel a landing. Return False if its lease has ended, so that it must not land."""
+    lease = context.lease
+    try:
+        checkpoint.save(context, target_moves.KEY, target_moves.Move(lease.task_id, lease.attempts, commit))
+    except StaleLease:
+        return False
+    return True
+
+
+def retract_moves(contexts: Iterable[Context]) -> None:
+    """Allow landings to be cancelled again, because the target branch has not moved."""
+    for context in contexts:
+        with suppress(StaleLease):
+            checkpoint.save(context, target_moves.KEY, None)

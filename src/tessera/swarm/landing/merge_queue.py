@@ -17,7 +17,7 @@ from typing import Final
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.swarm.blockers import Blocked
+from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
@@ -311,14 +311,29 @@ class MergeQueue:
             only_ticks = candidate in self._unticked
             advances.save(candidate.context, advances.Advance(base, commit, batch.tip, check, only_ticks))
             base = commit
-        if lost := [candidate for candidate in group if not tasks.is_held(candidate.context)]:
+        if lost := [each for each in group if not advances.announce_move(each.context, batch.tips[each])]:
+            advances.retract_moves(each.context for each in group)
             self._decide(lost, Postponed())
-        elif batch.tip == batch.base.tip or self._destination.advance(batch.base, batch.tip):
+        elif batch.tip == batch.base.tip or self._move_target(batch):
             self._passed.clear()
             self._watch.landed()
             self._conclude(batch.tips, batch.base.commit)
         else:
             self._watch.outdated(self._now() - batch.started)
+
+    def _move_target(self, batch: _Batch) -> bool:
+        """Move the target branch to the batch's tip. Return False if it has changed meanwhile."""
+        contexts = [candidate.context for candidate in batch.tips]
+        try:
+            has_moved = self._destination.advance(batch.base, batch.tip)
+        except (Blocked, Failed) as error:
+            is_unknown = isinstance(error, Blocked) and error.kind is Kind.REMOTE  # the push may have arrived
+            if not is_unknown:
+                advances.retract_moves(contexts)
+            raise
+        if not has_moved:
+            advances.retract_moves(contexts)
+        return has_moved
 
     def _check(
         self, commit: str, group: Sequence[Candidate], base: Base, is_merged: bool = True

@@ -256,7 +256,8 @@ class Pipeline:
         if candidate.task.kind == CALL_KIND:  # its workflow starts the next round
             output[RETURNED] = msgspec.to_builtins(returned)
         else:
-            tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
+            round_id = tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
+            tasks.pass_on_cancellation(context, round_id)
         headline, _, details = why.partition("\n")
         reason = f"{headline} {error_summary(details)}" if headline.endswith(":") else headline
         self._say(f"sent back to an agent: {candidate.title}: {reason}")

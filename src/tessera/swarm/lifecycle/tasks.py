@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.errors import Forbidden, ScopeDenied
+from tessera.core.errors import Forbidden, InvalidState, ScopeDenied
 from tessera.core.limits import PRIORITY_MAX, TITLE_CHARS_MAX
 from tessera.core.names import LAPSED
 from tessera.features.queue.models import TaskView
@@ -97,6 +97,14 @@ def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, lo
         title=title,
         alone=list(locks),
     )
+
+
+def pass_on_cancellation(context: Context, round_id: str) -> None:
+    """Cancel the round that a landing has just enqueued, if that landing was cancelled in the meantime."""
+    landing = context.store.task(context.lease.task_id)
+    if landing.state == "cancelled" and landing.cancel_reason != names.CONTINUED.format(round_id):
+        with suppress(InvalidState):  # the user's command has already found it
+            context.store.cancel(round_id, landing.cancel_reason or "")
 
 
 def chain_of(store: Tessera, task_id: str) -> Chain[TaskView] | None:

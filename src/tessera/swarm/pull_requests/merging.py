@@ -11,8 +11,8 @@ from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Strategy
 from tessera.swarm.forges.model import MergeRefused, PullRequest
 from tessera.swarm.git import provenance
+from tessera.swarm.landing import advances
 from tessera.swarm.landing.history import message_of
-from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Checked, Landed, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tessera.swarm.pull_requests import feedback, texts
@@ -70,7 +70,7 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
         return Postponed()
     state.earlier_entry = seen.queue_entry.id if seen.queue_entry else None
     visit.save()
-    if not tasks.is_held(visit.context):
+    if not advances.announce_move(visit.context, head):
         return Postponed()
     sources = [(provenance.SOURCE_TRAILER, commit) for commit in visit.sources]
     message = with_trailers(texts.without_actions(message_of(visit.candidate)), sources)
@@ -78,6 +78,7 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
         if visit.forge.merge(pull_request.number, head, _strategy(visit, seen, tip), message):
             return None
     except MergeRefused as refusal:
+        advances.retract_moves([visit.context])
         if refusal.is_behind and merged != head:
             if branches.push(merged, pull_request.branch, head):
                 visit.set_head(merged)
@@ -85,6 +86,7 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
         state.refused_at, state.refusals = visit.now_us, min(state.refusals + 1, REFUSALS_COUNTED_MAX)
         state.refusal = str(refusal)
         return _wait_after_refusal(visit, action)
+    advances.retract_moves([visit.context])  # closing the pull request takes it out of the forge's queue
     state.offered_head = head
     awaited = Awaited.MERGE_QUEUE if seen.rules.has_merge_queue else Awaited.MERGE
     return visit.wait(awaited, visit.now_us + int(visit.services.settings.poll_seconds * SECOND_US))
