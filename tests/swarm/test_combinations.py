@@ -180,6 +180,21 @@ def test_rejected_work_survives_an_interruption_and_the_squash_of_its_dependency
     assert project.git("show", "main:log").split() == ["a", "b"]
 
 
+def test_rejected_and_interrupted_work_does_not_restore_a_dropped_commit(project: Project) -> None:
+    project.commit("dropped", "text")
+    add(project, "a")
+    hook(project, "! test -f secret")
+    work(project, "touch a secret")
+    project.git("commit", "--quiet", "--allow-empty", "--only", "-m", "Later")
+    work(project, f'{shlex.join(TESSERA)} release "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN"')
+    project.git("reset", "--quiet", "--keep", "main~2")
+
+    work(project, "rm secret")
+    land(project)
+
+    assert project.files() == ["README", "a"]
+
+
 def test_a_finished_agent_is_not_run_again_when_its_worktree_is_gone(project: Project) -> None:
     add(project, "a")
     broken = hook(project, "exit 1")

@@ -122,7 +122,7 @@ class Canceller:
         return stopped
 
     def _stop_stage(self, task: TaskView, cancel_stored: Callable[[str], object]) -> bool:
-        """Cancel one round or landing. Return False if it has just ended by itself."""
+        """Cancel one round or landing. Return False if it has just ended."""
         try:
             cancel_stored(task.task_id)
         except InvalidState:

@@ -14,6 +14,7 @@ from tessera.library import Tessera
 from tessera.swarm.dependencies import dropped
 from tessera.swarm.git import provenance
 from tessera.swarm.git.checkout import HEADS, TASK_BRANCHES
+from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle.work import Work
 
@@ -27,14 +28,29 @@ def excluded_commits(
     made `work`, or builds on it.
     """
     git = repository.clone.git
-    replaced = provenance.replacements(git, tip, *work.bases) if work.includes else {}
-    former = [base for base in work.bases if _has_left_target(repository, base, tip)]
+    replaced = provenance.replacements(git, tip, work.commit) if work.includes else {}
+    former = _shared(
+        git, work.commit, [base for base in work.bases if _has_left_target(repository, base, tip)]
+    )
     former += [commit for commit in work.includes if commit in replaced]
     former += dropped.commits_in(store, repository, task, work, tip)
     excluded = [commit for commit in former if git.is_ancestor(commit, work.commit)]
     if work.includes or work.other_bases:
         excluded += provenance.automatic_merges(git, work.commit, tip, excluded)
     return excluded
+
+
+def _shared(git: Git, commit: str, bases: list[str]) -> list[str]:
+    """Return the newest commits that `commit` shares with each of `bases`.
+
+    That is the base itself, except for rejected work, which keeps its commit when a later attempt starts.
+    """
+    outputs = (
+        git.text("merge-base", "--all", commit, base, exit_codes=(0, 1))
+        for base in bases
+        if git.resolve(base)
+    )
+    return [shared for output in outputs for shared in output.split()]
 
 
 def _has_left_target(repository: Repository, base: str, tip: str) -> bool:

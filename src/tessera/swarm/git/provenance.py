@@ -45,7 +45,7 @@ def automatic_merge_message(subject: str, tree: str) -> str:
 def automatic_merges(git: Git, commit: str, tip: str, landed: Sequence[str]) -> list[str]:
     """Return Tessera's merges in `tip..commit` that add nothing to `tip` and the `landed` commits.
 
-    Git cannot repeat these merges by itself, so merging `commit` needs them as its base. A merge with manual
+    Git cannot reproduce these merges, so merging `commit` needs them as its base. A merge with manual
     changes is omitted.
     """
     merges: list[str] = []

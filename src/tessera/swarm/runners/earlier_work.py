@@ -223,6 +223,6 @@ def _mark_as_merged(repository: Repository, worktree: Worktree, commits: Sequenc
 
 def _commit_merge(repository: Repository, worktree: Worktree, what: str, *, is_merge_base: bool) -> None:
     message = f"{MERGE_SUBJECT} {what}"
-    if is_merge_base:  # git cannot repeat this merge by itself, so later merges need it as their base
+    if is_merge_base:  # git cannot reproduce this merge, so later merges need it as their base
         message = provenance.automatic_merge_message(message, worktree.git.text("write-tree"))
     worktree.commit(message, sign=repository.signs)
