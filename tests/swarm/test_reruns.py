@@ -183,4 +183,4 @@ def test_work_on_a_deleted_branch_runs_again_on_request(
     (command,) = (each for each in advice_in(output) if each.endswith("--rerun missing"))
     assert cli.paste(f"{command} --drain").endswith("fixes: 2 landed\n")
     assert project.git("show", "main:work.txt") == "done\ndone"
-    assert cli.paste(f"{command} --drain").endswith("fixes: no tasks in this run\n")
+    assert cli.paste(f"{command} --drain").endswith("fixes: no tasks\n")

@@ -70,7 +70,7 @@ def cost_of(row: Row) -> str:
 def _totals(totals: Totals) -> str:
     dollars = total_text(f"${totals.cost_usd:,.2f}", totals.unpriced)
     spent = f"; {dollars}, {totals.tokens:,} tokens" if totals.has_costs else ""
-    return (tally_of(totals.tasks) or "no tasks in this run") + spent
+    return (tally_of(totals.tasks) or "no tasks") + spent
 
 
 class _Layout:
