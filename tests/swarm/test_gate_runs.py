@@ -112,7 +112,7 @@ OUTCOMES = {
     "longer passwords": ("abcdefgh", 2),
     "required field": ("a@example.org", 1),
     "removed alias": ("-    assert shop.vat(0)", 1),
-    "new rate after a failed check": ("== 25", 5),
+    "new rate after a failed check": (Rule.EXPECTATION, 7),
     "stale value on a failing target": ("== 19", 2),
 }
 

@@ -60,12 +60,12 @@ def test_an_approval_lasts_but_covers_only_its_findings(project: Project, swarm:
 def test_a_justified_change_after_a_failed_check_is_asked_about_immediately(
     project: Project, swarm: Swarm
 ) -> None:
-    swarm.task("a", "echo 2 > value", f"{LOOSEN}; echo JUSTIFICATION: The task says 2.")
+    swarm.task("a", "echo 2 > value", f"{CHANGE}; echo JUSTIFICATION: The task says 2.")
 
     swarm.drain(gates=True, check=MATCHES)
 
     question = answer(project, "land:again1:a", "allow")
-    assert all(text in question for text in (Rule.WEAKENED, "value.expected:\n-1\n+.", "The task says 2."))
+    assert all(text in question for text in (Rule.EXPECTATION, "value.expected:\n-1\n+2", "The task says 2."))
     assert "landed: Do a" in swarm.drain(gates=True, check=MATCHES)
 
 
@@ -186,7 +186,7 @@ def test_nothing_is_pushed_to_a_pull_request_unapproved(
     project.commit("test_a.py", PY)
     swarm = ForgeSwarm(project, make_team("github", protected=False))
     swarm.landing["gates"] = True
-    swarm.task("a", "touch a.log", "true", "sed -i 's/==/>=/' test_a.py; rm -r .github", "true")
+    swarm.task("a", "touch a.log", "true", "sed -i s/3/4/ test_a.py; rm -r .github", "true")
 
     def is_parked() -> bool:
         return bool(project.store.tasks("fixes.landing", "waiting").tasks)

@@ -114,13 +114,13 @@ def test_after_a_person_has_allowed_it(project: Project, swarm: Swarm) -> None:
     assert f"{REMOVES}: test_a.py (test_add)\n    -def test_add" in swarm.drain(gates=True)
 
 
-def test_a_pull_request_that_updates_a_value_after_failed_ci(
+def test_a_pull_request_that_updates_a_value_before_its_last_round(
     project: Project, make_team: Callable[..., Team]
 ) -> None:
     project.commit("test_a.py", PY)
     swarm = ForgeSwarm(project, make_team("github", protected=False))
     swarm.landing["gates"] = True
-    swarm.task("a", "echo 4 > rate", UPDATE)
+    swarm.task("a", UPDATE, "echo 4 > rate")
     swarm.team.finish_ci(swarm.reach("a", "CI")["head"]["sha"], passed=False)
 
     swarm.team.merge(swarm.reach("again1:a", "CI")["number"])

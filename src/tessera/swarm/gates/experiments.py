@@ -44,7 +44,7 @@ class Experiments:
         pass its own version of the check.
         """
         logic = [edit for edit in self.doubtful if Effect.LOGIC in self._effects[edit]]
-        late = [edit for edit in logic if edit in repairs]
+        late = [edit for edit in self.doubtful if edit in repairs and self._effects[edit] is not Effect.INPUT]
         replaces_values = not logic and any(edit.old for edit in self.doubtful)  # the old tests would fail
         hides_nothing = not replaces_values and self._run(self._merged, self._cores(but=self.doubtful))
         if hides_nothing and not self._weakened_settings(late):
@@ -57,7 +57,8 @@ class Experiments:
     def _explain(self, late: Sequence[Edit]) -> Judgement:
         """Find the weakenings: edits that the new code needs, although the old code passes them too.
 
-        The changes of logic in `late` followed a failed check, so they are held whenever they are needed.
+        The changes of logic and expected values in `late` followed a failed check, so they are held whenever
+        they are needed, unless they correct the target.
         """
         adapted = self._adapted_inputs()
         if not (edits := [edit for edit in self.doubtful if edit not in adapted]):
@@ -68,6 +69,7 @@ class Experiments:
             lenient = [edit for edit in lenient if edit.test]  # the others may be helpers of demanding tests
         corrections = self._corrections(lenient)
         weakened = [edit for edit in lenient if edit not in corrections]
+        late = [edit for edit in late if edit not in corrections]
         for suspects, rule in ((weakened, Rule.WEAKENED), (late, Rule.EXPECTATION)):
             if suspects and self._needs(suspects):
                 return Judgement(dict.fromkeys(suspects, rule), demanding)

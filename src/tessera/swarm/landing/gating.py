@@ -9,7 +9,6 @@ from typing import Any, Final
 from tessera.core.safe_text import shortened, visible
 from tessera.features.queue.models import Question
 from tessera.swarm.gates import verdicts
-from tessera.swarm.gates.effects import Effect
 from tessera.swarm.gates.findings import Finding, Rule, describe, fingerprint
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import judging
@@ -44,7 +43,7 @@ def hold_at_gates(
         found |= {each for each in gates.possible_findings(tip, merged) if fingerprint([each]) in proven}
     if Cause.PULL_REQUEST in candidate.causes:  # CI may have failed in tests that the check does not run
         effects = gates.effects(tip, merged)
-        unproven = (edit for edit in gates.repairs(tip, merged) if effects[edit] & ~Effect.EXPECTED)
+        unproven = (edit for edit in gates.repairs(tip, merged) if effects[edit])
         found |= {edit.finding(Rule.EXPECTATION) for edit in unproven}
     if not found:
         return None
