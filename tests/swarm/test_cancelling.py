@@ -100,3 +100,9 @@ def test_the_finished_work_of_subtasks_is_withdrawn(project, swarm, cli):
     assert "1 cancelled" in cli.run(*CANCEL, "a")
     swarm.drain()
     assert (status(project, child), project.files()) == ("cancelled", ["README"])
+
+
+def test_a_filter_finds_landings_beside_one_without_a_task(project, swarm, cli):
+    finish(project, independent(2))
+    project.store.enqueue(queue=f"{QUEUE}.landing", kind="land", brief={"task": "gone"})
+    assert "2 cancelled" in cli.run(*CANCEL, "--queue", QUEUE)

@@ -14,8 +14,8 @@ from tessera.core.paging import all_pages
 from tessera.core.states import state_word
 from tessera.features.queue import target_moves
 from tessera.features.queue.models import TaskView
-from tessera.features.triage.models import CancelledTasks
-from tessera.features.user_tasks.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, with_landings
+from tessera.features.triage.models import CancelledTasks, FoundTask
+from tessera.features.user_tasks.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, round_of, with_landings
 from tessera.library.user_tasks.rounds import UNFINISHED, Round
 
 if TYPE_CHECKING:
@@ -77,18 +77,19 @@ class Canceller:
     def continued_tasks(self) -> dict[str, str]:
         """Map each done task whose work continues to its unfinished round or landing, by their ids."""
         found = {}
-        for task_id in self._unfinished_in_swarms():
+        for task_id in filter(self._is_coding_task, self._later_stages()):
             current = Round.newest(self._store, task_id)
             done = [each for each in (*current.earlier, current.task) if each.state == "done"]
             if done:
                 found[done[0].task_id] = current.last.task_id
         return found
 
-    def _unfinished_in_swarms(self) -> Iterator[str]:
+    def _later_stages(self) -> Iterator[str]:
+        """Yield the ids of the unfinished landings and later rounds."""
         for queue in sorted(self._queues):
             for state in UNFINISHED:
                 for page in all_pages(self._store.find_tasks, limit=PAGE_MAX, queue=queue, state=state):
-                    yield from (task.task_id for task in page.tasks)
+                    yield from (task.task_id for task in page.tasks if _is_later_stage(task))
 
     def _is_coding_task(self, task_id: str) -> bool:
         with suppress(Forbidden, InvalidState, NotFound, ScopeDenied):  # the store's operation reports these
@@ -136,6 +137,10 @@ class Canceller:
         ended = f"the task is already {state_word(current.last.state)}"
         commit = current.output(current.last).get("landed")
         return f"{ended}, and has landed as commit {commit[:12]}" if commit else ended
+
+
+def _is_later_stage(task: FoundTask) -> bool:
+    return task.kind == LANDING_KIND or round_of(task.original_id or task.task_id)[0] > 0
 
 
 def _require_no_move(current: Round) -> None:
