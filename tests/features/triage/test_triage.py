@@ -346,6 +346,10 @@ def test_who_works_on_what(one_attempt: StoreHarness) -> None:
     lapsed_at = one_attempt.now()
     [worker] = one_attempt.store.workers()
     assert (worker.tasks, worker.lapsed_at, worker.lapses) == ([], lapsed_at, 1)
+    assert not worker.has_recovered
+    one_attempt.world.pass_seconds(1)
+    one_attempt.store.announce_worker("w", ["q"], 1)
+    assert one_attempt.store.workers()[0].has_recovered
     one_attempt.world.pass_seconds(3_601)
     assert one_attempt.store.workers() == []
 

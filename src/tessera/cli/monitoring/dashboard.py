@@ -509,7 +509,7 @@ def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) 
                 task.queue,
             )
             yield Row(f"{task.task_id} {name}", cells, task.queue, task.task_id)
-        if worker.lapsed_at and not worker.tasks:
+        if worker.lapsed_at and not (worker.tasks or worker.has_recovered):
             yield Row(
                 f"silent {name}", (name, "stopped responding", _age(worker.lapsed_at, now_us), "", "", "")
             )

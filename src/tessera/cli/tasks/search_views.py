@@ -132,7 +132,7 @@ def workers(answer: models.Workers) -> Renderable:
             f"(expired leases: {worker.lapses})."
         )
         for worker in answer.workers
-        if worker.lapsed_at and not worker.tasks
+        if worker.lapsed_at and not (worker.tasks or worker.has_recovered)
     ]
     return Group(table, *silent)
 

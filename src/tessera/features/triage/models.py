@@ -409,6 +409,8 @@ class WorkerView(Answer, frozen=True):
     """When a lease last expired, if within the last hour."""
     lapses: int
     """The number of leases that expired in the last hour."""
+    has_recovered: bool | UnsetType = UNSET
+    """True if the worker has reported that it is running since its last lease expired."""
 
 
 class Workers(Answer, frozen=True):

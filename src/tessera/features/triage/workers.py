@@ -78,6 +78,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     seen = tx.all("announcements", since=tx.now - WORKER_KEPT_SECONDS * SECOND_US, limit=LEASES_SCANNED_MAX)
     times = Counter(event.worker for event in lapses)
     lapsed_at = {event.worker: event.at for event in reversed(lapses)}
+    recovered = {row.worker for row in seen if row.seen_at > lapsed_at.get(row.worker, tx.now)}
     names = sorted(name for name in {*held, *lapsed_at} if name is not None and name > (request.beyond or ""))
     page = names[:PAGE_MAX]
     shown = [row for name in page for row in held.get(name, [])]
@@ -92,6 +93,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
                 ],
                 lapsed_at=rfc3339(lapsed_at[name]) if name in lapsed_at else None,
                 lapses=times[name],
+                has_recovered=name in recovered or UNSET,
             )
             for name in page
         ],

@@ -185,7 +185,9 @@ class AttentionCache:
             lapsed_workers=[
                 worker
                 for worker in workers.workers
-                if worker.lapsed_at and not worker.tasks and not (workers.alive or {}).get(worker.worker)
+                if worker.lapsed_at
+                and not (worker.tasks or worker.has_recovered)
+                and not (workers.alive or {}).get(worker.worker)
             ],
             busy_workers=[worker for worker in workers.workers if worker.tasks],
             health=replace(health, queues=covered),
