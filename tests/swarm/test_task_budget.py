@@ -6,6 +6,8 @@ import json
 
 import pytest
 
+from tests.swarm.cli_runner import advice_in
+from tests.swarm.reports import report_lines
 from tests.swarm.shell_swarm import QUEUE, QUEUES
 
 REPORT = {"type": "result", "session_id": "s", "result": "Done.", "usage": {}, "total_cost_usd": 0.9}
@@ -34,7 +36,9 @@ def test_work_that_is_sent_back_keeps_its_budget(project, swarm, cli, has_retent
     assert len(swarm.prompts("a")) == 2
     assert question(project) == "May the agent spend more than 1.00 USD on this task?"
 
-    cli.run("answer", "a", "allow")
+    assert 'expected one of "allow", "refuse"' in cli.run("answer", "a", "yes", code=2)
+    assert "allow  # or refuse" in cli.run("answer", "a")
+    cli.paste(advice_in("\n".join(report_lines(project.store, QUEUE)))[0])
     run_rounds(swarm, 3)
     assert len(swarm.prompts("a")) == 4
     assert "2.80 USD" in question(project)

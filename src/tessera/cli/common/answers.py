@@ -14,7 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import options
+from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
+from tessera.core.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera.features.queue.models import Question
@@ -63,9 +65,14 @@ def resolve(answer: Any, questions: Callable[[], Iterable[Question]]) -> Any:
     """
     if not isinstance(answer, _Word):
         return answer
+    choices: list[Any] = []
     with suppress(TesseraError):
         for question in questions():
             schema = question.answer_schema if isinstance(question.answer_schema, dict) else {}
             if answer.text in schema.get("enum", [answer.text]) and "string" in schema.get("type", "string"):
                 return answer.text
+            choices += schema.get("enum", [])
+    if choices:
+        listed = ", ".join(map(json_text, choices))
+        raise click.BadParameter(visible(f"expected one of {listed}"), param=answer.error.param)
     raise answer.error

@@ -58,7 +58,10 @@ def answer_command(question: models.Question) -> str:
         return acceptance.command_for(task_id)
     schema = None if question.answer_schema is None else json_text(question.answer_schema)
     shape = template(schema)
-    answer, remark = ("true", "  # or false") if shape == "true|false" else (shlex.quote(shape), "")
+    answer, remark = shlex.quote(shape), ""
+    if shape in ("true|false", '"allow"|"refuse"'):
+        answer, other = shape.replace('"', "").split("|")
+        remark = f"  # or {other}"
     return f"tessera answer {question.question_id} {answer}{remark}"
 
 

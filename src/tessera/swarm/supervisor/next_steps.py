@@ -15,6 +15,7 @@ from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.dependencies.task_status import UNFINISHED, Status, UserTask
+from tessera.swarm.permissions.rules import ALLOW
 from tessera.swarm.supervisor.advice import Advice
 
 
@@ -91,6 +92,9 @@ class NextSteps:
                 "To accept it (or answer refuse)": self._command("answer", task_id, acceptance.ACCEPT),
                 "To send it back": self._command("retry", task_id, "-m", "COMMENT"),
             }
+        elif asked.purpose in ("budget", "landing", "permission"):
+            detail = asked.question
+            commands = {"To allow it (or answer refuse)": self._command("answer", asked.task_id, ALLOW)}
         else:
             detail, commands = asked.question, {"To answer": self._command("answer", asked.task_id, "ANSWER")}
         return NextStep(detail, commands, needs_you=True)
