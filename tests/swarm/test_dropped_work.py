@@ -93,3 +93,13 @@ def test_work_that_landed_in_another_branch_is_not_dropped(project: Project, swa
     swarm.task("b", "cp a.txt b.txt", depends_on=["a"])
     swarm.drain()
     assert project.files() == ["README", "a.txt", "b.txt"]
+
+
+def test_work_that_landed_in_a_deleted_branch_is_dropped(project: Project, swarm: Swarm) -> None:
+    swarm.task("a", "touch a.txt")
+    swarm.work()
+    swarm.land(into="trial")
+    project.git("branch", "--quiet", "-D", "trial")
+    swarm.task("b", "test ! -e a.txt; touch b.txt", depends_on=["a"])
+    swarm.drain()
+    assert project.files() == ["README", "b.txt"]

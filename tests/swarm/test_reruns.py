@@ -178,7 +178,12 @@ def test_work_on_a_deleted_branch_runs_again_on_request(
     assert output.endswith("fixes: 2 not in the target\n")
     assert project.files() == ["README"]
     assert ("does not contain" in cli.run(*up, "--dry-run")) != ticks  # a ticked item is reported once
-    assert "1 to run again" in cli.paste(f"{advice_in(output)[-1]} --dry-run")
+    assert "1 to run again" in cli.paste(f"{advice_in(output)[-2]} --dry-run")
+
+    text = plan.read_text()
+    plan.write_text(f"{text}- [ ] C after=a\n")
+    assert ("1 held back" in cli.run(*up, "--dry-run")) != ticks
+    plan.write_text(text)
 
     (command,) = (each for each in advice_in(output) if each.endswith("--rerun missing"))
     assert cli.paste(f"{command} --drain").endswith("fixes: 2 landed\n")

@@ -16,6 +16,7 @@ from tessera.library import Tessera
 from tessera.swarm.git import provenance
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import Git
+from tessera.swarm.git.remote import fetched_ref
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
@@ -73,13 +74,20 @@ def _sources(store: Tessera, task: TaskView, work: Work) -> Iterator[tuple[Depen
                         yield dependency, parts
 
 
+def is_elsewhere(repository: Repository, landed: Landed) -> bool:
+    """Return True if work has landed in a branch other than the target, which still has it."""
+    if landed.into == repository.target:
+        return False
+    refs = [HEADS + landed.into]
+    if repository.remote and landed.pushed_to:
+        refs.append(fetched_ref(repository.remote.name, landed.into))
+    return any(repository.checkout.git.is_ancestor(landed.landed, ref) for ref in refs)
+
+
 def _is_gone(repository: Repository, landed: Landed, tip: str) -> bool:
     """Return True if a landed commit is neither in `tip` nor in another branch in which it landed."""
-    is_elsewhere = landed.into != repository.target and repository.checkout.git.is_ancestor(
-        landed.landed, HEADS + landed.into
-    )
     git = repository.clone.git
-    if is_elsewhere or git.is_ancestor(landed.landed, tip):
+    if is_elsewhere(repository, landed) or git.is_ancestor(landed.landed, tip):
         return False
     # It may have landed just after `tip` was read.
     return not git.is_ancestor(landed.landed, repository.starting_point())

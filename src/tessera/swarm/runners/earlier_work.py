@@ -17,7 +17,7 @@ from tessera.core.safe_text import visible
 from tessera.features.user_tasks.calls import call_in
 from tessera.library.user_tasks.rounds import UNKNOWN_COMMIT
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.dependencies import own_change
+from tessera.swarm.dependencies import dropped, own_change
 from tessera.swarm.git import markerless_conflicts, provenance
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import GitError
@@ -80,7 +80,7 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
             continue
         if landed and _was_dropped(repository, work, landed):
             notes.append(
-                f"The work of {task.task_id} landed, but {repository.target} has been rewritten since."
+                f"The work of {task.task_id} landed, but {repository.target} does not have that commit."
                 " Do not restore any of that work that your worktree lacks."
             )
         else:
@@ -120,13 +120,13 @@ def committed_tip(repository: Repository, branch: str) -> str:
 
 
 def _was_dropped(repository: Repository, work: Work, landed: Landed) -> bool:
-    """Return True if `work` has landed in this repository's target branch, which no longer contains it.
+    """Return True if `work` has landed in this repository, in a branch that no longer contains it.
 
-    The branch is read again, because the work may have landed just after the task chose its base.
+    The target is read again, because the work may have landed just after the task chose its base.
     """
     # Without a remote, a commit that this clone lacks has landed in another clone.
     is_visible = repository.remote is not None if landed.pushed_to else repository.obtain(work.commit)
-    if landed.into != repository.target or not is_visible:
+    if not is_visible or dropped.is_elsewhere(repository, landed):
         return False
     tip = starting_point(repository) if landed.pushed_to else repository.local_target()
     return not repository.clone.git.is_ancestor(landed.landed, tip)

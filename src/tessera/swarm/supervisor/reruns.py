@@ -105,7 +105,7 @@ class Reruns:
     def _report(self, plan: Plan, item: Item, earlier: Earlier) -> None:
         self._shown[item] = earlier
         self.history.statuses[item] = _PLAN_STATUSES[earlier.status]
-        if earlier.holds:
+        if earlier.holds or (earlier.is_lost and item.is_open):
             self.history.holding.add(item)
         if earlier.retry:
             advice = f"To try again: {self._advice.command(*earlier.retry)}"
