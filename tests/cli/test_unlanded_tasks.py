@@ -37,10 +37,8 @@ def task_id(store: Tessera, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     return task.task_id
 
 
-def test_cancel_and_retry_name_the_landing(any_cli: Cli, store: Tessera, task_id: str) -> None:
-    cancel = suggestion(any_cli("cancel", task_id, "unwanted", code=1).stderr)
-    assert suggestion(any_cli("tasks", "cancel", task_id, "--reason", "unwanted").stderr) == cancel
-    any_cli(*cancel)
+def test_cancel_stops_the_landing_and_retry_names_it(any_cli: Cli, store: Tessera, task_id: str) -> None:
+    any_cli("cancel", task_id, "unwanted")
     assert store.task(f"land:{task_id}").state == "cancelled"
     assert f"tessera retry land:{task_id}" in any_cli("up", "plan.md", "--dry-run").stdout
 
@@ -55,7 +53,7 @@ def test_a_rejected_task_is_redone_by_rewording_it(cli: Cli, store: Tessera, tas
     assert cli("retry", task_id, "--json", code=1).stderr == ""
     preview = cli("up", "plan.md", "--dry-run").stdout
     assert "0 already done, 1 failed earlier" in preview
-    assert "redo" in preview
+    assert f"tessera retry {task_id} -m" in preview
 
     Path("plan.md").write_text("- [ ] Job, done properly\n")
     assert "1 new" in cli("up", "plan.md", "--dry-run").stdout
@@ -63,6 +61,8 @@ def test_a_rejected_task_is_redone_by_rewording_it(cli: Cli, store: Tessera, tas
 
 def test_a_landed_task_can_only_be_redone(cli: Cli, store: Tessera, task_id: str) -> None:
     finish(store, "tasks.landing", {"landed": "abc", "into": "main", "branch": "b"})
-    assert cli("cancel", task_id, "late", code=1).stderr.endswith("the task is already done\n")
+    assert cli("cancel", task_id, "late", code=1).stderr.endswith(
+        "already done, and has landed as commit abc\n"
+    )
     assert f"tessera retry {task_id} -m" in cli("retry", task_id, code=1).stderr
     assert "1 already done" in cli("up", "plan.md", "--dry-run").stdout

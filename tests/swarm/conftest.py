@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.features.retention import earlier_rounds
 from tests.swarm import forking
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import IDENTITY, Project
@@ -26,6 +27,12 @@ def fork_python() -> Iterator[None]:
 def new_interpreters(monkeypatch: pytest.MonkeyPatch) -> None:
     """Start Python processes as usual, for a test of their imports, command lines or environments."""
     monkeypatch.setattr(subprocess, "Popen", forking.PlainPopen)
+
+
+@pytest.fixture
+def old_retention(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let retention remove the earlier rounds of an unfinished task, as version 0.5 does."""
+    monkeypatch.setattr(earlier_rounds, "continued", lambda *_: set())
 
 
 @pytest.fixture

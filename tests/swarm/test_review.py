@@ -252,6 +252,7 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     assert (project.git("show", "main:a.py"), len(reviewer.prompts)) == ("x = 3", 3)
 
 
+@pytest.mark.usefixtures("old_retention")
 def test_a_later_review_shows_the_changes_since_the_last_verdict(
     project: Project, swarm: Swarm, cli: InProcess
 ) -> None:

@@ -20,10 +20,10 @@ from tessera.features.user_tasks.stored import Accepted, Awaited, Refused
 from tessera.swarm import blockers
 from tessera.swarm.dependencies.task_status import is_success
 from tessera.swarm.lifecycle import resolution
-from tessera.swarm.supervisor import reported, summary
-from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor import reported
 from tests.features.user_tasks.test_board import read
 from tests.support.swarm_store import SampleSwarm, fill
+from tests.swarm.reports import report_lines
 
 QUEUE = "shop-issue"  # so that the task's id is that of an issue
 TASK, LANDING = f"{QUEUE}-1", f"land:{QUEUE}-1"
@@ -96,7 +96,8 @@ def figures(store: Tessera) -> str:
 def test_every_state_is_covered() -> None:
     """The summary omits replaced tasks. Only a workflow's calls are returned: see `swarm/test_calls.py`."""
     assert {row[1] for row in STATES} == set(Stage) - {Stage.RETURNED}
-    assert {row[2] for row in STATES} == set(Status) - {Status.REPLACED, Status.RETURNED}
+    from_git = {Status.MISSING, Status.UNKNOWN}  # see `swarm/test_target_check.py`
+    assert {row[2] for row in STATES} == set(Status) - from_git - {Status.REPLACED, Status.RETURNED}
 
 
 @pytest.mark.parametrize(("events", "stage", "status", "state", "code"), STATES)
@@ -108,7 +109,7 @@ def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, s
 
     board, tasks = read(store, cards.board, cards.AskBoard(1)), reported.of_queue(store, QUEUE)
     assert {name: count for name, count in board.counts.items() if count} == {stage: 1}
-    assert list(summary.lines(store, {QUEUE: tasks}, Advice()))[-1].startswith(f"{QUEUE}: 1 {status}")
+    assert report_lines(store, QUEUE)[-1].startswith(f"{QUEUE}: 1 {status}")
     dashboard = read_dashboard(store)
     for view in (VIEWS[Dashboard](dashboard), dashboard.plain()):
         headline, totals, *_ = view.plain().splitlines()

@@ -247,6 +247,7 @@ def test_a_task_that_retention_removed_does_not_run_again(issues, store, world):
     assert issues.task_ids() == ["newest", issues.id(number, ".2")]
 
 
+@pytest.mark.usefixtures("old_retention")
 def test_a_later_round_is_cancelled_although_retention_has_removed_the_first(issues, store, world):
     number = issues.team.open_issue("One", label=LABEL)
     issues.settle()
@@ -264,6 +265,7 @@ def test_a_later_round_is_cancelled_although_retention_has_removed_the_first(iss
     assert issues.task(number, ".2").state == "ready"
 
 
+@pytest.mark.usefixtures("old_retention")
 def test_a_dependent_keeps_waiting_when_retention_removes_a_round(issues, store, world):
     number = issues.team.open_issue("One", label=LABEL)
     issues.settle()

@@ -32,7 +32,9 @@ class Canceller:
     def __init__(self, store: Tessera, reason: str) -> None:
         self._store = store
         self._reason = reason
-        swarms = with_landings({queue.name for queue in store.queues()})
+        swarms: list[str] = []
+        with suppress(Forbidden, ScopeDenied):  # the key may still cancel
+            swarms = with_landings({queue.name for queue in store.queues()})
         self._queues = {name + suffix for name in swarms for suffix in ("", LANDING_QUEUE_SUFFIX)}
         self.may_land: list[str] = []
 
