@@ -6,6 +6,7 @@ An answer is JSON. Free text and fixed choices may also be typed without JSON's 
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -14,9 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import options
-from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
-from tessera.core.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera.features.queue.models import Question
@@ -73,6 +72,6 @@ def resolve(answer: Any, questions: Callable[[], Iterable[Question]]) -> Any:
                 return answer.text
             choices += schema.get("enum", [])
     if choices:
-        listed = ", ".join(map(json_text, choices))
-        raise click.BadParameter(visible(f"expected one of {listed}"), param=answer.error.param)
+        listed = ", ".join(map(json.dumps, choices))
+        raise click.BadParameter(f"expected one of {listed}", param=answer.error.param)
     raise answer.error
