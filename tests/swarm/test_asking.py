@@ -42,7 +42,7 @@ def test_prompt_answers_continue_the_same_lease(project: Project) -> None:
         printed: list[str] = []
         OpenQuestions(project.store, ["fixes"], printed.append).report_new()
         assert printed == []  # the worker prints it
-        assert "invalid JSON" in invoke(project, "questions", "answer", always.question_id, "yes", code=2)
+        assert "one of" in invoke(project, "questions", "answer", always.question_id, "yes", code=2)
         invoke(project, "questions", "answer", always.question_id, "always")
         project.store.answer(open_question(project).question_id, "refuse")
         question = open_question(project)
