@@ -6,7 +6,6 @@ An answer is JSON. Free text and fixed choices may also be typed without JSON's 
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -72,6 +71,9 @@ def resolve(answer: Any, questions: Callable[[], Iterable[Question]]) -> Any:
                 return answer.text
             choices += schema.get("enum", [])
     if choices:
-        listed = ", ".join(map(json.dumps, choices))
-        raise click.BadParameter(f"expected one of {listed}", param=answer.error.param)
+        from tessera.core.canonical_json import json_text  # imported lazily, for the start-up of commands
+        from tessera.core.safe_text import visible
+
+        listed = ", ".join(map(json_text, choices))
+        raise click.BadParameter(visible(f"expected one of {listed}"), param=answer.error.param)
     raise answer.error
