@@ -61,10 +61,8 @@ clean:  ## remove installed and generated files
 
 ##@ Documentation and releases
 
-docs: .venv/dev  ## regenerate the reference pages and generated source
-	$(BIN)/python -m docs.public_models
-	$(BIN)/python -m docs.asynchronous
-	$(BIN)/python -m docs.generate
+generate: .venv/dev  ## update all generated source files and reference pages
+	$(BIN)/python -m generators
 
 site: .venv/docs .venv/mermaid/$(MERMAID_VERSION)  ## build the documentation site in build/site
 	$(BIN)/python -m docs.website
@@ -80,4 +78,4 @@ release: .venv/dev pgbouncer test-upgrade test-slow  ## run the slow tests, buil
 	$(BIN)/python -m pytest release -p no:schemathesis --numprocesses $(PROCESSES) --exitfirst
 	rm -rf dist && mv build/release dist && ls dist/*
 
-.PHONY: help demo quick test test-slow test-upgrade check wheels lint format clean docs site pictures release
+.PHONY: help demo quick test test-slow test-upgrade check wheels lint format clean generate site pictures release

@@ -124,7 +124,7 @@ def _import_function(verb: Verb | str) -> Any:
 
 
 def _model(model: type[Model] | str) -> Any:
-    assert not isinstance(model, str) or model in models.__all__, f"run `make docs` to export {model}"
+    assert not isinstance(model, str) or model in models.__all__, f"run `make generate` to export {model}"
     return getattr(models, model) if isinstance(model, str) else model
 
 

@@ -10,8 +10,8 @@ from typing import Any, Unpack, get_args, get_origin, get_type_hints
 import pytest
 
 import tessera
-from docs.docstrings import parse
-from docs.python_api import PUBLIC, members
+from generators.docstrings import parse
+from generators.reference.python_api import PUBLIC, members
 from tessera import errors, worker
 
 DOCUMENTED: dict[str, Any] = {

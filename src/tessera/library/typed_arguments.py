@@ -1,6 +1,6 @@
 """Types of the library's keyword arguments, for editors and type checkers.
 
-The request models validate the values. Generated from those models by `make docs`; do not edit.
+The request models validate the values. Generated from those models by `make generate`; do not edit.
 """
 
 from __future__ import annotations

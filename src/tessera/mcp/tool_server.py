@@ -73,8 +73,8 @@ async def call(
 def tool_list(form: Form) -> str:
     """Generate the tool list as JSON, one tool per line.
 
-    Generating the list imports every model and operation, which would slow down the server's startup. `make
-    docs` therefore saves the list to a file, and the server reads that file.
+    Generating the list imports every model and operation, which would slow down the server's startup.
+    `make generate` therefore saves the list to a file, and the server reads that file.
     """
     from tessera.mcp import peer_tools
 

@@ -1,14 +1,9 @@
-"""The committed list of errors per operation, and the scan that keeps it current."""
+"""The scan for the errors that an operation can raise."""
 
 from __future__ import annotations
 
+from generators.error_scan import reachable_errors
 from tessera.core.errors import NotFound, StaleLease
-from tests.service.openapi.error_scan import TABLE, reachable_errors, table_source
-
-
-def test_the_committed_list_is_current() -> None:
-    """The list that the service uses matches the operations' code."""
-    assert TABLE.read_text() == table_source(), "run: python -m tests.service.openapi.error_scan"
 
 
 def test_the_scan_follows_imports_inside_functions() -> None:

@@ -8,6 +8,7 @@ import jsonschema
 import msgspec
 import pytest
 
+from generators.error_scan import table_entry
 from tessera import models
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.models import Model
@@ -17,7 +18,6 @@ from tessera.service.openapi.responses import Responses
 from tessera.service.openapi.schemas import Schemas
 from tessera.storage.operations import Operation, TakeBytes
 from tessera.surface import Row
-from tests.service.openapi.error_scan import table_entry
 
 
 def test_a_new_operation_is_documented_automatically(monkeypatch: pytest.MonkeyPatch) -> None:

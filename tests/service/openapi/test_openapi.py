@@ -16,6 +16,7 @@ import jsonschema
 import pytest
 
 import tessera.service
+from generators.error_scan import raised_by
 from tessera import models
 from tessera.core.errors import KINDS, RateLimited, UnsupportedMedia
 from tessera.features.queue.models import Claim
@@ -23,7 +24,6 @@ from tessera.service.builtin_routes import BUILTIN_ROUTES
 from tessera.service.openapi.document import document
 from tessera.service.openapi.errors import http_errors
 from tessera.surface import SURFACE
-from tests.service.openapi.error_scan import raised_by
 from tests.service.operation_data import ROWS, OperationData, call_operation
 from tests.service.running import Reply, RunningService, serving
 from tests.support.preloaded import fork_python  # noqa: F401

@@ -12,9 +12,9 @@ import msgspec
 import pytest
 
 import tessera
-from docs.generate import pages
-from docs.python_api import members
-from docs.settings_pages import described_fields
+from generators import GENERATORS, stale_files
+from generators.reference.python_api import members
+from generators.reference.settings_pages import described_fields
 from tessera.cli.common import environment
 from tessera.testing import serving
 from tests.support.preloaded import fork_python  # noqa: F401
@@ -25,15 +25,15 @@ FOLDERS = ("docs", "conformance", "examples", "deploy", "interop", "src", "tests
 PAGES = sorted([*ROOT.glob("*.md"), *(page for name in FOLDERS for page in (ROOT / name).rglob("*.md"))])
 
 
-def test_generated_pages_are_up_to_date() -> None:
-    """The generated files match the output of `make docs`."""
-    stale = [path.name for path, text in pages().items() if path.read_text(encoding="utf-8") != text]
+@pytest.mark.parametrize("generator", GENERATORS)
+def test_generated_files_are_up_to_date(generator: str) -> None:
+    stale = [str(path.relative_to(ROOT)) for path in stale_files(generator)]
 
-    assert stale == [], "run `make docs`"
+    assert stale == [], "run `make generate`"
 
 
 def test_setting_without_a_description_is_rejected() -> None:
-    """`make docs`, and so the test above, fails for a setting that its class's docstring omits."""
+    """`make generate`, and so the test above, fails for a setting that its class's docstring omits."""
 
     class Section(msgspec.Struct):
         """A section.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
-from docs.writing import NOTE, table
+from generators.writing import NOTE, table
 from tessera.service.openapi.document import document
 from tessera.surface import SURFACE
 

@@ -14,8 +14,8 @@ from typing import Any
 from msgspec import NODEFAULT, Struct
 from msgspec import inspect as types
 
-from docs.docstrings import parse
-from docs.writing import NOTE, table
+from generators.docstrings import parse
+from generators.writing import NOTE, table
 from tessera.cli.common import environment
 from tessera.core.settings import LogSettings, Settings
 from tessera.swarm.config import Swarm

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import tessera
-from docs.docstrings import parse, sections, signature
-from docs.writing import NOTE
+from generators.docstrings import parse, sections, signature
+from generators.writing import NOTE
 from tessera import durable, testing, worker
 from tessera.surface import SURFACE
 

@@ -9,8 +9,8 @@ from typing import Annotated, Any, get_args, get_origin
 
 import msgspec
 
-from docs.docstrings import parse, sections, signature
-from docs.writing import NOTE, table
+from generators.docstrings import parse, sections, signature
+from generators.writing import NOTE, table
 from tessera import models
 from tessera.core import names
 from tessera.features.queue.define_queue import DEFAULTS, define_queue

@@ -7,15 +7,14 @@ from typing import Any, Final, Literal, get_args, get_origin, get_type_hints
 
 from msgspec import Raw, Struct, UnsetType
 
-import tessera
-from docs.writing import tidied
+from generators.writing import PACKAGE, tidied
 from tessera import models
 
-HOME: Final = Path(tessera.__file__).parent / "library" / "typed_arguments.py"
+HOME: Final = PACKAGE / "library" / "typed_arguments.py"
 HEAD: Final = '''\
 """Types of the library's keyword arguments, for editors and type checkers.
 
-The request models validate the values. Generated from those models by `make docs`; do not edit.
+The request models validate the values. Generated from those models by `make generate`; do not edit.
 """
 
 from __future__ import annotations
@@ -50,9 +49,9 @@ OVERRIDES: Final = {
 }
 
 
-def source() -> str:
-    """Return the generated module's source code."""
-    return tidied("\n\n".join([HEAD, *map(_class_source, CLASSES)]), HOME)
+def files() -> dict[Path, str]:
+    """Return the generated module, by path."""
+    return {HOME: tidied("\n\n".join([HEAD, *map(_class_source, CLASSES)]), HOME)}
 
 
 def _class_source(name: str) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import click
 
-from docs.writing import NOTE, table
+from generators.writing import NOTE, table
 from tessera.cli.main import COMMANDS, REFERENCE, main
 
 _WIDTH = 78  # as in a terminal of 80 columns

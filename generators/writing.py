@@ -6,7 +6,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-NOTE = "<!-- Generated from the source code by `make docs`. Do not edit. -->\n"
+ROOT = Path(__file__).parents[1]
+PACKAGE = ROOT / "src" / "tessera"
+NOTE = "<!-- Generated from the source code by `make generate`. Do not edit. -->\n"
 
 
 def table(headers: tuple[str, ...], rows: list[tuple[str, ...]]) -> str:

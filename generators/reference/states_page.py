@@ -1,57 +1,16 @@
-"""Generate the reference pages, the async client, the public models, typed arguments and MCP tool lists.
-
-Run it with `make docs` or `python -m docs.generate`. A test fails if a generated file is out of date.
-"""
+"""Generate the reference of states and their transitions."""
 
 from __future__ import annotations
 
-import inspect
-import sys
-from collections.abc import Iterable
-from pathlib import Path
-from typing import get_args
-
-from docs import (
-    asynchronous,
-    cli_page,
-    http_page,
-    public_models,
-    python_api,
-    settings_pages,
-    typed_arguments,
-    verb_pages,
-)
-from docs.writing import NOTE, table
-from tessera.core import errors, states
+from generators.writing import NOTE, table
+from tessera.core import states
 from tessera.core.names import EVENT_TYPES
-from tessera.mcp import tool_server
-from tessera.messages.errors import KINDS as MAIL_ERRORS
 from tessera.wake import delay_reasons
 from tessera.wake import states as wakes
 
-REFERENCE = Path(__file__).parent / "reference"
 
-
-def pages() -> dict[Path, str]:
-    """Return the content of every generated file, by path."""
-    return {
-        REFERENCE / "states.md": _states(),
-        REFERENCE / "errors.md": _errors(),
-        REFERENCE / "verbs.md": verb_pages.verbs(),
-        REFERENCE / "answers.md": verb_pages.answers(),
-        REFERENCE / "python.md": python_api.page(),
-        REFERENCE / "cli.md": cli_page.page(),
-        REFERENCE / "http.md": http_page.page(),
-        REFERENCE / "swarm-toml.md": settings_pages.swarm_toml(),
-        REFERENCE / "environment.md": settings_pages.environment_variables(),
-        asynchronous.HOME: asynchronous.source(),
-        public_models.HOME: public_models.source(),
-        typed_arguments.HOME: typed_arguments.source(),
-        **{tool_server.list_file(form): tool_server.tool_list(form) for form in get_args(tool_server.Form)},
-    }
-
-
-def _states() -> str:
+def page() -> str:
+    """Return the page."""
     return _task_states() + _publication_states() + _wake_states()
 
 
@@ -161,49 +120,3 @@ def _publication_states() -> str:
 
 def _state(state: int | None) -> str:
     return "(new)" if state is None else f"`{states.STATES[state]}`"
-
-
-def _errors() -> str:
-    return "\n".join(
-        [
-            "# Errors",
-            NOTE,
-            "Every error has one of these codes. In Python, it is a `tessera.TesseraError` with `.code`,",
-            "`.status` (the HTTP status), `.detail` and `.definite`; `.problem()` returns the RFC 9457",
-            "problem document. The CLI prints the code on stderr and exits with status 1. *Definite* means",
-            "that the request certainly changed nothing, so it is safe to retry. One code can have several",
-            "HTTP statuses, so programs should check the code.",
-            "",
-            "The detail names the invalid field and what is expected, and never repeats the field's value.",
-            "For an unknown field, it suggests the closest name (`unknown field 'queu': did you mean",
-            "'queue'?`) or lists the valid fields. For a missing field, it also lists the valid fields.",
-            "",
-            _error_table(errors.KINDS),
-            "",
-            "## Message errors",
-            "",
-            "`tessera message` and `tessera.messages` can also raise these errors.",
-            "",
-            _error_table(MAIL_ERRORS),
-            "",
-        ]
-    )
-
-
-def _error_table(kinds: Iterable[type[errors.TesseraError]]) -> str:
-    rows = [
-        (
-            f"`{kind.code}`",
-            str(kind.status),
-            "yes" if kind.definite else "not always" if kind.code == "unavailable" else "no",
-            (inspect.getdoc(kind) or "").partition("\n")[0],
-        )
-        for kind in kinds
-    ]
-    return table(("Code", "Status", "Definite", "When"), rows)
-
-
-if __name__ == "__main__":
-    for path, text in pages().items():
-        path.write_text(text, encoding="utf-8")
-        sys.stdout.write(f"{path.name}\n")
