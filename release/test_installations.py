@@ -91,10 +91,13 @@ def test_the_quick_starts_and_the_demo_work(installer: str, source: str, python:
     path = [*map(str, install(installer, SOURCES[source], python, home)), "/usr/local/bin", os.defpath]
     env = {"HOME": str(home), "PATH": os.pathsep.join(path), "LANG": "C.UTF-8", "TESSERA_PORT": free_port()}
     blocks = [block for _, block in BLOCK.findall(git("show", "HEAD:README.md"))]
+    (plain,) = (block for block in blocks if "tessera queues define" in block)
     (agents,) = (block for block in blocks if "tessera init" in block)
     (pipeline,) = (block for block in blocks if block.startswith("# pipeline.py\n"))
 
     assert shell("tessera --version", home, env) == f"tessera, version {VERSION}\n"
+
+    assert '{"TEXT":"HELLO"}' in shell(plain, home / "plain", env)
 
     shell(f"{AGENT}\n{agents}", home / "repository", env)
     assert "Hello" in shell("git show HEAD:README.md", home / "repository", env)

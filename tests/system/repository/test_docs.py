@@ -138,16 +138,21 @@ def test_glossary_is_in_order() -> None:
     ],
 )
 def test_common_terms_lead_to_their_guide(term: str, guide: str) -> None:
-    """A search for a standard term finds the guide, and the guide's row in the README."""
-    link = f"docs/{guide}.md"
-    [row] = [
-        line
-        for line in (ROOT / "README.md").read_text().splitlines()
-        if line.startswith("|") and link in line
-    ]
+    """A search for a standard term finds the guide, and the guide's row in the index."""
+    link = f"{guide}.md"
+    index = (ROOT / "docs/index.md").read_text(encoding="utf-8")
+    [row] = [line for line in index.splitlines() if line.startswith("|") and link in line]
 
     assert term in row
-    assert term in (ROOT / link).read_text().lower()
+    assert term in (ROOT / "docs" / link).read_text().lower()
+
+
+@pytest.mark.parametrize("section", ["tutorials", "guides", "explanations", "reference"])
+def test_index_lists_every_page(section: str) -> None:
+    index = (ROOT / "docs/index.md").read_text(encoding="utf-8")
+    listed = set(re.findall(rf"\({section}/([\w-]+\.md)", index))
+
+    assert listed == {page.name for page in ROOT.glob(f"docs/{section}/*.md")}
 
 
 def headings(page: Path) -> set[str]:
