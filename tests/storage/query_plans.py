@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from tessera.storage import catalogue
-from tessera.storage.catalogue import POSTGRES
+from tessera.storage.dialects import POSTGRES
 
 STATEMENTS = catalogue.load(dialect=POSTGRES)
 GROWING = ("tasks", "leases", "results", "jobs", "task_deps", "events", "briefs", "records", "record_heads",

@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.storage import catalogue
+from tessera.storage import catalogue, dialects
 from tessera.storage.postgres import migrate as postgres_schema
 from tessera.storage.postgres.connection import ENGINE
 from tessera.storage.result_columns import name_columns
@@ -58,7 +58,7 @@ def test_two_stars_are_rejected():
         name_columns("select t.*, u.* from t, u", ["a", "b", "c"])
 
 
-@pytest.mark.parametrize("dialect", [catalogue.SQLITE, catalogue.D1], ids=["sqlite", "d1"])
+@pytest.mark.parametrize("dialect", [dialects.SQLITE, dialects.D1], ids=["sqlite", "d1"])
 def test_no_statement_for_sqlite_changes_its_result(dialect):
     connection = apsw.Connection(":memory:")
     connection.execute(sqlite_schema.schema(sqlite_schema.migrations()))
@@ -69,7 +69,7 @@ def test_no_statement_for_sqlite_changes_its_result(dialect):
 
 
 def test_no_prepared_statement_on_postgres_changes_its_result(store_dsn):
-    statements = [*catalogue.load(dialect=catalogue.POSTGRES).values(), *ENGINE.values()]
+    statements = [*catalogue.load(dialect=dialects.POSTGRES).values(), *ENGINE.values()]
     statements += [each.locks for each in statements if each.locks]
     with psycopg.connect(store_dsn, autocommit=True) as connection:
         for each in statements:

@@ -11,7 +11,7 @@ import pytest
 
 import tessera
 from tessera.storage import catalogue
-from tessera.storage.catalogue import Dialect
+from tessera.storage.dialects import Dialect
 from tessera.storage.sqlite.writer import Writer
 from tessera.testing import World
 from tessera.wake.store import Store as WakeStore
@@ -141,7 +141,7 @@ def test_a_duplicate_statement_name_is_rejected(tmp_path: Path) -> None:
 
 def test_a_dialect_overrides_statements_by_name(tmp_path: Path) -> None:
     """A dialect overrides statements by name, and an override of an unknown name is rejected."""
-    other = Dialect("other", "$", (("cross join", "join"),))
+    other = Dialect("other", "$")
     written(tmp_path, "statements", "-- name: x\n-- One.\nselect :b, :a, :b;\n")
     written(tmp_path, "statements_other", "-- name: x\n-- Two.\nselect :a;\n")
     assert catalogue.load(["core"], package=tmp_path)["x"].text == "select ?1, ?2, ?1"

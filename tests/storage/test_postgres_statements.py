@@ -12,7 +12,7 @@ import msgspec
 import psycopg
 import pytest
 
-from tessera.storage import catalogue
+from tessera.storage import catalogue, dialects
 from tessera.storage.catalogue import Statement
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.migrate import PLANS, migrate
@@ -21,7 +21,7 @@ from tessera.testing_postgres import database
 from tests.storage.query_plans import SEARCHES, STATEMENTS, UPKEEP, walked
 
 LOCKS = {name: item.locks for name, item in STATEMENTS.items() if item.locks}
-LOCKS |= catalogue.load(("storage/postgres/locks",), catalogue.POSTGRES)
+LOCKS |= catalogue.load(("storage/postgres/locks",), dialects.POSTGRES)
 OF_TYPE = {
     int: {"int2", "int4", "int8"},
     str: {"text"},

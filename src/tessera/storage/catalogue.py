@@ -7,8 +7,8 @@ headers, then a descriptive comment, then the SQL, with parameters written `:nam
 - `-- row: XRow` gives the row type, if the statement returns rows. Its fields replace a `*` in the result.
 - `-- remembered until: y, z` is optional. It caches the result until statement `y` or `z` runs.
 
-Statements are written for SQLite, and the other databases share them where possible. Three optional files
-adapt them, matching statements by name:
+A statement is written once, and `dialects.py` translates it for each database. Where that is not enough,
+three optional files adapt it, matching statements by name:
 
 - `statements_postgres.sql` and `statements_d1.sql` replace a statement on that database.
 - `locks_postgres.sql` holds SQL that locks the rows which a query is about to read.
@@ -16,9 +16,6 @@ adapt them, matching statements by name:
 A statement marked `-- rows: as arrays` writes many rows at once. PostgreSQL receives an array for each
 parameter. D1 receives one JSON array, which the SQL reads as the table `given_rows`. SQLite runs the
 statement once per row.
-
-`server_now` is the timestamp that PostgreSQL chose for an optimistic transaction or a prefetched query, and
-otherwise null.
 
 Why: docs/decisions/postgres.md#one-sql-catalogue
 """
@@ -36,6 +33,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.rows import Row
+from tessera.storage.dialects import SQLITE, Dialect, translate
 from tessera.storage.result_columns import name_columns
 
 PACKAGE = Path(__file__).parent.parent
@@ -78,31 +76,6 @@ def row_binder(params: Sequence[str]) -> Callable[[object], tuple[object, ...]]:
     if len(params) > 1:
         return attrgetter(*params)
     return lambda row: tuple(getattr(row, name) for name in params)  # attrgetter would return a bare value
-
-
-class Dialect(Struct, frozen=True):
-    """The rules for translating a statement for one database."""
-
-    name: str | None  # suffix of the dialect's override and lock files
-    place: str  # prefix of a numbered placeholder
-    words: tuple[tuple[str, str], ...] = ()  # (old, new) text substitutions
-
-
-# SQLite runs a multi-row write once per row, so it needs no `given_rows` table.
-SQLITE = Dialect(None, "?", (("given_rows j cross join ", ""), ("server_now", "null")))
-# In SQLite, `cross join … on` fixes the join order. PostgreSQL does not accept that syntax, but its
-# connections are configured so that a plain `join` keeps the written order.
-POSTGRES = Dialect(
-    "postgres",
-    "$",
-    (
-        ("cross join", "join"),
-        ("instr", "strpos"),
-        ("server_now", "nullif(current_setting('tessera.now', true), '')::bigint"),
-    ),
-)
-# D1 is SQLite behind a JSON API. Multi-row writes receive their rows, `given_rows`, as one JSON array.
-D1 = Dialect("d1", "?", (("given_rows", "json_each(?)"), ("server_now", "null")))
 
 
 class Statement(Struct, frozen=True):
@@ -238,8 +211,7 @@ def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
     sql = _sql(text)
     if row_type is not None:
         sql = name_columns(sql, row_type.__struct_fields__)
-    for original, replacement in dialect.words:
-        sql = re.sub(rf"\b{original}\b", replacement, sql)
+    sql = translate(sql, dialect.rules)
     params = _params(text)
     places = {param: f"{dialect.place}{place}" for place, param in enumerate(params, 1)}
     return Statement(

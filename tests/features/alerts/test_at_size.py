@@ -13,7 +13,7 @@ from tessera.core.runtime import real_runtime
 from tessera.features.alerts import node_role, stored_alerts
 from tessera.features.alerts.detection import DetectorState, PollResult, detect
 from tessera.library import Tessera
-from tessera.storage import catalogue
+from tessera.storage import catalogue, dialects
 from tests.features.alerts.polling import fail_with, park_with
 from tests.features.alerts.rules import EVERYTHING
 from tests.system.cloudflare.databases import Databases
@@ -22,8 +22,8 @@ pytestmark = pytest.mark.slow
 
 STATEMENTS_MAX = 12  # per transaction, for up to 3,000 alerts
 ARRAY_WRITES = {
-    name for name, statement in catalogue.load(dialect=catalogue.POSTGRES).items() if statement.as_rows
-} & {name for name, statement in catalogue.load(dialect=catalogue.D1).items() if statement.as_rows}
+    name for name, statement in catalogue.load(dialect=dialects.POSTGRES).items() if statement.as_rows
+} & {name for name, statement in catalogue.load(dialect=dialects.D1).items() if statement.as_rows}
 
 
 class CountingTransaction:

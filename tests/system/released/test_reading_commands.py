@@ -8,7 +8,7 @@ import tessera
 from conformance.backends.pgbouncer import pgbouncer
 from tessera.app import open_for_command
 from tessera.cli.main import main
-from tessera.storage import catalogue
+from tessera.storage import catalogue, dialects
 from tessera.storage.postgres.migrate import migrations, version_of
 from tessera.storage.postgres.older_schema import missing_tables, with_tables
 from tests.support.waiting import until
@@ -50,7 +50,7 @@ def test_reads_respond_and_the_first_write_upgrades(dsn, older):
 
 def test_every_query_works_without_the_new_tables(older):
     tables = missing_tables(version_of(older))
-    for name, statement in catalogue.load(dialect=catalogue.POSTGRES).items():
+    for name, statement in catalogue.load(dialect=dialects.POSTGRES).items():
         if statement.row:
             sql = with_tables(statement.text, tables)
             assert older.pgconn.prepare(b"", sql.encode()).error_message == b"", name

@@ -28,7 +28,7 @@ select max(seq) as value from (select seq from events where seq > :after order b
 -- events.
 select q.name as queue, e.type, max(e.at) as at
 from events e join queues q on q.queue = e.queue
-where e.seq > :after and e.seq <= :until and e.type in (select value from json_each(:types))
+where e.seq > :after and e.seq <= :until and e.type in integers(:types)
 group by q.name, e.type;
 
 -- name: alerts_open
@@ -61,12 +61,12 @@ select m.* from alert_messages m where m.is_over = 0 order by m.alert_id, m.chan
 -- name: alert_states
 -- row: AlertState
 -- The closing times of the given alerts (a JSON array of ids).
-select a.alert_id, a.closed_at from alerts a where a.alert_id in (select value from json_each(:alert_ids));
+select a.alert_id, a.closed_at from alerts a where a.alert_id in texts(:alert_ids);
 
 -- name: alert_messages_of
 -- row: AlertMessageRow
 -- The delivery state of the given alerts (a JSON array of ids), by channel.
-select m.* from alert_messages m where m.alert_id in (select value from json_each(:alert_ids))
+select m.* from alert_messages m where m.alert_id in texts(:alert_ids)
 order by m.alert_id, m.channel;
 
 -- name: alert_named
@@ -146,7 +146,7 @@ on conflict (alert_id, channel) do update set sends = excluded.sends, ends = exc
 -- row: AlertRow
 -- The alerts about the given tasks (a JSON array of serials).
 select a.* from alerts a where a.alert_id in (
-  select m.alert_id from alert_tasks m where m.serial in (select value from json_each(:serials)))
+  select m.alert_id from alert_tasks m where m.serial in integers(:serials))
 order by a.alert_id;
 
 -- name: rewrite_alert
@@ -162,7 +162,7 @@ from alerts a where a.closed_at is null;
 -- name: existing_tasks
 -- row: Scalar
 -- Those of the given tasks (a JSON array of serials) that still exist.
-select serial as value from tasks where serial in (select value from json_each(:serials)) order by serial;
+select serial as value from tasks where serial in integers(:serials) order by serial;
 
 -- name: first_tasks_of_alert
 -- row: TaskDied

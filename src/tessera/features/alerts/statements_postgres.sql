@@ -1,13 +1,3 @@
--- name: queues_in_log
--- row: QueueActivity
--- The time of the latest event per queue and type, for the given types (a JSON array of numbers) and range of
--- events.
-select q.name as queue, e.type, max(e.at) as at
-from events e join queues q on q.queue = e.queue
-where e.seq > :after and e.seq <= :until
-  and e.type = any (array(select json_array_elements_text(cast(:types as json))::bigint))
-group by q.name, e.type;
-
 -- name: questions_to_tell
 -- row: UnalertedQuestion
 -- Open questions without an alert in the given queues (a JSON array of numbers), oldest first. A swarm's task that
@@ -23,19 +13,6 @@ where q.queue = any (array(select json_array_elements_text(cast(:queues as json)
       and (a.closed_at is null or (a.opened_at >= t.created_at and a.outcome <> :withdrawn)))
   and coalesce(q.purpose, '') <> 'dependency'
 order by q.question limit :limit;
-
--- name: alert_states
--- row: AlertState
--- The closing times of the given alerts (a JSON array of ids).
-select a.alert_id, a.closed_at from alerts a
-where a.alert_id = any (array(select json_array_elements_text(cast(:alert_ids as json))));
-
--- name: alert_messages_of
--- row: AlertMessageRow
--- The delivery state of the given alerts (a JSON array of ids), by channel.
-select m.* from alert_messages m
-where m.alert_id = any (array(select json_array_elements_text(cast(:alert_ids as json))))
-order by m.alert_id, m.channel;
 
 -- name: add_alert
 -- rows: as arrays
@@ -80,15 +57,3 @@ with changed as (
   on conflict (alert_id, channel) do update set sends = excluded.sends, ends = excluded.ends,
     sent_at = excluded.sent_at, told_at = excluded.told_at, is_over = excluded.is_over)
 select 1 as all_of_them;
-
--- name: alerts_of_tasks
--- row: AlertRow
--- The alerts about the given tasks (a JSON array of serials).
-select a.* from alerts a where a.alert_id in (
-  select m.alert_id from alert_tasks m where m.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)))
-order by a.alert_id;
-
--- name: existing_tasks
--- row: Scalar
--- Those of the given tasks (a JSON array of serials) that still exist.
-select serial as value from tasks where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) order by serial;

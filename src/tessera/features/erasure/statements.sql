@@ -69,11 +69,11 @@ delete from object_heads where bucket = :bucket and key in (select value from js
 
 -- name: erase_blobs
 -- Delete blobs, given a JSON array of hashes.
-delete from blobs where sha256 in (select value from json_each(:hashes));
+delete from blobs where sha256 in texts(:hashes);
 
 -- name: erase_chunks
 -- Delete the chunks of uploads, given a JSON array of ids.
-delete from chunks where upload in (select value from json_each(:uploads));
+delete from chunks where upload in texts(:uploads);
 
 -- name: objects_with_blob
 -- row: Text
@@ -213,13 +213,13 @@ where queue = :queue and name = :name and not exists (select 1 from schedules wh
 -- The given tasks (a JSON array of ids), in any state.
 select serial, revision, task_id, queue, lane, state, fencing_token, created_at, updated_at, parent, children,
   dependencies, dependents, depth as generation
-from tasks where task_id in (select value from json_each(:task_ids));
+from tasks where task_id in texts(:task_ids);
 
 -- name: removed_retries
 -- row: Owner
 -- The links between removed tasks and their retries that start at `task_ids` or end at `owners` (JSON arrays).
-select task_id, owner from removed_owners where owner like 'retry %' and task_id in (select value from json_each(:task_ids))
-union select task_id, owner from removed_owners where owner in (select value from json_each(:owners));
+select task_id, owner from removed_owners where owner like 'retry %' and task_id in texts(:task_ids)
+union select task_id, owner from removed_owners where owner in texts(:owners);
 
 -- name: copies_of_tasks
 -- row: Text
@@ -247,7 +247,7 @@ select w.serial, t.task_id, t.state from (
 -- row: Text
 -- Removed tasks that have all `count` of `owners` (a JSON array), of which `first` is one.
 select r.task_id as value from removed_owners r where r.owner = :first and :count = (
-  select count(*) from removed_owners o where o.task_id = r.task_id and o.owner in (select value from json_each(:owners)))
+  select count(*) from removed_owners o where o.task_id = r.task_id and o.owner in texts(:owners))
 order by r.task_id limit :limit;
 
 -- name: erased_sizes
@@ -255,16 +255,16 @@ order by r.task_id limit :limit;
 -- The number of steps of the given tasks (a JSON array of serials). A kilobyte of transcript counts as one.
 select t.serial, coalesce((select max(number) from steps s where s.serial = t.serial), 0)
   + coalesce((select max(position) from transcripts s where s.serial = t.serial), 0) / 1000 as steps
-from tasks t where t.serial in (select value from json_each(:serials));
+from tasks t where t.serial in integers(:serials);
 
 -- name: remove_owners
 -- Delete the owners of the given removed tasks (a JSON array of ids).
-delete from removed_owners where task_id in (select value from json_each(:task_ids));
+delete from removed_owners where task_id in texts(:task_ids);
 
 -- name: clear_event_text
 -- Clear the names of mailboxes and steps in the events of the given tasks (a JSON array of ids).
 update events set data = null where ((type = 52 and data is not null) or data like '{"from_step":%')
-  and task_id in (select value from json_each(:task_ids));
+  and task_id in texts(:task_ids);
 
 -- name: remove_idle_group
 -- Delete a task group, unless it has a claimable task.

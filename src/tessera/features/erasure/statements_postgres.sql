@@ -11,16 +11,6 @@ from (select cast(:bucket as bigint), json_array_elements_text(cast(:keys as jso
   join object_heads h on h.bucket = j.bucket and h.key = j.value
   join objects o on o.bucket = h.bucket and o.key = h.key and o.version = h.version;
 
--- name: blob_uses
--- row: BlobUse
--- How the given blobs (a JSON array of hashes) are used, in all and outside a range of keys.
-select b.sha256, b.upload, (select count(*) from (select 1 from objects x where x.sha256 = b.sha256 limit :limit) u) as versions,
-  case when b.stands_alone = 1
-  or exists (select 1 from objects x where x.sha256 = b.sha256 and (x.bucket, x.key) < (:bucket, :first))
-  or exists (select 1 from objects x where x.sha256 = b.sha256 and (x.bucket, x.key) >= (:bucket, :beyond))
-  then 1 else 0 end as is_shared
-from json_array_elements_text(cast(:hashes as json)) j (value) join blobs b on b.sha256 = j.value;
-
 -- name: erase_objects
 -- Delete all versions of objects, given a JSON array of keys.
 -- `offset 0` forces one lookup per key. Otherwise a young store's plan reads the whole bucket.
@@ -30,14 +20,6 @@ delete from objects where (bucket, key) in (select cast(:bucket as bigint), json
 -- Delete the heads of objects, given a JSON array of keys.
 -- `offset 0` forces one lookup per key. Otherwise a young store's plan reads the whole bucket.
 delete from object_heads where (bucket, key) in (select cast(:bucket as bigint), json_array_elements_text(cast(:keys as json)) offset 0);
-
--- name: erase_blobs
--- Delete blobs, given a JSON array of hashes.
-delete from blobs where sha256 = any (array(select json_array_elements_text(cast(:hashes as json))));
-
--- name: erase_chunks
--- Delete the chunks of uploads, given a JSON array of ids.
-delete from chunks where upload = any (array(select json_array_elements_text(cast(:uploads as json))));
 
 -- name: queue_blockers
 -- row: QueueBlockers
@@ -56,19 +38,6 @@ do $$ begin set local lock_timeout = 500; lock table generation in access exclus
 -- Count the tombstones that name a queue.
 select count(*) as value from records d
 where d.store = 'negative.knowledge' and substring(d.value from '"queue":"([^"]*)"') = :name;
-
--- name: tasks_to_erase
--- row: EndedTask
--- The given tasks (a JSON array of ids), in any state.
-select serial, revision, task_id, queue, lane, state, fencing_token, created_at, updated_at, parent, children,
-  dependencies, dependents, depth as generation
-from tasks where task_id = any (array(select json_array_elements_text(cast(:task_ids as json))));
-
--- name: removed_retries
--- row: Owner
--- The links between removed tasks and their retries that start at `task_ids` or end at `owners` (JSON arrays).
-select task_id, owner from removed_owners where owner like 'retry %' and task_id = any (array(select json_array_elements_text(cast(:task_ids as json))))
-union select task_id, owner from removed_owners where owner = any (array(select json_array_elements_text(cast(:owners as json))));
 
 -- name: copies_of_tasks
 -- row: Text
@@ -91,29 +60,6 @@ select w.serial, t.task_id, t.state from (
   union all
   select dependency, dependent from task_deps where dependency = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
 ) w join lateral (select task_id, state from tasks where serial = w.dependent offset 0) t on true;
-
--- name: removed_with_owners
--- row: Text
--- Removed tasks that have all `count` of `owners` (a JSON array), of which `first` is one.
-select r.task_id as value from removed_owners r where r.owner = :first and :count = (
-  select count(*) from removed_owners o where o.task_id = r.task_id and o.owner = any (array(select json_array_elements_text(cast(:owners as json)))))
-order by r.task_id limit :limit;
-
--- name: erased_sizes
--- row: StepCount
--- The number of steps of the given tasks (a JSON array of serials). A kilobyte of transcript counts as one.
-select t.serial, coalesce((select max(number) from steps s where s.serial = t.serial), 0)
-  + coalesce((select max(position) from transcripts s where s.serial = t.serial), 0) / 1000 as steps
-from tasks t where t.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
-
--- name: remove_owners
--- Delete the owners of the given removed tasks (a JSON array of ids).
-delete from removed_owners where task_id = any (array(select json_array_elements_text(cast(:task_ids as json))));
-
--- name: clear_event_text
--- Clear the names of mailboxes and steps in the events of the given tasks (a JSON array of ids).
-update events set data = null where ((type = 52 and data is not null) or data like '{"from_step":%')
-  and task_id = any (array(select json_array_elements_text(cast(:task_ids as json))));
 
 -- name: remove_idle_group
 -- Delete a task group, unless it has a claimable task.

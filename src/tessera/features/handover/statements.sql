@@ -7,7 +7,7 @@ values (:note_id, :queue, :serial, :worker, :key_id, :text, :now, :kind, :subjec
 -- row: Scalar
 -- Get a note's number, if it is in `queues` (a JSON array, or null for all).
 select note as value from notes
-where note_id = :note_id and (cast(:queues as text) is null or queue in (select value from json_each(:queues)));
+where note_id = :note_id and (cast(:queues as text) is null or queue in (select value::bigint from json_each(:queues)));
 
 -- name: notes_of_task
 -- row: NoteRow

@@ -1,10 +1,10 @@
 -- name: prerequisites_of
 -- row: Link
 -- List the children and dependencies of the tasks in `serials` (a JSON array), oldest first.
-select t.parent as waiter, t.serial as prerequisite, 1 as is_child
-from json_each(:serials) j cross join tasks t on t.parent = j.value
+select t.parent as waiter, t.serial as prerequisite, 1::bigint as is_child
+from json_each(:serials) j cross join tasks t on t.parent = j.value::bigint
 union all
-select d.dependent, d.dependency, d.is_child from json_each(:serials) j cross join task_deps d on d.dependent = j.value
+select d.dependent, d.dependency, d.is_child from json_each(:serials) j cross join task_deps d on d.dependent = j.value::bigint
 order by 2, 1;
 
 -- name: waiters_of
@@ -37,7 +37,7 @@ select serial as value from found;
 -- name: with_missing_inputs
 -- row: Scalar
 -- List the tasks in `serials` (a JSON array) that lost a child or dependency to retention.
-select m.serial as value from json_each(:serials) j cross join missing_inputs m on m.serial = j.value;
+select m.serial as value from json_each(:serials) j cross join missing_inputs m on m.serial = j.value::bigint;
 
 -- name: with_removed_output
 -- row: Scalar
@@ -69,24 +69,24 @@ insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key
                    input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output, input)
 select t.serial, s.number, s.size, s.attempt, 1, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
   s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, s.blobs, s.detail, s.output, s.input
-from json_each(:rows) j cross join tasks t on t.task_id = j.value ->> 0
+from json_rows(:rows) j cross join tasks t on t.task_id = j.value ->> 0
   cross join steps s on s.serial = cast(j.value ->> 1 as bigint);
 
 -- name: inherit_step_blobs
 -- Let new tasks share the blobs of copied steps. `rows` is a JSON array of [new task's id, source's serial].
 insert into step_blobs (serial, sha256, size, upload, is_used)
 select t.serial, b.sha256, b.size, b.upload, 1
-from json_each(:rows) j cross join tasks t on t.task_id = j.value ->> 0
+from json_rows(:rows) j cross join tasks t on t.task_id = j.value ->> 0
   cross join step_blobs b on b.serial = cast(j.value ->> 1 as bigint)
 where b.is_used = 1;
 
 -- name: saved_state_of
 -- row: SavedState
 -- Count the resume inputs, checkpoints and step blobs of each task in `serials` (a JSON array), and see if it has steps.
-select j.value as serial, (select count(*) from task_inputs i where i.serial = j.value) as inputs,
-  (select count(*) from progress p where p.serial = j.value and p.checkpoint is not null) as checkpoints,
-  (select count(*) from steps s where s.serial = j.value and s.number = 1) as has_steps,
-  (select count(*) from step_blobs b where b.serial = j.value and b.is_used = 1) as step_blobs
+select j.value::bigint as serial, (select count(*) from task_inputs i where i.serial = j.value::bigint) as inputs,
+  (select count(*) from progress p where p.serial = j.value::bigint and p.checkpoint is not null) as checkpoints,
+  (select count(*) from steps s where s.serial = j.value::bigint and s.number = 1) as has_steps,
+  (select count(*) from step_blobs b where b.serial = j.value::bigint and b.is_used = 1) as step_blobs
 from json_each(:serials) j;
 
 -- name: place_successors
@@ -114,7 +114,7 @@ update tasks set revision = revision + 1,
     + (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 1),
   dependencies = (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 0),
   dependents = (select count(*) from task_deps d where d.dependency = tasks.serial)
-where task_id in (select value from json_each(:task_ids));
+where task_id in texts(:task_ids);
 
 -- name: succeeded_since
 -- row: Scalar
@@ -143,7 +143,7 @@ where wait_key is not null
 -- of the parent or its predecessor, child's origin, current child's id].
 insert into group_members (serial, origin, name, child)
 select p.serial, m.origin, m.name, c.serial
-from json_each(:rows) j cross join group_members m
+from json_rows(:rows) j cross join group_members m
     on m.serial = cast(j.value ->> 1 as bigint) and m.origin = cast(j.value ->> 2 as bigint)
   cross join tasks p on p.task_id = j.value ->> 0 cross join tasks c on c.task_id = j.value ->> 3 where true
 on conflict (serial, origin) do update set child = excluded.child, is_pending = 1;

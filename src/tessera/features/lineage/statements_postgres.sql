@@ -1,20 +1,3 @@
--- name: prerequisites_of
--- row: Link
--- List the children and dependencies of the tasks in `serials` (a JSON array), oldest first.
-select t.parent as waiter, t.serial as prerequisite, 1::bigint as is_child
-from json_array_elements_text(cast(:serials as json)) j (value)
-  join tasks t on t.parent = j.value::bigint
-union all
-select d.dependent, d.dependency, d.is_child from json_array_elements_text(cast(:serials as json)) j (value)
-  join task_deps d on d.dependent = j.value::bigint
-order by 2, 1;
-
--- name: with_missing_inputs
--- row: Scalar
--- List the tasks in `serials` (a JSON array) that lost a child or dependency to retention.
-select m.serial as value from json_array_elements_text(cast(:serials as json)) j (value)
-  join missing_inputs m on m.serial = j.value::bigint;
-
 -- name: with_removed_output
 -- row: Scalar
 -- List the tasks in `serials` (a JSON array) whose successful output was removed by retention.
@@ -27,57 +10,6 @@ where r.serial = any (array(select json_array_elements_text(cast(:serials as jso
 select r.serial, r.output from results r
 where r.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
   and r.state = 4 and substr(r.output, 1, length(:start)) = :start;
-
--- name: inherit_checkpoints
--- Give each successor in `task_ids` (a JSON array) its predecessor's checkpoint.
-insert into progress (serial, fencing_token, checkpoint, saved_at)
-select t.serial, p.fencing_token, p.checkpoint, p.saved_at
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value join progress p on p.serial = t.requeued_from;
-
--- name: inherit_inputs
--- Give each successor in `task_ids` (a JSON array) its predecessor's resume inputs.
-insert into task_inputs (serial, park, input, key_id, resumed_at)
-select t.serial, i.park, i.input, i.key_id, i.resumed_at
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value join task_inputs i on i.serial = t.requeued_from;
-
--- name: inherit_steps
--- Copy steps to new tasks. `rows` is a JSON array of [new task's id, source's serial].
-insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, duration_seconds, model,
-                   input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output, input)
-select t.serial, s.number, s.size, s.attempt, 1, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
-  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, s.blobs, s.detail, s.output, s.input
-from json_array_elements(cast(:rows as json)) j (value)
-  join tasks t on t.task_id = j.value ->> 0
-  join steps s on s.serial = cast(j.value ->> 1 as bigint);
-
--- name: inherit_step_blobs
--- Let new tasks share the blobs of copied steps. `rows` is a JSON array of [new task's id, source's serial].
-insert into step_blobs (serial, sha256, size, upload, is_used)
-select t.serial, b.sha256, b.size, b.upload, 1
-from json_array_elements(cast(:rows as json)) j (value)
-  join tasks t on t.task_id = j.value ->> 0
-  join step_blobs b on b.serial = cast(j.value ->> 1 as bigint)
-where b.is_used = 1;
-
--- name: saved_state_of
--- row: SavedState
--- Count the resume inputs, checkpoints and step blobs of each task in `serials` (a JSON array), and see if it has steps.
-select j.value::bigint as serial, (select count(*) from task_inputs i where i.serial = j.value::bigint) as inputs,
-  (select count(*) from progress p where p.serial = j.value::bigint and p.checkpoint is not null) as checkpoints,
-  (select count(*) from steps s where s.serial = j.value::bigint and s.number = 1) as has_steps,
-  (select count(*) from step_blobs b where b.serial = j.value::bigint and b.is_used = 1) as step_blobs
-from json_array_elements_text(cast(:serials as json)) j (value);
-
--- name: count_links
--- Recount the relatives of the tasks in `task_ids` (a JSON array) after their links have changed.
-update tasks set revision = revision + 1,
-  children = (select count(*) from tasks c where c.parent = tasks.serial)
-    + (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 1),
-  dependencies = (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 0),
-  dependents = (select count(*) from task_deps d where d.dependency = tasks.serial)
-where task_id = any (array(select json_array_elements_text(cast(:task_ids as json))));
 
 -- name: waiters_of
 -- row: Link
@@ -134,12 +66,6 @@ select 1 / (count(*) = cardinality(:waiter_id::text[]))::int as all_of_them from
 delete from task_deps d using json_array_elements(cast(:links as json)) j (value)
 where d.dependency = (j.value ->> 0)::bigint and d.dependent = (j.value ->> 1)::bigint;
 
--- name: inherit_waits
--- Record that the successors in `task_ids` (a JSON array) use `update_waits`.
-insert into task_waits (serial, needs_cleanup)
-select t.serial, 0 from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value;
-
 -- name: inherit_questions
 -- Move the questions of `update_waits` to the successors in `task_ids` (a JSON array), which keeps their ids valid.
 update questions set serial = n.serial, queue = n.queue
@@ -148,17 +74,6 @@ from (
   join tasks t on t.task_id = j.value
     join questions q on q.serial = t.requeued_from and q.wait_key is not null
 ) n where questions.question = n.question;
-
--- name: follow_members
--- Keep children in their groups when they or their parents are requeued. `rows` is a JSON array of [parent's id, serial
--- of the parent or its predecessor, child's origin, current child's id].
-insert into group_members (serial, origin, name, child)
-select p.serial, m.origin, m.name, c.serial
-from json_array_elements(cast(:rows as json)) j (value)
-  join group_members m
-    on m.serial = cast(j.value ->> 1 as bigint) and m.origin = cast(j.value ->> 2 as bigint)
-  join tasks p on p.task_id = j.value ->> 0 join tasks c on c.task_id = j.value ->> 3 where true
-on conflict (serial, origin) do update set child = excluded.child, is_pending = 1;
 
 -- name: with_step
 -- row: Scalar

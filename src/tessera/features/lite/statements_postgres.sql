@@ -27,12 +27,6 @@ from (
     order by r.priority desc, r.created_at, r.task_id limit 1) h
   join tasks t on t.serial = h.serial join lanes l on l.lane = t.lane;
 
--- name: claims_known
--- row: Text
--- Return those claim ids from a JSON array that exist.
-select c.claim_id as value from json_array_elements_text(cast(:claim_ids as json)) j (value)
-  join claims c on c.claim_id = j.value;
-
 -- name: topic_head
 -- row: TopicRow
 -- Read a local topic's head, the latest consensus time in any topic, and the store's id.

@@ -12,7 +12,7 @@ select j.job, j.job_id, j.serial, j.fencing_token, j.key_id, j.model, j.status, 
   j.updated_at, j.worker, t.task_id, t.queue
 from jobs j cross join tasks t on t.serial = j.serial
 where j.job > :after and (cast(:serial as bigint) is null or j.serial = :serial)
-  and (:queues is null or t.queue in (select value from json_each(:queues)))
+  and (:queues::text is null or t.queue in (select value::bigint from json_each(:queues)))
 order by j.job limit :limit;
 
 -- name: jobs_running
@@ -40,7 +40,7 @@ where serial = :serial and fencing_token = :replaced and status in ('queued', 'i
 -- name: stop_jobs
 -- Ask the running jobs of the tasks in `serials` (a JSON array) to stop.
 update jobs set status = 'cancel_requested', updated_at = :now
-where serial in (select value from json_each(:serials)) and status in ('queued', 'in_progress');
+where serial in integers(:serials) and status in ('queued', 'in_progress');
 
 -- name: insert_lease
 -- Insert the lease of a claimed task.
@@ -68,7 +68,7 @@ delete from leases where serial = :serial and fencing_token = :fencing_token and
 
 -- name: end_leases
 -- Delete the leases of the tasks in `serials` (a JSON array).
-delete from leases where serial in (select value from json_each(:serials));
+delete from leases where serial in integers(:serials);
 
 -- name: lapsed_in_queue
 -- row: TaskRow
@@ -96,7 +96,7 @@ where w.worker = :worker and t.lapse is not null order by t.serial;
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from leases h cross join tasks t on t.serial = h.serial cross join lanes l on l.lane = t.lane
 where h.claim_key = :claim_key and h.key_id is not distinct from :key_id
-  and h.queue in (select value from json_each(:queues)) order by h.serial;
+  and h.queue in (select value::bigint from json_each(:queues)) order by h.serial;
 
 -- name: inputs_of
 -- row: InputRow
@@ -126,7 +126,7 @@ from results where idempotency_key = :idempotency_key;
 -- row: ResultRow
 -- Get the results stored under the idempotency keys in `keys` (a JSON array).
 select result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at, state
-from results where idempotency_key in (select value from json_each(:keys));
+from results where idempotency_key in texts(:keys);
 
 -- name: insert_result
 -- Insert a result. It is numbered above the store's epoch, and so above every result from before a restore.
@@ -343,8 +343,8 @@ select lane as value from lanes where queue = :queue and kind = :kind and effect
 -- Get the lanes that match a claim's filters, as a JSON array. A null filter matches everything.
 select json_group_array(lane) as value from lanes
 where queue = :queue
-  and (:kinds is null or kind in (select value from json_each(:kinds)))
-  and (:effects is null or effect in (select value from json_each(:effects)));
+  and (:kinds::text is null or kind in (select value from json_each(:kinds)))
+  and (:effects::text is null or effect in (select value::bigint from json_each(:effects)));
 
 -- name: add_lane
 -- Create the lane for a new combination of queue, kind and effect class.
@@ -404,7 +404,7 @@ from json_each(:task_ids) j cross join tasks t on t.task_id = j.value
 -- row: TaskRow
 -- Get the tasks in `serials` (a JSON array) with their lanes and leases.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
-from json_each(:serials) j cross join tasks t on t.serial = j.value
+from json_each(:serials) j cross join tasks t on t.serial = j.value::bigint
   cross join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial;
 
 -- name: tasks_named
@@ -508,7 +508,7 @@ from json_each(:serials) j cross join unique_keys u on u.serial = j.value;
 -- name: original_keys
 -- row: TaskKey
 -- Get the unique keys that the tasks in `serials` (a JSON array) were enqueued with, even if no longer held.
-select k.serial, k.unique_key, k.after_end from json_each(:serials) j cross join task_keys k on k.serial = j.value;
+select k.serial, k.unique_key, k.after_end from json_each(:serials) j cross join task_keys k on k.serial = j.value::bigint;
 
 -- name: remember_key
 -- rows: as arrays
@@ -543,7 +543,7 @@ from given_rows j cross join json_each(:dependencies) i cross join tasks d on d.
 -- name: mark_dependencies
 -- Increment the dependent count of each task in `dependencies` (a JSON array of ids).
 update tasks set dependents = dependents + 1, revision = revision + 1
-where task_id in (select value from json_each(:dependencies));
+where task_id in texts(:dependencies);
 
 -- name: next_ready
 -- row: TaskRow
@@ -685,7 +685,7 @@ order by f.generation, f.serial;
 -- Cancel the unfinished tasks in `serials` (a JSON array).
 update tasks set state = 5, due = null, wait_reason = null, park_reason = null, parked_by = null,
   cancel_reason = :reason, updated_at = :now, revision = revision + 1
-where serial in (select value from json_each(:serials)) and state < 3;
+where serial in integers(:serials) and state < 3;
 
 -- name: children_of
 -- row: OutcomeRow
@@ -787,14 +787,14 @@ select owner as value from removed_owners where task_id = :task_id;
 -- the last two are set if the key has the form TASK_ID:FENCING_TOKEN.
 select r.leaf, r.task, r.fencing_token, r.state, r.at, r.sha256, r.removed_on, r.has_own_key, l.queue,
   q.name as queue_name, q.workspace_id, l.kind, j.value ->> 0 as found_by
-from json_each(:keys) j cross join removed_keys k on k.key = unhex(j.value ->> 0)
+from json_rows(:keys) j cross join removed_keys k on k.key = unhex(j.value ->> 0)
   cross join removed_tasks r on r.leaf = k.leaf
   cross join lanes l on l.lane = r.lane cross join queues q on q.queue = l.queue
 union all
 select r.leaf, r.task, r.fencing_token, r.state, r.at, r.sha256, r.removed_on, r.has_own_key, l.queue,
   q.name as queue_name, q.workspace_id, l.kind, null
-from json_each(:keys) j cross join removed_tasks r
-    on r.task = unhex(j.value ->> 1) and r.fencing_token = j.value ->> 2
+from json_rows(:keys) j cross join removed_tasks r
+    on r.task = unhex(j.value ->> 1) and r.fencing_token = (j.value ->> 2)::bigint
   cross join lanes l on l.lane = r.lane cross join queues q on q.queue = l.queue;
 
 -- name: newest_notes
@@ -803,7 +803,7 @@ from json_each(:keys) j cross join removed_tasks r
 select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
 from (
   select note from (
-    select note from notes where serial in (select value from json_each(:serials))
+    select note from notes where serial in integers(:serials)
     order by note desc limit :limit) own
   union all
   select note from (select note from notes where queue = :queue and serial is null order by note desc limit :limit) its
@@ -830,7 +830,7 @@ select q.question, q.question_id, q.serial, t.task_id, u.name as queue, l.kind, 
   q.key_id, q.text, q.answer_schema, q.asked_at, q.answer, coalesce(q.answered_by, k.name, q.answer_key) as answered_by,
   q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at,
   q.wait_key, q.expires_at, q.is_withdrawn, q.purpose, q.subject, q.closed_as
-from json_each(:questions) j cross join questions q on q.question = j.value
+from json_each(:questions) j cross join questions q on q.question = j.value::bigint
   cross join tasks t on t.serial = q.serial cross join queues u on u.queue = q.queue
   cross join lanes l on l.lane = t.lane left join keys k on k.key_id = q.answer_key
   left join task_inputs i on i.serial = q.serial and i.park = q.park left join keys h on h.key_id = i.key_id
@@ -947,16 +947,16 @@ order by i.value limit :limit;
 -- name: count_labelled
 -- row: Scalar
 -- Count the tasks with a label, using only the index. Filters as in `latest_tasks_of`.
-select count(*) as value from lanes a cross join json_each(:states) s
-  cross join task_labels x on x.label = :label and x.lane = a.lane and x.state = s.value
-where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
-  and (:queues is null or a.queue in (select value from json_each(:queues)));
+select count(*) as value from lanes a cross join json_each(:states) s on true
+  cross join task_labels x on x.label = :label and x.lane = a.lane and x.state = s.value::bigint
+where (:kind::text is null or a.kind = :kind) and (:effect::bigint is null or a.effect = :effect)
+  and (:queues::text is null or a.queue in (select value::bigint from json_each(:queues)));
 
 -- name: lineages_of
 -- row: Member
 -- Get the lineages of the tasks in `serials` (a JSON array), oldest first. Omits tasks that were never requeued.
 with recursive earlier (serial, requeued_from) as (
-  select t.serial, t.requeued_from from json_each(:serials) j cross join tasks t on t.serial = j.value
+  select t.serial, t.requeued_from from json_each(:serials) j cross join tasks t on t.serial = j.value::bigint
   union select t.serial, t.requeued_from from earlier x cross join tasks t on t.serial = x.requeued_from
 ), later (origin, serial) as (
   select x.serial, t.serial from earlier x cross join tasks t on t.requeued_from = x.serial where x.requeued_from is null

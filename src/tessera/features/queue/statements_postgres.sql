@@ -112,33 +112,12 @@ with changed as (
   returning 1)
 select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from changed;
 
--- name: jobs_page
--- row: JobRow
--- List jobs, oldest first. `queues` is a JSON array of numbers. A null filter matches everything.
-select j.job, j.job_id, j.serial, j.fencing_token, j.key_id, j.model, j.status, j.usage, j.cost_usd, j.created_at,
-  j.updated_at, j.worker, t.task_id, t.queue
-from jobs j join tasks t on t.serial = j.serial
-where j.job > :after and (cast(:serial as bigint) is null or j.serial = :serial)
-  and (cast(:queues as text) is null
-       or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
-order by j.job limit :limit;
-
 -- name: jobs_running
 -- row: RunningJobs
 -- Count the running jobs of each task in `serials` (a JSON array).
 select j.serial, count(*) as jobs from jobs j
 where j.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
   and j.status in ('queued', 'in_progress') group by j.serial order by j.serial;
-
--- name: stop_jobs
--- Ask the running jobs of the tasks in `serials` (a JSON array) to stop.
-update jobs set status = 'cancel_requested', updated_at = :now
-where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
-  and status in ('queued', 'in_progress');
-
--- name: end_leases
--- Delete the leases of the tasks in `serials` (a JSON array).
-delete from leases where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: lapsed_in_queue
 -- row: TaskRow
@@ -147,20 +126,6 @@ select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.e
 from leases h join tasks t on t.serial = h.serial join lanes l on l.lane = t.lane
 where h.queue = :queue and h.expires_at <= :now order by h.expires_at limit :limit
 for no key update of t skip locked;
-
--- name: tasks_claimed_under
--- row: TaskRow
--- List the tasks leased with an API key (or null) and idempotency key. `queues` is a JSON array.
-select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
-from leases h join tasks t on t.serial = h.serial join lanes l on l.lane = t.lane
-where h.claim_key = :claim_key and h.key_id is not distinct from :key_id
-  and h.queue in (select json_array_elements_text(cast(:queues as json))::bigint) order by h.serial;
-
--- name: results_keyed
--- row: ResultRow
--- Get the results stored under the idempotency keys in `keys` (a JSON array).
-select result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at, state
-from results where idempotency_key = any (array(select json_array_elements_text(cast(:keys as json))));
 
 -- name: results_of
 -- row: StoredResultRow
@@ -227,16 +192,6 @@ on conflict (queue, slot) do update set
   waiting = count_slots.waiting + excluded.waiting, done = count_slots.done + excluded.done,
   dead = count_slots.dead + excluded.dead, cancelled = count_slots.cancelled + excluded.cancelled;
 
--- name: lanes_matching
--- row: Text
--- remembered until: add_lane
--- Get the lanes that match a claim's filters, as a JSON array. A null filter matches everything.
-select coalesce(json_agg(lane), '[]')::text as value from lanes
-where queue = :queue
-  and (cast(:kinds as text) is null or kind in (select json_array_elements_text(cast(:kinds as json))))
-  and (cast(:effects as text) is null
-       or effect in (select json_array_elements_text(cast(:effects as json))::bigint));
-
 -- name: set_meta
 -- Set a metadata value. Numbers and text are stored in separate columns.
 insert into meta (name, value, words)
@@ -244,28 +199,6 @@ select :name, case when g.given ~ '^-?[0-9]+$' then g.given::bigint end,
   case when g.given !~ '^-?[0-9]+$' then g.given end
 from (select cast(:value as text) as given) g
 on conflict (name) do update set value = excluded.value, words = excluded.words;
-
--- name: each_task_named
--- row: TaskRow
--- Get the tasks in `task_ids` (a JSON array) with their lanes and leases.
-select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
-from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value
-  join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial;
-
--- name: each_task_numbered
--- row: TaskRow
--- Get the tasks in `serials` (a JSON array) with their lanes and leases.
-select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
-from json_array_elements_text(cast(:serials as json)) j (value)
-  join tasks t on t.serial = j.value::bigint
-  join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial;
-
--- name: tasks_named
--- row: NamedTask
--- Get the queue and state of each task in `task_ids` (a JSON array).
-select t.serial, t.task_id, t.queue, t.state, q.name as queue_name, q.workspace_id
-from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value
-  join queues q on q.queue = t.queue;
 
 -- name: tasks_page_of
 -- row: TaskRow
@@ -284,18 +217,6 @@ from (
   join tasks t on t.serial = p.serial join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
 order by t.serial;
 
--- name: brief_before_edits
--- row: BriefRow
--- Get the brief that a task had before it was first edited, if it was.
-select e.serial, e.sha256, convert_to(e.brief, 'UTF8') as brief, b.traceparent
-from task_edits e join briefs b on b.serial = e.serial
-where e.serial = :serial and e.brief is not null order by e.edit limit 1;
-
--- name: brief_of
--- row: BriefRow
--- Get a task's brief, hash and trace context. Returns bytes, because a corrupt brief may not be valid UTF-8.
-select serial, sha256, convert_to(brief, 'UTF8') as brief, traceparent from briefs where serial = :serial;
-
 -- name: briefs_of
 -- row: BriefRow
 -- Get the briefs of the tasks in `serials` (a JSON array), as bytes.
@@ -313,11 +234,6 @@ from json_array_elements_text(cast(:serials as json)) j (value) join briefs b on
 insert into task_deps (dependency, dependent)
 select d.serial, t.serial from json_array_elements_text(cast(:dependencies as json)) j (value)
   join tasks d on d.task_id = j.value join tasks t on t.task_id = :task_id;
-
--- name: mark_dependencies
--- Increment the dependent count of each task in `dependencies` (a JSON array of ids).
-update tasks set dependents = dependents + 1, revision = revision + 1
-where task_id = any (array(select json_array_elements_text(cast(:dependencies as json))));
 
 -- name: next_ready
 -- row: ReadyRow
@@ -429,29 +345,6 @@ from (
   where t.serial = w.serial and (t.state = 2 or (t.state < 2 and t.pending_children > 0)) offset 0) t on true
 group by w.serial, t.state, t.attempts order by w.serial;
 
--- name: cancel_tasks
--- Cancel the unfinished tasks in `serials` (a JSON array).
-update tasks set state = 5, due = null, wait_reason = null, park_reason = null, parked_by = null,
-  cancel_reason = :reason, updated_at = :now, revision = revision + 1
-where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and state < 3;
-
--- name: children_of
--- row: OutcomeRow
--- List a task's own and inherited children with their latest successful output, oldest first. Returns bytes, because
--- a corrupt output may not be valid UTF-8. After the first 100 children, omits the outputs beyond a lease's 4 MiB.
-select t.task_id, l.kind, t.state, convert_to(r.output, 'UTF8') as output, convert_to(r.error, 'UTF8') as error,
-  w.sha256, w.result, w.fencing_token, t.serial, t.requeued_from
-from (
-  select c.serial, s.result, s.sha256, s.fencing_token,
-    count(*) over earlier <= 100 or sum(octet_length(s.output)) over earlier <= 4194304 as fits
-  from (select serial from tasks where parent = :serial
-        union all select dependency from task_deps where dependent = :serial and is_child = 1) c
-    left join results s on s.result = (select max(result) from results where serial = c.serial and ok = 1)
-  window earlier as (order by c.serial)
-) w join tasks t on t.serial = w.serial join lanes l on l.lane = t.lane
-  left join results r on r.result = case when w.fits then w.result end
-order by t.serial;
-
 -- name: outlook
 -- row: OutlookRow
 -- For each lane of a queue, count the tasks that are parked or wait for a parked task, at any distance and in any queue.
@@ -505,27 +398,12 @@ from json_array_elements_text(cast(:serials as json)) with ordinality j (value, 
   left join results r on r.result = (select max(result) from results where serial = t.serial and ok = 1)
 order by j.place;
 
--- name: dependencies_of
--- row: OutcomeRow
--- List a task's dependencies with their latest successful output.
-select t.task_id, l.kind, t.state, convert_to(r.output, 'UTF8') as output, convert_to(r.error, 'UTF8') as error,
-  r.sha256, r.result, r.fencing_token, t.serial, t.requeued_from
-from task_deps d join tasks t on t.serial = d.dependency join lanes l on l.lane = t.lane
-  left join results r on r.result = (select max(result) from results where serial = t.serial and ok = 1)
-where d.dependent = :serial and d.is_child = 0 order by t.serial;
-
 -- name: key_holders
 -- row: KeyHolder
 -- Get the latest task created with each unique key in `keys` (a JSON array).
 select u.unique_key, u.serial, t.task_id, t.state, t.attempts, t.updated_at, u.after_end
 from unique_keys u join tasks t on t.serial = u.serial
 where u.queue = :queue and u.unique_key = any (array(select json_array_elements_text(cast(:keys as json))));
-
--- name: original_keys
--- row: TaskKey
--- Get the unique keys that the tasks in `serials` (a JSON array) were enqueued with, even if no longer held.
-select k.serial, k.unique_key, k.after_end from json_array_elements_text(cast(:serials as json)) j (value)
-  join task_keys k on k.serial = j.value::bigint;
 
 -- name: remember_key
 -- rows: as arrays
@@ -553,35 +431,6 @@ from json_array_elements_text(cast(:tasks as json)) j (value) join removed_tasks
   join lanes l on l.lane = r.lane join queues q on q.queue = l.queue
 order by r.leaf;
 
--- name: removed_tasks_keyed
--- row: RemovedTask
--- Get the results of removed tasks by idempotency key. `keys` is a JSON array of [key hash, packed id, token], where
--- the last two are set if the key has the form TASK_ID:FENCING_TOKEN.
-select r.leaf, r.task, r.fencing_token, r.state, r.at, r.sha256, r.removed_on, r.has_own_key, l.queue,
-  q.name as queue_name, q.workspace_id, l.kind, j.value ->> 0 as found_by
-from json_array_elements(cast(:keys as json)) j (value) join removed_keys k on k.key = decode(j.value ->> 0, 'hex')
-  join removed_tasks r on r.leaf = k.leaf
-  join lanes l on l.lane = r.lane join queues q on q.queue = l.queue
-union all
-select r.leaf, r.task, r.fencing_token, r.state, r.at, r.sha256, r.removed_on, r.has_own_key, l.queue,
-  q.name as queue_name, q.workspace_id, l.kind, null
-from json_array_elements(cast(:keys as json)) j (value) join removed_tasks r
-    on r.task = decode(j.value ->> 1, 'hex') and r.fencing_token = (j.value ->> 2)::bigint
-  join lanes l on l.lane = r.lane join queues q on q.queue = l.queue;
-
--- name: newest_notes
--- row: NoteRow
--- List the latest notes on the tasks in `serials` (a JSON array) and on a queue, oldest first.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
-from (
-  select note from (
-    select note from notes where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
-    order by note desc limit :limit) own
-  union all
-  select note from (select note from notes where queue = :queue and serial is null order by note desc limit :limit) its
-) x join notes n on n.note = x.note join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
-order by n.note;
-
 -- name: question_numbers_of_task
 -- row: Scalar
 -- List the numbers of the latest questions about the tasks in `serials` (a JSON array).
@@ -589,19 +438,6 @@ select q.question as value
 from json_array_elements_text(cast(:serials as json)) j (value) join lateral (
   select question from questions where serial = j.value::bigint order by question desc limit :limit) q on true
 order by q.question desc limit :limit;
-
--- name: each_question
--- row: QuestionRow
--- Get questions with their answers, oldest first. `questions` is a JSON array of numbers.
-select q.question, q.question_id, q.serial, t.task_id, u.name as queue, l.kind, q.park, q.fencing_token, q.worker,
-  q.key_id, q.text, q.answer_schema, q.asked_at, q.answer, coalesce(q.answered_by, k.name, q.answer_key) as answered_by,
-  q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at,
-  q.wait_key, q.expires_at, q.is_withdrawn, q.purpose, q.subject, q.closed_as
-from json_array_elements_text(cast(:questions as json)) j (value) join questions q on q.question = j.value::bigint
-  join tasks t on t.serial = q.serial join queues u on u.queue = q.queue
-  join lanes l on l.lane = t.lane left join keys k on k.key_id = q.answer_key
-  left join task_inputs i on i.serial = q.serial and i.park = q.park left join keys h on h.key_id = i.key_id
-order by q.question;
 
 -- name: titles_of
 -- row: TitleRow
@@ -666,30 +502,6 @@ select i.serial as value from lanes a join json_array_elements_text(cast(:states
 where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
   and (cast(:queues as text) is null or a.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
 order by i.serial limit :limit;
-
--- name: count_labelled
--- row: Scalar
--- Count the tasks with a label, using only the index. Filters as in `latest_tasks_of`.
-select count(*) as value from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
-  join task_labels x on x.label = :label and x.lane = a.lane and x.state = s.value::bigint
-where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
-  and (cast(:queues as text) is null or a.queue in (select json_array_elements_text(cast(:queues as json))::bigint));
-
--- name: lineages_of
--- row: Member
--- Get the lineages of the tasks in `serials` (a JSON array), oldest first. Omits tasks that were never requeued.
-with recursive earlier (serial, requeued_from) as (
-  select t.serial, t.requeued_from from json_array_elements_text(cast(:serials as json)) j (value)
-  join tasks t on t.serial = j.value::bigint
-  union select t.serial, t.requeued_from from earlier x join tasks t on t.serial = x.requeued_from
-), later (origin, serial) as (
-  select x.serial, t.serial from earlier x join tasks t on t.requeued_from = x.serial where x.requeued_from is null
-  union all select l.origin, t.serial from later l join tasks t on t.requeued_from = l.serial
-)
-select m.origin, t.serial, t.task_id, t.queue, t.state, t.updated_at, t.dependencies
-from (select origin, serial from later union select origin, origin from later) m
-  join tasks t on t.serial = m.serial
-order by t.serial;
 
 -- name: unfinished_under_root
 -- row: Scalar

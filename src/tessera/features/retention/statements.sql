@@ -59,19 +59,19 @@ with recursive family (serial, generation) as (
   union all select t.serial, f.generation + 1 from family f cross join tasks t on t.parent = f.serial
 )
 select count(*) as value from family f cross join tasks t on t.serial = f.serial
-where not exists (select 1 from json_each(:cutoffs) c where c.value ->> 0 = t.queue
-  and c.value ->> 1 >= t.updated_at);
+where not exists (select 1 from json_rows(:cutoffs) c where (c.value ->> 0)::bigint = t.queue
+  and (c.value ->> 1)::bigint >= t.updated_at);
 
 -- name: tasks_referenced
 -- row: Scalar
 -- The given finished tasks (a JSON array of serials) that cannot be removed yet: they have an open alert,
 -- back a workspace claim, hold a unique key, or have the highest task or result number, from which the next
 -- is derived.
-select c.serial as value from json_each(:serials) j cross join claims c on c.serial = j.value
-union select u.serial from json_each(:serials) j cross join unique_keys u on u.serial = j.value
+select c.serial as value from json_each(:serials) j cross join claims c on c.serial = j.value::bigint
+union select u.serial from json_each(:serials) j cross join unique_keys u on u.serial = j.value::bigint
   cross join tasks t on t.serial = u.serial and t.updated_at + u.after_end > :now
 union select m.serial from alerts a cross join alert_tasks m on m.alert_id = a.alert_id
-  where a.closed_at is null and m.serial in (select value from json_each(:serials))
+  where a.closed_at is null and m.serial in integers(:serials)
 union select max(serial) from tasks
 union select serial from results where result = (select max(result) from results);
 
@@ -95,7 +95,7 @@ group by 1, 2, 3, 4;
 -- The results of the given tasks (a JSON array of serials), oldest first, without their outputs.
 select r.result, r.serial, r.idempotency_key, r.fencing_token, r.state, r.sha256, r.submitted_at,
   case when r.output = '' then 1 else 0 end as is_empty
-from json_each(:serials) j cross join results r on r.serial = j.value order by r.result;
+from json_each(:serials) j cross join results r on r.serial = j.value::bigint order by r.result;
 
 -- name: belongings_of_tasks
 -- row: TaskRowCounts
@@ -131,89 +131,89 @@ select (select count(*) from json_each(:serials) j cross join briefs b on b.seri
 
 -- name: remove_briefs
 -- Delete the briefs of the given tasks (a JSON array of serials).
-delete from briefs where serial in (select value from json_each(:serials));
+delete from briefs where serial in integers(:serials);
 
 -- name: remove_results
 -- Delete the results of the given tasks (a JSON array of serials).
-delete from results where serial in (select value from json_each(:serials));
+delete from results where serial in integers(:serials);
 
 -- name: remove_task_inputs
 -- Delete the inputs of the given tasks (a JSON array of serials).
-delete from task_inputs where serial in (select value from json_each(:serials));
+delete from task_inputs where serial in integers(:serials);
 
 -- name: remove_park_schemas
 -- Delete the park schemas of the given tasks (a JSON array of serials).
-delete from park_schemas where serial in (select value from json_each(:serials));
+delete from park_schemas where serial in integers(:serials);
 
 -- name: remove_jobs
 -- Delete the model jobs of the given tasks (a JSON array of serials).
-delete from jobs where serial in (select value from json_each(:serials));
+delete from jobs where serial in integers(:serials);
 
 -- name: remove_notes
 -- Delete the notes of the given tasks (a JSON array of serials).
-delete from notes where serial in (select value from json_each(:serials));
+delete from notes where serial in integers(:serials);
 
 -- name: remove_questions
 -- Delete the questions of the given tasks (a JSON array of serials).
-delete from questions where serial in (select value from json_each(:serials));
+delete from questions where serial in integers(:serials);
 
 -- name: remove_progress
 -- Delete the progress and checkpoints of the given tasks (a JSON array of serials).
-delete from progress where serial in (select value from json_each(:serials));
+delete from progress where serial in integers(:serials);
 
 -- name: remove_alert_tasks
 -- Delete the alert links of the given tasks (a JSON array of serials).
-delete from alert_tasks where serial in (select value from json_each(:serials));
+delete from alert_tasks where serial in integers(:serials);
 
 -- name: remove_unique_keys
 -- Release the unique keys held by the given tasks (a JSON array of serials).
-delete from unique_keys where serial in (select value from json_each(:serials));
+delete from unique_keys where serial in integers(:serials);
 
 -- name: remove_task_edits
 -- Delete the edits of the given tasks (a JSON array of serials).
-delete from task_edits where serial in (select value from json_each(:serials));
+delete from task_edits where serial in integers(:serials);
 
 -- name: remove_task_labels
 -- Delete the given tasks (a JSON array of serials) from the index of labels.
-delete from task_labels where serial in (select value from json_each(:serials));
+delete from task_labels where serial in integers(:serials);
 
 -- name: remove_task_keys
 -- Delete the unique keys that the given tasks (a JSON array of serials) were enqueued with.
-delete from task_keys where serial in (select value from json_each(:serials));
+delete from task_keys where serial in integers(:serials);
 
 -- name: remove_missing_inputs
 -- Delete the missing-input markers of the given tasks (a JSON array of serials).
-delete from missing_inputs where serial in (select value from json_each(:serials));
+delete from missing_inputs where serial in integers(:serials);
 
 -- name: step_counts
 -- row: StepCount
 -- The number of steps of each of the given tasks (a JSON array of serials).
-select j.value as serial, coalesce((select max(number) from steps s where s.serial = j.value), 0) as steps
+select j.value::bigint as serial, coalesce((select max(number) from steps s where s.serial = j.value::bigint), 0) as steps
 from json_each(:serials) j;
 
 -- name: remove_steps
 -- Delete the steps of the given tasks (a JSON array of serials).
-delete from steps where serial in (select value from json_each(:serials));
+delete from steps where serial in integers(:serials);
 
 -- name: remove_step_blobs
 -- Delete the step blobs of the given tasks (a JSON array of serials), but not their chunks.
-delete from step_blobs where serial in (select value from json_each(:serials));
+delete from step_blobs where serial in integers(:serials);
 
 -- name: uploads_of_removed
 -- row: Text
 -- The uploads that hold the blobs used by the steps of the given tasks (a JSON array of serials) and of no other task.
-select distinct b.upload as value from json_each(:serials) j cross join step_blobs b on b.serial = j.value
+select distinct b.upload as value from json_each(:serials) j cross join step_blobs b on b.serial = j.value::bigint
 where b.is_used = 1 and b.upload is not null and not exists (
-  select 1 from step_blobs o where o.upload = b.upload and not (o.serial in (select value from json_each(:serials))))
+  select 1 from step_blobs o where o.upload = b.upload and not (o.serial in integers(:serials)))
 order by 1;
 
 -- name: remove_dependents
 -- Delete other tasks' dependencies on the given tasks (a JSON array of serials).
-delete from task_deps where dependency in (select value from json_each(:serials));
+delete from task_deps where dependency in integers(:serials);
 
 -- name: remove_dependencies
 -- Delete the dependencies of the given tasks (a JSON array of serials).
-delete from task_deps where dependent in (select value from json_each(:serials));
+delete from task_deps where dependent in integers(:serials);
 
 -- name: neighbours_of_removed
 -- row: Neighbour
@@ -272,7 +272,7 @@ select j.created_at / 86400000000 as day, t.queue, coalesce(j.worker,
       as worker,
   j.model, count(*) as jobs, sum(case when j.cost_usd is null then 1 else 0 end) as unpriced,
   coalesce(sum(j.cost_usd), 0.0) as cost_usd, coalesce(t.labels, '') as labels
-from json_each(:serials) s cross join jobs j on j.serial = s.value cross join tasks t on t.serial = j.serial
+from json_each(:serials) s cross join jobs j on j.serial = s.value::bigint cross join tasks t on t.serial = j.serial
 group by 1, 2, 3, 4, 8 order by 1, 2, 3, 4, 8;
 
 -- name: keep_removed_cost
@@ -291,7 +291,7 @@ on conflict (day, queue, worker, model, labels) do update set jobs = removed_lab
 
 -- name: empty_results
 -- Clear the outputs and errors of the given results (a JSON array of numbers). A real output is never empty.
-update results set output = '', error = null where result in (select value from json_each(:results));
+update results set output = '', error = null where result in integers(:results);
 
 -- name: receipt_log
 -- row: ReceiptLog
@@ -329,7 +329,7 @@ select seq, at, type, queue from events where seq > :after order by seq limit :l
 
 -- name: remove_events
 -- Delete the given events (a JSON array of sequence numbers).
-delete from events where seq in (select value from json_each(:seqs));
+delete from events where seq in integers(:seqs);
 
 -- name: feeds_by_age
 -- row: OldFeed
@@ -450,7 +450,7 @@ select j.value from json_each(:serials) j where exists (select 1 from transcript
 
 -- name: remove_transcripts
 -- Delete the transcripts of the given tasks (a JSON array of serials).
-delete from transcripts where serial in (select value from json_each(:serials));
+delete from transcripts where serial in integers(:serials);
 
 -- name: count_old_transcripts
 -- row: ExpiredCount
@@ -461,16 +461,16 @@ where a.queue = :queue and t.updated_at <= :until and exists (select 1 from tran
 
 -- name: remove_task_waits
 -- Delete the suspension records of the given tasks (a JSON array of serials).
-delete from task_waits where serial in (select value from json_each(:serials));
+delete from task_waits where serial in integers(:serials);
 
 -- name: remove_group_members
 -- Delete the group memberships in which the given tasks (a JSON array of serials) are parents or children.
-delete from group_members where serial in (select value from json_each(:serials))
-  or child in (select value from json_each(:serials));
+delete from group_members where serial in integers(:serials)
+  or child in integers(:serials);
 
 -- name: remove_task_messages
 -- Delete the messages of the given tasks (a JSON array of serials).
-delete from task_messages where serial in (select value from json_each(:serials));
+delete from task_messages where serial in integers(:serials);
 
 -- name: remove_budgets
 -- Delete the budgets that only the given tasks (a JSON array of serials) count against. `rtrim` shortens a path by one id.
@@ -492,16 +492,16 @@ select s.output as value from json_each(:serials) j cross join steps s on s.seri
 -- name: with_remains
 -- row: Text
 -- The given tasks (a JSON array of ids) that have a dead end, an event with text, or an owner.
-select key as value from record_heads where store = :tombstones and key in (select value from json_each(:task_ids))
+select key as value from record_heads where store = :tombstones and key in texts(:task_ids)
 union select task_id from events where ((type = 52 and data is not null) or data like '{"from_step":%')
-  and task_id in (select value from json_each(:task_ids))
-union select task_id from removed_owners where task_id in (select value from json_each(:task_ids));
+  and task_id in texts(:task_ids)
+union select task_id from removed_owners where task_id in texts(:task_ids);
 
 -- name: labels_and_ancestors
 -- row: Owner
 -- The labels and ancestors of the given tasks (a JSON array of ids), in the format of owners.py.
 with recursive chain (task_id, serial, is_ancestor) as (
-  select task_id, serial, 0 from tasks where task_id in (select value from json_each(:task_ids))
+  select task_id, serial, 0 from tasks where task_id in texts(:task_ids)
   union all
   select c.task_id, (select t.parent from tasks t where t.serial = c.serial), 1 from chain c where c.serial is not null
 )
@@ -516,12 +516,12 @@ insert into removed_owners (task_id, owner) values (:task_id, :owner);
 -- name: owners_of
 -- row: Owner
 -- The owners of the given removed tasks (a JSON array of ids).
-select task_id, owner from removed_owners where task_id in (select value from json_each(:task_ids)) order by task_id, owner;
+select task_id, owner from removed_owners where task_id in texts(:task_ids) order by task_id, owner;
 
 -- name: expire_unused_step_blobs
 -- Expire the uploads of the given tasks (a JSON array of serials) that no step refers to.
 update uploads set expires_at = :now where upload in (
-  select b.upload from step_blobs b where b.is_used = 0 and b.serial in (select value from json_each(:serials)));
+  select b.upload from step_blobs b where b.is_used = 0 and b.serial in integers(:serials));
 
 -- name: any_owner
 -- row: Text

@@ -47,7 +47,7 @@ select s.* from schedules s where s.name = :name;
 -- row: ScheduleRow
 -- List schedules by name. `queues` is a JSON array of numbers, or null for all.
 select s.* from schedules s
-where s.name > :after and (:queues is null or s.queue in (select value from json_each(:queues)))
+where s.name > :after and (:queues::text is null or s.queue in integers(:queues))
 order by s.name limit :limit;
 
 -- name: save_schedule

@@ -68,7 +68,7 @@ select j.job, j.uncounted from json_each(:jobs) g cross join jobs j on j.job = g
 -- name: uncounted_job_of
 -- row: Scalar
 -- Find an uncounted model job of the given tasks (a JSON array of serials).
-select j.job as value from json_each(:serials) s cross join jobs j on j.serial = s.value where j.uncounted + 0 > 0 limit 1;
+select j.job as value from json_each(:serials) s cross join jobs j on j.serial = s.value::bigint where j.uncounted + 0 > 0 limit 1;
 
 -- name: mark_job_counted
 -- Record what was counted for a job, unless the job has changed since it was read.
@@ -102,8 +102,9 @@ delete from statistics_changes where change in (select value from json_each(:cha
 -- name: statistics_keyed
 -- row: BucketTotals
 -- Get the buckets with the given keys (a JSON array of arrays).
-select s.* from json_each(:keys) k cross join statistics s on s.span = k.value ->> 0 and s.detail = k.value ->> 1
-  and s.start = k.value ->> 2 and s.queue = k.value ->> 3 and s.worker = k.value ->> 4 and s.model = k.value ->> 5;
+select s.* from json_rows(:keys) k cross join statistics s on s.span = (k.value ->> 0)::bigint and s.detail = (k.value ->> 1)::bigint
+  and s.start = (k.value ->> 2)::bigint and s.queue = (k.value ->> 3)::bigint
+  and s.worker = (k.value ->> 4) collate "C" and s.model = (k.value ->> 5) collate "C";
 
 -- name: put_statistics
 -- Insert or replace a bucket.

@@ -9,24 +9,10 @@ where task_id = any (array(select value collate "C" from json_array_elements_tex
 select j.job, j.uncounted from json_array_elements_text(cast(:jobs as json)) g (value)
   join jobs j on j.job = g.value::bigint for update of j skip locked;
 
--- name: uncounted_job_of
--- row: Scalar
--- Find an uncounted model job of the given tasks (a JSON array of serials).
-select j.job as value from json_array_elements_text(cast(:serials as json)) s (value)
-  join jobs j on j.serial = s.value::bigint where j.uncounted + 0 > 0 limit 1;
-
 -- name: remove_counted_changes
 -- Delete the given changes (a JSON array).
 delete from statistics_changes
 where change = any (array(select value::bigint from json_array_elements_text(cast(:changes as json)) j (value)));
-
--- name: statistics_keyed
--- row: BucketTotals
--- Get the buckets with the given keys (a JSON array of arrays).
-select s.* from json_array_elements(cast(:keys as json)) k (value) join statistics s
-  on s.span = (k.value ->> 0)::bigint and s.detail = (k.value ->> 1)::bigint and s.start = (k.value ->> 2)::bigint
-  and s.queue = (k.value ->> 3)::bigint and s.worker = (k.value ->> 4) collate "C"
-  and s.model = (k.value ->> 5) collate "C";
 
 -- name: statistics_totals
 -- row: BucketTotals

@@ -56,23 +56,23 @@ order by t.task_id limit :limit;
 -- row: Scalar
 -- Count tasks by states, kind, effect class and queues, using only the index.
 select count(*) as value
-from lanes a cross join json_each(:states) s cross join tasks t on t.lane = a.lane and t.state = s.value
-where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
-  and (:queues is null or a.queue in (select value from json_each(:queues)));
+from lanes a cross join json_each(:states) s on true cross join tasks t on t.lane = a.lane and t.state = s.value::bigint
+where (:kind::text is null or a.kind = :kind) and (:effect::bigint is null or a.effect = :effect)
+  and (:queues::text is null or a.queue in (select value::bigint from json_each(:queues)));
 
 -- name: last_outputs
 -- row: TextOfTask
 -- The last submitted output of each task in the JSON array `serials`.
 select r.serial, cast(r.output as blob) as text
 from json_each(:serials) j
-  cross join results r on r.result = (select max(result) from results where serial = j.value);
+  cross join results r on r.result = (select max(result) from results where serial = j.value::bigint);
 
 -- name: short_outputs
 -- row: TextOfTask
 -- The last submitted output of each task in the JSON array `serials`, unless it is larger than `bytes`.
 select r.serial, cast(r.output as blob) as text
 from json_each(:serials) j
-  cross join results r on r.result = (select max(result) from results where serial = j.value)
+  cross join results r on r.result = (select max(result) from results where serial = j.value::bigint)
 where length(cast(r.output as blob)) <= :bytes;
 
 -- name: last_workers
@@ -80,7 +80,7 @@ where length(cast(r.output as blob)) <= :bytes;
 -- The worker of the last result of each task in the JSON array `serials`.
 select r.serial, r.worker
 from json_each(:serials) j
-  cross join results r on r.result = (select max(result) from results where serial = j.value);
+  cross join results r on r.result = (select max(result) from results where serial = j.value::bigint);
 
 -- name: events_of_type
 -- row: EventRow
@@ -122,7 +122,7 @@ select e.serial, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.bri
          select min(n.edit) from task_edits n where n.serial = e.serial and n.edit > e.edit and n.brief is not null)
        and l.title is distinct from b.title
    )) as edited_since
-from json_each(:serials) j cross join task_edits e on e.serial = j.value and e.change_id = :change_id;
+from json_each(:serials) j cross join task_edits e on e.serial = j.value::bigint and e.change_id = :change_id;
 
 -- name: edit_brief
 -- Replace a task's brief and title.
@@ -161,19 +161,19 @@ select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd
 from (select day, queue, worker, model, jobs, unpriced, cost_usd, '' as labels from removed_costs
   union all select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_label_costs) c
   cross join queues q on q.queue = c.queue
-where c.day >= :since and (:queues is null or c.queue in (select value from json_each(:queues)))
+where c.day >= :since and (:queues::text is null or c.queue in integers(:queues))
 order by c.day desc, c.queue, c.worker, c.model;
 
 -- name: alerted_with_cause
 -- row: Scalar
 -- The tasks in the JSON array `serials` that belong to the open alert about a cause.
 select m.serial as value from alerts a cross join alert_tasks m on m.alert_id = a.alert_id
-where a.subject = 'dead ' || :cause and a.closed_at is null and m.serial in (select value from json_each(:serials));
+where a.subject = 'dead ' || :cause and a.closed_at is null and m.serial in integers(:serials);
 
 -- name: notes_of_tasks
 -- row: TextOfTask
 -- The notes on the tasks in the JSON array `serials`.
-select n.serial, cast(n.text as blob) as text from json_each(:serials) j cross join notes n on n.serial = j.value;
+select n.serial, cast(n.text as blob) as text from json_each(:serials) j cross join notes n on n.serial = j.value::bigint;
 
 -- name: done_by_minute
 -- row: DoneInMinute
@@ -280,11 +280,11 @@ select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coale
   t.labels
 from (
   select x.serial from json_each(:labels) w cross join task_labels x on x.label = w.value
-  group by x.serial having count(*) = json_array_length(:labels)) m
+  group by x.serial having count(*) = json_array_length(:labels::json)) m
   cross join jobs j on j.serial = m.serial cross join tasks t on t.serial = m.serial cross join queues q on q.queue = t.queue
   left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token
 where j.created_at >= :since and j.created_at < :until
-  and (:queues is null or t.queue in (select value from json_each(:queues)))
+  and (:queues::text is null or t.queue in (select value::bigint from json_each(:queues)))
 order by j.job desc limit :limit;
 
 -- name: count_suspended
@@ -292,18 +292,18 @@ order by j.job desc limit :limit;
 -- Count the ready tasks that are shown as waiting, by kind, effect class, queues and label (null matches all).
 select count(*) as value
 from queues q cross join suspended_tasks z on z.queue = q.queue and z.due > :now cross join lanes a on a.lane = z.lane
-where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
-  and (:queues is null or q.queue in (select value from json_each(:queues)))
-  and (:label is null or exists (select 1 from task_labels x where x.serial = z.serial and x.label = :label));
+where (:kind::text is null or a.kind = :kind) and (:effect::bigint is null or a.effect = :effect)
+  and (:queues::text is null or q.queue in (select value::bigint from json_each(:queues)))
+  and (:label::text is null or exists (select 1 from task_labels x where x.serial = z.serial and x.label = :label));
 
 -- name: suspended_page
 -- row: Scalar
 -- A page of the tasks of `count_suspended`, in the order of their serials multiplied by `direction` (1 or -1).
 select z.serial as value
 from queues q cross join suspended_tasks z on z.queue = q.queue and z.due > :now cross join lanes a on a.lane = z.lane
-where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
-  and (:queues is null or q.queue in (select value from json_each(:queues)))
-  and (:label is null or exists (select 1 from task_labels x where x.serial = z.serial and x.label = :label))
+where (:kind::text is null or a.kind = :kind) and (:effect::bigint is null or a.effect = :effect)
+  and (:queues::text is null or q.queue in (select value::bigint from json_each(:queues)))
+  and (:label::text is null or exists (select 1 from task_labels x where x.serial = z.serial and x.label = :label))
   and z.serial * :direction > :after
 order by z.serial * :direction limit :limit;
 
@@ -366,6 +366,6 @@ order by t.serial limit :limit;
 -- row: Scalar
 -- List the numbers of the open questions of the unfinished tasks in `serials` (a JSON array), oldest first.
 select q.question as value from questions q left join task_inputs i on i.serial = q.serial and i.park = q.park
-where q.serial in (select value from json_each(:serials)) and coalesce(q.answered_at, 0) = 0 and q.is_withdrawn = 0
+where q.serial in integers(:serials) and coalesce(q.answered_at, 0) = 0 and q.is_withdrawn = 0
   and (i.input is null or i.input = :timed_out) and (q.expires_at is null or q.expires_at > :now)
 order by q.question;

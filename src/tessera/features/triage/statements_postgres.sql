@@ -51,59 +51,6 @@ where t.task_id >= greatest(cast(:prefix as text) collate "C", (select task_id f
        or l.queue = any (array(select json_array_elements_text(cast(:queues as json))::bigint)))
 order by t.task_id limit :limit;
 
--- name: count_tasks_of
--- row: Scalar
--- Count tasks by states, kind, effect class and queues, using only the index.
-select count(*) as value
-from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
-  join tasks t on t.lane = a.lane and t.state = s.value::bigint
-where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
-  and (cast(:queues as text) is null
-       or a.queue in (select json_array_elements_text(cast(:queues as json))::bigint));
-
--- name: last_outputs
--- row: TextOfTask
--- The last submitted output of each task in the JSON array `serials`.
-select r.serial, convert_to(r.output, 'UTF8') as text
-from json_array_elements_text(cast(:serials as json)) j (value)
-  join results r on r.result = (select max(result) from results where serial = j.value::bigint);
-
--- name: short_outputs
--- row: TextOfTask
--- The last submitted output of each task in the JSON array `serials`, unless it is larger than `bytes`.
-select r.serial, convert_to(r.output, 'UTF8') as text
-from json_array_elements_text(cast(:serials as json)) j (value)
-  join results r on r.result = (select max(result) from results where serial = j.value::bigint)
-where octet_length(r.output) <= :bytes;
-
--- name: last_workers
--- row: WorkerOfTask
--- The worker of the last result of each task in the JSON array `serials`.
-select r.serial, r.worker
-from json_array_elements_text(cast(:serials as json)) j (value)
-  join results r on r.result = (select max(result) from results where serial = j.value::bigint);
-
--- name: edits_of_change
--- row: EditRow
--- The values that a change replaced, for the tasks in the JSON array `serials`. Later edits are ignored if
--- the task is back to its state before the first of them, and its title to that before the first one that
--- changed the brief. Changes of `not_before` count only since the last claim.
-select e.serial, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief, e.title, e.attempts,
-  (select count(*) from task_edits l join tasks t on t.serial = l.serial join briefs b on b.serial = l.serial
-   where l.serial = e.serial and (
-     l.edit = (select min(n.edit) from task_edits n where n.serial = e.serial and n.edit > e.edit)
-       and (l.queue, l.priority, l.cancel_at, l.sha256) is distinct from (t.queue, t.priority, t.cancel_at, b.sha256)
-     or l.edit = (
-         select min(n.edit) from task_edits n
-         where n.serial = e.serial and n.edit > e.edit and coalesce(n.attempts, t.attempts) = t.attempts)
-       and l.not_before is distinct from t.not_before
-     or l.edit = (
-         select min(n.edit) from task_edits n where n.serial = e.serial and n.edit > e.edit and n.brief is not null)
-       and l.title is distinct from b.title
-   )) as edited_since
-from json_array_elements_text(cast(:serials as json)) j (value)
-  join task_edits e on e.serial = j.value::bigint and e.change_id = :change_id;
-
 -- name: latest_job_costs
 -- row: JobCost
 -- The newest model jobs in a period, with their costs and workers. Null `queues` matches all.
@@ -116,19 +63,6 @@ from jobs j join lateral (select queue, labels from tasks where serial = j.seria
 where j.created_at >= :since and j.created_at < :until
   and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
 order by j.created_at desc, j.job desc limit :limit;
-
--- name: alerted_with_cause
--- row: Scalar
--- The tasks in the JSON array `serials` that belong to the open alert about a cause.
-select m.serial as value from alerts a join alert_tasks m on m.alert_id = a.alert_id
-where a.subject = 'dead ' || :cause and a.closed_at is null
-  and m.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
-
--- name: notes_of_tasks
--- row: TextOfTask
--- The notes on the tasks in the JSON array `serials`.
-select n.serial, convert_to(n.text, 'UTF8') as text
-from json_array_elements_text(cast(:serials as json)) j (value) join notes n on n.serial = j.value::bigint;
 
 -- name: latest_dead
 -- row: DeadTask
@@ -155,41 +89,6 @@ from lanes a join queues q on q.queue = a.queue join lateral (
 where t.cancel_reason is not null or t.requeued_from is not null
   or exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null);
 
--- name: costs_of_removed
--- row: DailyCost
--- The daily job costs of removed tasks, starting at day `since`. Null `queues` matches all.
-select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd, c.labels
-from (select day, queue, worker, model, jobs, unpriced, cost_usd, '' as labels from removed_costs
-  union all select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_label_costs) c
-  join queues q on q.queue = c.queue
-where c.day >= :since and (cast(:queues as text) is null
-  or c.queue = any (array(select json_array_elements_text(cast(:queues as json))::bigint)))
-order by c.day desc, c.queue, c.worker, c.model;
-
--- name: extras_of_tasks
--- row: TaskExtras
--- The parent and the reasons of each task whose id is in the JSON array `task_ids`.
-select t.serial, t.task_id, t.children, p.task_id as parent_id, t.last_error, t.park_reason, t.cancel_reason
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value left join tasks p on p.serial = t.parent;
-
--- name: failed_inputs
--- row: FailedInput
--- For each task whose id is in the JSON array `task_ids`, the serial of a dead child or dependency that was neither
--- requeued nor dismissed.
-select t.serial, t.task_id, l.kind, t.depth + t.children + t.dependencies + t.dependents as links,
-  coalesce(
-    (select c.serial from tasks c
-     where c.parent = t.serial and c.parent is not null and c.state = 4 and c.cancel_reason is null
-       and not exists (select 1 from tasks r where r.requeued_from = c.serial and r.requeued_from is not null)
-     order by c.serial limit 1),
-    (select c.serial from task_deps d join tasks c on c.serial = d.dependency
-     where t.dependencies > 0 and d.dependent = t.serial and c.state = 4 and c.cancel_reason is null
-       and not exists (select 1 from tasks r where r.requeued_from = c.serial and r.requeued_from is not null)
-     order by d.dependency limit 1)) as failed_input
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value join lanes l on l.lane = t.lane;
-
 -- name: workflow_usage
 -- row: ModelUsage
 -- Add up the model jobs of a task, its requeues and their descendants, by model and queue.
@@ -204,41 +103,6 @@ select j.model, t.queue, coalesce(sum(j.cost_usd), 0) as cost_usd,
 from found f join lateral (select * from jobs where serial = f.serial offset 0) j on true
   join lateral (select queue from tasks where serial = f.serial offset 0) t on true
 group by j.model, t.queue order by j.model;
-
--- name: labelled_job_costs
--- row: JobCost
--- The rows of `latest_job_costs` for the tasks that have all labels in the JSON array `labels`.
-select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(j.worker, h.worker, (
-    select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker,
-  t.labels
-from (
-  select x.serial from json_array_elements_text(cast(:labels as json)) w (value) join task_labels x on x.label = w.value
-  group by x.serial having count(*) = json_array_length(cast(:labels as json))) m
-  join jobs j on j.serial = m.serial join tasks t on t.serial = m.serial join queues q on q.queue = t.queue
-  left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token
-where j.created_at >= :since and j.created_at < :until
-  and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
-order by j.job desc limit :limit;
-
--- name: count_suspended
--- row: Scalar
--- Count the ready tasks that are shown as waiting, by kind, effect class, queues and label (null matches all).
-select count(*) as value
-from queues q join suspended_tasks z on z.queue = q.queue and z.due > :now join lanes a on a.lane = z.lane
-where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
-  and (cast(:queues as text) is null or q.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
-  and (cast(:label as text) is null or exists (select 1 from task_labels x where x.serial = z.serial and x.label = :label));
-
--- name: suspended_page
--- row: Scalar
--- A page of the tasks of `count_suspended`, in the order of their serials multiplied by `direction` (1 or -1).
-select z.serial as value
-from queues q join suspended_tasks z on z.queue = q.queue and z.due > :now join lanes a on a.lane = z.lane
-where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigint) is null or a.effect = :effect)
-  and (cast(:queues as text) is null or q.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
-  and (cast(:label as text) is null or exists (select 1 from task_labels x where x.serial = z.serial and x.label = :label))
-  and z.serial * :direction > :after
-order by z.serial * :direction limit :limit;
 
 -- name: run_costs
 -- row: RunCost
@@ -300,11 +164,3 @@ from found f join lateral (select serial, state, queue from tasks where serial =
 where t.state < 3 and t.serial > :after
   and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
 order by t.serial limit :limit;
-
--- name: open_question_numbers_of_tasks
--- row: Scalar
--- List the numbers of the open questions of the unfinished tasks in `serials` (a JSON array), oldest first.
-select q.question as value from questions q left join task_inputs i on i.serial = q.serial and i.park = q.park
-where q.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and coalesce(q.answered_at, 0) = 0 and q.is_withdrawn = 0
-  and (i.input is null or i.input = :timed_out) and (q.expires_at is null or q.expires_at > :now)
-order by q.question;

@@ -282,7 +282,7 @@ select (select count(*) from tasks) as tasks, (select count(*) from results) as 
   (select count(*) from leases) as leases, (select count(*) from record_heads) as records,
   (select count(*) from queues) as queues,
   (select count(*) from events) as events,
-  coalesce((select sum(removed) from retention_progress where what = 'events'), 0) as events_removed,
+  coalesce((select sum(removed) from retention_progress where what = 'events'), 0)::bigint as events_removed,
   (select count(*) from removed_tasks) as removed, (select count(*) from budgets) as budgets;
 
 -- name: moved_tasks
@@ -440,47 +440,47 @@ from json_each(:serials) j cross join results r on r.serial = j.value order by r
 -- row: ExportedInput
 -- The inputs that resumed the given tasks (a JSON array of serials).
 select i.park, i.input, i.resumed_at, i.serial, i.key_id
-from json_each(:serials) j cross join task_inputs i on i.serial = j.value order by i.serial, i.park;
+from json_each(:serials) j cross join task_inputs i on i.serial = j.value::bigint order by i.serial, i.park;
 
 -- name: exported_questions
 -- row: ExportedQuestion
 -- The questions and answers of the given tasks (a JSON array of serials).
 select q.serial, q.question_id, q.park, q.fencing_token, q.worker, q.key_id, q.text, q.answer_schema, q.asked_at, q.answer,
   q.answered_by, q.answer_key, q.answered_at, q.wait_key, q.expires_at, q.is_withdrawn, q.purpose, q.subject, q.closed_as
-from json_each(:serials) j cross join questions q on q.serial = j.value order by q.serial, q.question;
+from json_each(:serials) j cross join questions q on q.serial = j.value::bigint order by q.serial, q.question;
 
 -- name: has_declared_meanings
 -- row: Scalar
 -- A row if the given queues (a JSON array of numbers) have labels, or a question or note with a declared meaning.
 select 1 as value from questions
-where coalesce(subject, closed_as) is not null and queue in (select value from json_each(:queues))
+where coalesce(subject, closed_as) is not null and queue in (select value::bigint from json_each(:queues))
 union all
-select 1 from notes where kind is not null and queue in (select value from json_each(:queues))
+select 1 from notes where kind is not null and queue in (select value::bigint from json_each(:queues))
 union all
-select 1 from task_labels where lane in (select lane from lanes where queue in (select value from json_each(:queues)))
+select 1 from task_labels where lane in (select lane from lanes where queue in (select value::bigint from json_each(:queues)))
 union all
-select 1 from removed_label_costs where queue in (select value from json_each(:queues))
+select 1 from removed_label_costs where queue in (select value::bigint from json_each(:queues))
 limit 1;
 
 -- name: exported_notes
 -- row: ExportedNote
 -- The notes on the given tasks (a JSON array of serials).
 select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
-from json_each(:serials) j cross join notes n on n.serial = j.value order by n.serial, n.note;
+from json_each(:serials) j cross join notes n on n.serial = j.value::bigint order by n.serial, n.note;
 
 -- name: exported_jobs
 -- row: JobRow
 -- The model jobs of the given tasks (a JSON array of serials).
 select m.job, m.job_id, m.serial, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at,
   m.updated_at, m.worker, t.task_id, t.queue
-from json_each(:serials) j cross join jobs m on m.serial = j.value
+from json_each(:serials) j cross join jobs m on m.serial = j.value::bigint
   cross join tasks t on t.serial = m.serial order by m.serial, m.job;
 
 -- name: exported_queue_notes
 -- row: ExportedNote
 -- A page of the queue-level notes of the given queues (a JSON array of numbers).
 select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
-from notes n where n.serial is null and n.note > :after and n.queue in (select value from json_each(:queues))
+from notes n where n.serial is null and n.note > :after and n.queue in (select value::bigint from json_each(:queues))
 order by n.note limit :limit;
 
 -- name: exported_records
@@ -561,7 +561,7 @@ select t.serial, p.task_id as parent_id, d.task_id as requeued_from, s.input_sch
   case when u.queue = t.queue then 1 else 0 end as holds_key,
   case when m.serial is null then 0 else 1 end as missing_inputs,
   g.fencing_token as progress_token, g.line, g.fraction, g.told_at, g.checkpoint, g.saved_at
-from json_each(:serials) j cross join tasks t on t.serial = j.value
+from json_each(:serials) j cross join tasks t on t.serial = j.value::bigint
   left join tasks p on p.serial = t.parent left join tasks d on d.serial = t.requeued_from
   left join park_schemas s on s.serial = t.serial and s.park = t.parks
   left join unique_keys u on u.serial = t.serial left join task_keys k on k.serial = t.serial
@@ -573,21 +573,21 @@ from json_each(:serials) j cross join tasks t on t.serial = j.value
 -- and successors outside the given queues (a JSON array of numbers).
 select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
   select d.dependent as serial, d.is_child as role, o.serial as other, o.task_id, o.queue, o.created_at
-  from json_each(:serials) j cross join task_deps d on d.dependent = j.value cross join tasks o on o.serial = d.dependency
+  from json_each(:serials) j cross join task_deps d on d.dependent = j.value::bigint cross join tasks o on o.serial = d.dependency
   union all
   select o.parent, 2, o.serial, o.task_id, o.queue, o.created_at
-  from json_each(:serials) j cross join tasks o on o.parent = j.value
+  from json_each(:serials) j cross join tasks o on o.parent = j.value::bigint
   union all
   select o.requeued_from, 2, o.serial, o.task_id, o.queue, o.created_at
-  from json_each(:serials) j cross join tasks o on o.requeued_from = j.value
-) n where n.role < 2 or n.queue not in (select value from json_each(:queues)) order by n.serial, n.other;
+  from json_each(:serials) j cross join tasks o on o.requeued_from = j.value::bigint
+) n where n.role < 2 or n.queue not in (select value::bigint from json_each(:queues)) order by n.serial, n.other;
 
 -- name: exported_edits
 -- row: ExportedEdit
 -- The edits of the given tasks (a JSON array of serials), in order.
 select e.serial, e.change_id, e.key_id, e.edited_at, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief,
   e.title, e.attempts
-from json_each(:serials) j cross join task_edits e on e.serial = j.value order by e.serial, e.edit;
+from json_each(:serials) j cross join task_edits e on e.serial = j.value::bigint order by e.serial, e.edit;
 
 -- name: exported_leaves
 -- row: ExportedLeaf
@@ -599,7 +599,7 @@ from removed_tasks r cross join lanes l on l.lane = r.lane where r.leaf >= :firs
 -- name: exported_leaf_keys
 -- row: LeafKey
 -- The hashed idempotency keys of the given receipts (a JSON array of leaves).
-select k.leaf, k.key from json_each(:leaves) j cross join removed_keys k on k.leaf = j.value;
+select k.leaf, k.key from json_each(:leaves) j cross join removed_keys k on k.leaf = j.value::bigint;
 
 -- name: exported_tombstones
 -- row: ExportedTombstone
@@ -613,7 +613,7 @@ from json_each(:task_ids) j cross join records r on r.store = :tombstones and r.
 select day, queue, worker, model, jobs, unpriced, cost_usd, labels
 from (select day, queue, worker, model, jobs, unpriced, cost_usd, '' as labels from removed_costs
   union all select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_label_costs) c
-where day >= :first and day <= :last and queue in (select value from json_each(:queues))
+where day >= :first and day <= :last and queue in (select value::bigint from json_each(:queues))
 order by day, queue, worker, model, labels;
 
 -- name: next_cost_day
@@ -627,7 +627,7 @@ select max(day) as value from (
 -- row: ExportedPause
 -- The active timed pauses of the given queues (a JSON array of numbers).
 select queue, kind, resource, paused_until, reason from limit_states
-where queue in (select value from json_each(:queues)) and paused_until > :now
+where queue in (select value::bigint from json_each(:queues)) and paused_until > :now
 order by queue, resource, kind;
 
 -- name: not_exported
@@ -680,7 +680,7 @@ from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join
 -- row: StoredVersion
 -- The given record versions (a JSON array of [store, key, version]).
 select r.store, r.key, r.version, r.created_at, octet_length(r.value) as size
-from json_each(:versions) j cross join records r
+from json_rows(:versions) j cross join records r
   on r.store = j.value ->> 0 and r.key = j.value ->> 1 and r.version = cast(j.value ->> 2 as bigint);
 
 -- name: stored_schedules
@@ -713,7 +713,7 @@ values ((select serial from tasks where task_id = :task_id), :other_id, :other_c
 -- A page of the deferred links of tasks in the given queues (a JSON array of numbers).
 select i.serial, t.task_id, i.other_id, i.other_created_at, i.is_child, i.is_counted
 from import_links i cross join tasks t on t.serial = i.serial
-where t.queue in (select value from json_each(:queues)) order by i.serial, i.other_id limit :limit;
+where t.queue in (select value::bigint from json_each(:queues)) order by i.serial, i.other_id limit :limit;
 
 -- name: drop_deferred_link
 -- Delete a deferred link once it is resolved.
@@ -747,7 +747,7 @@ values (:change_id, (select serial from tasks where task_id = :task_id), :key_id
 -- Tasks in the given queues (a JSON array of numbers) that are waiting although no child or dependency is
 -- pending.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
-from json_each(:queues) j cross join lanes l on l.queue = j.value cross join tasks t on t.lane = l.lane and t.state = 2
+from json_each(:queues) j cross join lanes l on l.queue = j.value::bigint cross join tasks t on t.lane = l.lane and t.state = 2
   left join leases h on h.serial = t.serial
 where (t.wait_reason = 0 and t.pending_children = 0) or (t.wait_reason = 1 and t.pending_deps = 0)
 order by t.serial limit :limit;
@@ -802,7 +802,7 @@ update buckets set objects = objects + :objects, bytes = bytes + :bytes where na
 -- A page of the transcript entries of the given queues (a JSON array of numbers).
 select x.serial, x.position, x.size, x.attempt, x.number, x.used, x.at, x.exit_code, x.kind, x.label, x.text, t.task_id
 from transcripts x cross join tasks t on t.serial = x.serial
-where (x.serial, x.position) > (:serial, :position) and t.queue in (select value from json_each(:queues))
+where (x.serial, x.position) > (:serial, :position) and t.queue in (select value::bigint from json_each(:queues))
 order by x.serial, x.position limit :limit;
 
 -- name: stored_transcript_ends
@@ -825,7 +825,7 @@ select s.number, s.attempt, s.is_inherited, s.recorded_at, s.key, s.name, s.kind
   s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, cast(s.blobs as blob) as blobs,
   cast(s.detail as blob) as detail, cast(s.output as blob) as output, s.serial, t.task_id
 from steps s cross join tasks t on t.serial = s.serial
-where (s.serial, s.number) >= (:serial, :number) and t.queue in (select value from json_each(:queues))
+where (s.serial, s.number) >= (:serial, :number) and t.queue in (select value::bigint from json_each(:queues))
 order by s.serial, s.number limit :limit;
 
 -- name: steps_to_check
@@ -904,7 +904,7 @@ values ((select serial from tasks where task_id = :task_id), :attempt, :needs_cl
 -- Put a task's children in groups, unless they are in one. `rows` is a JSON array of [group, original id, current id].
 insert into group_members (serial, origin, name, child)
 select t.serial, o.serial, j.value ->> 0, c.serial
-from json_each(:rows) j cross join tasks t on t.task_id = :task_id cross join tasks o on o.task_id = j.value ->> 1
+from json_rows(:rows) j cross join tasks t on t.task_id = :task_id cross join tasks o on o.task_id = j.value ->> 1
   cross join tasks c on c.task_id = j.value ->> 2 where true
 on conflict (serial, origin) do nothing;
 

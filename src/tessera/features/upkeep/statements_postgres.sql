@@ -10,20 +10,6 @@ select greatest(coalesce((select max(seq) from events), 0), coalesce((select max
   coalesce((select max(seq) from events), 0) as last_seq,
   (select at from events order by seq desc limit 1) as last_event_at;
 
--- name: revoked_keys
--- row: Text
--- The ids of revoked API keys, as a JSON array.
-select coalesce(json_agg(key_id), '[]')::text as value from keys where revoked_at is not null;
-
--- name: restore_sizes
--- row: RestoreSizes
--- Counts of what a restore will change: unfinished tasks, keys in :revoked, unused approvals and feeds.
-select (select count(*) from tasks where state < 3) as unfinished,
-  (select count(*) from keys where revoked_at is null
-   and key_id in (select json_array_elements_text(cast(:revoked as json)))) as keys,
-  (select count(*) from approvals where key_id is null and expires_at > :now) as approvals,
-  (select count(*) from feeds) as feeds;
-
 -- name: append_event_numbered
 -- Append an event with an explicit sequence number, which must exceed all earlier ones, under the event log's
 -- lock. Result numbers also continue from it.
@@ -32,11 +18,6 @@ insert into events (seq, at, type, data)
 select setval(pg_get_serial_sequence('results', 'result'), cast(:seq as bigint)), cast(:at as bigint),
   cast(:type as smallint), :data
 from alone;
-
--- name: revoke_keys
--- Revoke the API keys that the replaced store had revoked (a JSON array of ids).
-update keys set revoked_at = :now
-where revoked_at is null and key_id in (select json_array_elements_text(cast(:revoked as json)));
 
 -- name: pages_wrong
 -- row: Text
@@ -208,13 +189,6 @@ from (
   where not exists (select 1 from claims c where c.claim_id = u.claim_id)
 ) r;
 
--- name: briefs_page
--- row: BriefToCheck
--- A page of tasks with their briefs, as bytes.
-select t.serial, t.task_id, b.sha256, convert_to(b.brief, 'UTF8') as brief
-from tasks t left join briefs b on b.serial = t.serial
-where t.serial > :after order by t.serial limit :limit;
-
 -- name: results_page
 -- row: ResultToCheck
 -- A page of results with their task ids. Text is returned as bytes, as on the other engines.
@@ -229,16 +203,6 @@ where r.result > :after order by r.result limit :limit;
 -- Search entries that are missing from the full-text index.
 select 'noun ' || n.place || '/' || n.key as thing, 'is missing from the full-text index' as says
 from nouns n where not exists (select 1 from nouns_words w where w.noun = n.noun);
-
--- name: sizes_to_check
--- row: Sizes
--- Row counts, for progress reporting and the totals of each check.
-select (select count(*) from tasks) as tasks, (select count(*) from results) as results,
-  (select count(*) from leases) as leases, (select count(*) from record_heads) as records,
-  (select count(*) from queues) as queues,
-  (select count(*) from events) as events,
-  coalesce((select sum(removed) from retention_progress where what = 'events'), 0)::bigint as events_removed,
-  (select count(*) from removed_tasks) as removed, (select count(*) from budgets) as budgets;
 
 -- name: restores
 -- row: RestoredAt
@@ -264,53 +228,6 @@ select r.result, r.idempotency_key, r.fencing_token, r.worker, r.ok, convert_to(
 from json_array_elements_text(cast(:serials as json)) j (value)
   join results r on r.serial = j.value::bigint order by r.serial, r.result;
 
--- name: exported_inputs
--- row: ExportedInput
--- The inputs that resumed the given tasks (a JSON array of serials).
-select i.park, i.input, i.resumed_at, i.serial, i.key_id
-from json_array_elements_text(cast(:serials as json)) j (value) join task_inputs i on i.serial = j.value::bigint order by i.serial, i.park;
-
--- name: exported_questions
--- row: ExportedQuestion
--- The questions and answers of the given tasks (a JSON array of serials).
-select q.serial, q.question_id, q.park, q.fencing_token, q.worker, q.key_id, q.text, q.answer_schema, q.asked_at, q.answer,
-  q.answered_by, q.answer_key, q.answered_at, q.wait_key, q.expires_at, q.is_withdrawn, q.purpose, q.subject, q.closed_as
-from json_array_elements_text(cast(:serials as json)) j (value) join questions q on q.serial = j.value::bigint order by q.serial, q.question;
-
--- name: has_declared_meanings
--- row: Scalar
--- A row if the given queues (a JSON array of numbers) have labels, or a question or note with a declared meaning.
-select 1 as value from questions
-where coalesce(subject, closed_as) is not null and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
-union all
-select 1 from notes where kind is not null and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
-union all
-select 1 from task_labels where lane in (select lane from lanes where queue in (select json_array_elements_text(cast(:queues as json))::bigint))
-union all
-select 1 from removed_label_costs where queue in (select json_array_elements_text(cast(:queues as json))::bigint)
-limit 1;
-
--- name: exported_notes
--- row: ExportedNote
--- The notes on the given tasks (a JSON array of serials).
-select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
-from json_array_elements_text(cast(:serials as json)) j (value) join notes n on n.serial = j.value::bigint order by n.serial, n.note;
-
--- name: exported_jobs
--- row: JobRow
--- The model jobs of the given tasks (a JSON array of serials).
-select m.job, m.job_id, m.serial, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at,
-  m.updated_at, m.worker, t.task_id, t.queue
-from json_array_elements_text(cast(:serials as json)) j (value) join jobs m on m.serial = j.value::bigint
-  join tasks t on t.serial = m.serial order by m.serial, m.job;
-
--- name: exported_queue_notes
--- row: ExportedNote
--- A page of the queue-level notes of the given queues (a JSON array of numbers).
-select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
-from notes n where n.serial is null and n.note > :after and n.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
-order by n.note limit :limit;
-
 -- name: uses_wrong
 -- row: ProblemRow
 -- Resources whose stored lease counts (shared, exclusive, on a nested resource) differ from the actual
@@ -330,146 +247,6 @@ from (
   where s.resource <> ''
 ) r where kept <> counted;
 
--- name: exported_details
--- row: TaskDetails
--- The relatives, park schema, unique key and progress of the given tasks (a JSON array of serials).
-select t.serial, p.task_id as parent_id, d.task_id as requeued_from, s.input_schema,
-  coalesce(u.unique_key, k.unique_key) as unique_key, coalesce(u.after_end, k.after_end) as after_end,
-  case when u.queue = t.queue then 1 else 0 end as holds_key,
-  case when m.serial is null then 0 else 1 end as missing_inputs,
-  g.fencing_token as progress_token, g.line, g.fraction, g.told_at, g.checkpoint, g.saved_at
-from json_array_elements_text(cast(:serials as json)) j (value)
-  join tasks t on t.serial = j.value::bigint
-  left join tasks p on p.serial = t.parent left join tasks d on d.serial = t.requeued_from
-  left join park_schemas s on s.serial = t.serial and s.park = t.parks
-  left join unique_keys u on u.serial = t.serial left join task_keys k on k.serial = t.serial
-  left join missing_inputs m on m.serial = t.serial left join progress g on g.serial = t.serial;
-
--- name: exported_links
--- row: ExportedLink
--- The dependencies and inherited children of the given tasks (a JSON array of serials), plus their children
--- and successors outside the given queues (a JSON array of numbers).
-select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
-  select d.dependent as serial, d.is_child as role, o.serial as other, o.task_id, o.queue, o.created_at
-  from json_array_elements_text(cast(:serials as json)) j (value)
-    join task_deps d on d.dependent = j.value::bigint join tasks o on o.serial = d.dependency
-  union all
-  select o.parent, 2, o.serial, o.task_id, o.queue, o.created_at
-  from json_array_elements_text(cast(:serials as json)) j (value)
-    join tasks o on o.parent = j.value::bigint
-  union all
-  select o.requeued_from, 2, o.serial, o.task_id, o.queue, o.created_at
-  from json_array_elements_text(cast(:serials as json)) j (value)
-    join tasks o on o.requeued_from = j.value::bigint
-) n where n.role < 2 or n.queue not in (select json_array_elements_text(cast(:queues as json))::bigint) order by n.serial, n.other;
-
--- name: exported_edits
--- row: ExportedEdit
--- The edits of the given tasks (a JSON array of serials), in order.
-select e.serial, e.change_id, e.key_id, e.edited_at, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief,
-  e.title, e.attempts
-from json_array_elements_text(cast(:serials as json)) j (value)
-  join task_edits e on e.serial = j.value::bigint order by e.serial, e.edit;
-
--- name: exported_leaf_keys
--- row: LeafKey
--- The hashed idempotency keys of the given receipts (a JSON array of leaves).
-select k.leaf, k.key from json_array_elements_text(cast(:leaves as json)) j (value) join removed_keys k on k.leaf = j.value::bigint;
-
--- name: exported_tombstones
--- row: ExportedTombstone
--- The tombstones of the given tasks (a JSON array of ids).
-select r.key as task_id, r.value, r.created_at
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join records r on r.store = :tombstones and r.key = j.value;
-
--- name: exported_costs
--- row: CostRow
--- The costs of removed tasks in a range of days, for the given queues (a JSON array of numbers).
-select day, queue, worker, model, jobs, unpriced, cost_usd, labels
-from (select day, queue, worker, model, jobs, unpriced, cost_usd, '' as labels from removed_costs
-  union all select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_label_costs) c
-where day >= :first and day <= :last and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
-order by day, queue, worker, model, labels;
-
--- name: exported_pauses
--- row: ExportedPause
--- The active timed pauses of the given queues (a JSON array of numbers).
-select queue, kind, resource, paused_until, reason from limit_states
-where queue in (select json_array_elements_text(cast(:queues as json))::bigint) and paused_until > :now
-order by queue, resource, kind;
-
--- name: stored_parts_named
--- row: StoredPart
--- The results, questions, notes and jobs with the given keys or ids (four JSON arrays).
-select 'result' as type, r.idempotency_key as name, t.task_id, r.sha256 as detail
-from json_array_elements_text(cast(:results as json)) j (value)
-  join results r on r.idempotency_key = j.value join tasks t on t.serial = r.serial
-union all
-select 'question', q.question_id, t.task_id, cast(coalesce(q.answered_at, 0) as text)
-from json_array_elements_text(cast(:questions as json)) j (value)
-  join questions q on q.question_id = j.value join tasks t on t.serial = q.serial
-union all
-select 'note', n.note_id, t.task_id, '0'
-from json_array_elements_text(cast(:notes as json)) j (value)
-  join notes n on n.note_id = j.value left join tasks t on t.serial = n.serial
-union all
-select 'job', m.job_id, t.task_id, cast(m.updated_at as text)
-from json_array_elements_text(cast(:jobs as json)) j (value)
-  join jobs m on m.job_id = j.value join tasks t on t.serial = m.serial;
-
--- name: stored_parts_of
--- row: StoredPart
--- The inputs (by park), edits (by change), questions (by key) and results (by token) of the given tasks
--- (a JSON array of ids).
-select 'input' as type, cast(i.park as text) as name, t.task_id, '' as detail
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value join task_inputs i on i.serial = t.serial
-union all
-select 'edit', e.change_id, t.task_id, ''
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value join task_edits e on e.serial = t.serial
-union all
-select 'wait_key', q.wait_key, t.task_id, q.question_id
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value
-  join questions q on q.serial = t.serial and q.wait_key is not null
-union all
-select 'token', cast(r.fencing_token as text), t.task_id, r.sha256
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value join results r on r.serial = t.serial;
-
--- name: stored_versions
--- row: StoredVersion
--- The given record versions (a JSON array of [store, key, version]).
-select r.store, r.key, r.version, r.created_at, octet_length(r.value) as size
-from json_array_elements(cast(:versions as json)) j (value)
-  join records r
-  on r.store = j.value ->> 0 and r.key = j.value ->> 1 and r.version = cast(j.value ->> 2 as bigint);
-
--- name: stored_schedules
--- row: ScheduleRow
--- The given schedules (a JSON array of names).
-select s.* from json_array_elements_text(cast(:names as json)) j (value) join schedules s on s.name = j.value;
-
--- name: deferred_links
--- row: PendingLink
--- A page of the deferred links of tasks in the given queues (a JSON array of numbers).
-select i.serial, t.task_id, i.other_id, i.other_created_at, i.is_child, i.is_counted
-from import_links i join tasks t on t.serial = i.serial
-where t.queue in (select json_array_elements_text(cast(:queues as json))::bigint) order by i.serial, i.other_id limit :limit;
-
--- name: waiting_for_nothing
--- row: TaskRow
--- Tasks in the given queues (a JSON array of numbers) that are waiting although no child or dependency is
--- pending.
-select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
-from json_array_elements_text(cast(:queues as json)) j (value)
-  join lanes l on l.queue = j.value::bigint join tasks t on t.lane = l.lane and t.state = 2
-  left join leases h on h.serial = t.serial
-where (t.wait_reason = 0 and t.pending_children = 0) or (t.wait_reason = 1 and t.pending_deps = 0)
-order by t.serial limit :limit;
-
 -- name: import_result
 -- Insert a result with its receipt. Its number comes from the same sequence as those of submitted results.
 insert into results (idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at, state)
@@ -485,41 +262,12 @@ where i.feed = :feed and i.cursor = any (array(
   union all select max(n.cursor) from feed_items n where n.feed = :feed))
 order by i.cursor;
 
--- name: exported_transcripts
--- row: ExportedTranscriptEntry
--- A page of the transcript entries of the given queues (a JSON array of numbers).
-select x.serial, x.position, x.size, x.attempt, x.number, x.used, x.at, x.exit_code, x.kind, x.label, x.text, t.task_id
-from transcripts x join tasks t on t.serial = x.serial
-where (x.serial, x.position) > (:serial, :position)
-  and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
-order by x.serial, x.position limit :limit;
-
 -- name: stored_transcript_ends
 -- row: StoredTranscriptEnd
 -- The last transcript entry of each of the given tasks (a JSON array of ids).
 select t.task_id, x.position, x.attempt
 from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value
   join lateral (select position, attempt from transcripts where serial = t.serial order by position desc limit 1) x on true;
-
--- name: exported_steps
--- row: StepOfTask
--- A page of the steps of the given queues (a JSON array of numbers).
-select s.number, s.attempt, s.is_inherited, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
-  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, convert_to(s.blobs, 'UTF8') as blobs,
-  convert_to(s.detail, 'UTF8') as detail, convert_to(s.output, 'UTF8') as output, s.serial, t.task_id
-from steps s join tasks t on t.serial = s.serial
-where (s.serial, s.number) >= (:serial, :number)
-  and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
-order by s.serial, s.number limit :limit;
-
--- name: steps_to_check
--- row: StepOfTask
--- A page of steps, with their documents as bytes.
-select s.number, s.attempt, s.is_inherited, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
-  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, convert_to(s.blobs, 'UTF8') as blobs,
-  convert_to(s.detail, 'UTF8') as detail, convert_to(s.output, 'UTF8') as output, s.serial, t.task_id
-from steps s join tasks t on t.serial = s.serial
-where (s.serial, s.number) >= (:serial, :number) order by s.serial, s.number limit :limit;
 
 -- name: stored_steps_keyed
 -- row: StoredStep
@@ -538,15 +286,6 @@ from task_waits w join lateral (select * from tasks where serial = w.serial offs
 where w.serial >= :serial and (w.serial > :serial or m.origin is not null)
   and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 order by w.serial, m.origin limit :limit;
-
--- name: import_members
--- Put a task's children in groups, unless they are in one. `rows` is a JSON array of [group, original id, current id].
-insert into group_members (serial, origin, name, child)
-select t.serial, o.serial, j.value ->> 0, c.serial
-from json_array_elements(cast(:rows as json)) j (value)
-  join tasks t on t.task_id = :task_id join tasks o on o.task_id = j.value ->> 1
-  join tasks c on c.task_id = j.value ->> 2 where true
-on conflict (serial, origin) do nothing;
 
 -- name: exported_messages
 -- row: ExportedMessage

@@ -23,7 +23,7 @@ from found f cross join tasks t on t.serial = f.serial cross join lanes l on l.l
 -- row: Link
 -- List up to `limit` dependencies and inherited children of the tasks in `serials` (a JSON array).
 select d.dependent as waiter, d.dependency as prerequisite, d.is_child
-from json_each(:serials) j cross join task_deps d on d.dependent = j.value limit :limit;
+from json_each(:serials) j cross join task_deps d on d.dependent = j.value::bigint limit :limit;
 
 -- name: workflow_remarks
 -- row: RemarkRow
@@ -32,7 +32,7 @@ select t.serial, case when t.state = 2 and t.wait_reason = 2 then t.park_reason 
   when t.state = 4 then t.last_error
   when t.state = 1 then (select q.text from questions q where q.serial = t.serial and q.is_withdrawn = 0
     and (q.park is null or q.wait_key is not null) and q.answered_at is null order by q.question limit 1) end as text
-from json_each(:serials) j cross join tasks t on t.serial = j.value;
+from json_each(:serials) j cross join tasks t on t.serial = j.value::bigint;
 
 -- name: transitions_of
 -- row: TransitionRow

@@ -20,22 +20,6 @@ select t.serial, t.task_id, t.queue, l.kind, t.state, t.wait_reason, t.parent, t
 from (select serial, row_number() over () as place from (select serial from found limit :limit) nearest) f
   join tasks t on t.serial = f.serial join lanes l on l.lane = t.lane order by f.place;
 
--- name: workflow_links
--- row: Link
--- List up to `limit` dependencies and inherited children of the tasks in `serials` (a JSON array).
-select d.dependent as waiter, d.dependency as prerequisite, d.is_child
-from json_array_elements_text(cast(:serials as json)) j (value)
-  join task_deps d on d.dependent = j.value::bigint limit :limit;
-
--- name: workflow_remarks
--- row: RemarkRow
--- Get the question, cancellation reason or last error of each task in `serials` (a JSON array).
-select t.serial, case when t.state = 2 and t.wait_reason = 2 then t.park_reason when t.state = 5 then t.cancel_reason
-  when t.state = 4 then t.last_error
-  when t.state = 1 then (select q.text from questions q where q.serial = t.serial and q.is_withdrawn = 0
-    and (q.park is null or q.wait_key is not null) and q.answered_at is null order by q.question limit 1) end as text
-from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.serial = j.value::bigint;
-
 -- name: transitions_of
 -- row: TransitionRow
 -- List the events of the tasks in `task_ids` (a JSON array) except heartbeats, among `searched` events in a range.

@@ -18,7 +18,7 @@ import msgspec
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import D1_JSON_BYTES_MAX
 from tessera.core.rows import OptionalText, Row, Text
-from tessera.storage import catalogue, hints
+from tessera.storage import catalogue, dialects, hints
 from tessera.storage.catalogue import Statement
 
 SAFE_INTEGER_MAX: Final = 2**53 - 1  # the largest integer that is safe in a double
@@ -379,7 +379,7 @@ def combined(terms: Iterable[BoundStatement]) -> Iterator[tuple[list[str], list[
 @cache
 def prepared() -> Mapping[str, Prepared]:
     """Return all statements that D1 can run, keyed by name. They are loaded once per process."""
-    statements = {**catalogue.load(dialect=catalogue.D1), **catalogue.load(("storage/d1",), catalogue.D1)}
+    statements = {**catalogue.load(dialect=dialects.D1), **catalogue.load(("storage/d1",), dialects.D1)}
     return {name: Prepared(statement) for name, statement in statements.items()}
 
 

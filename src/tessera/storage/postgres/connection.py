@@ -31,7 +31,7 @@ from tessera.core.limits import (
 )
 from tessera.core.loggers import get_logger
 from tessera.core.rows import Row, Scalar
-from tessera.storage import catalogue
+from tessera.storage import catalogue, dialects
 from tessera.storage.catalogue import Statement
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.array_parameters import for_one_row
@@ -45,7 +45,7 @@ log = get_logger("tessera.storage")
 
 VERSION_LEAST: Final = 150_000
 ENCODING: Final = "UTF8"  # other database encodings cannot store every character
-ENGINE: Final = catalogue.load(("storage/postgres", "storage/postgres/locks"), catalogue.POSTGRES)
+ENGINE: Final = catalogue.load(("storage/postgres", "storage/postgres/locks"), dialects.POSTGRES)
 
 POLL_SECONDS: Final = 0.1  # how often a waiting thread checks for a timeout
 # Every connection has the settings for writes, whose plans must not depend on statistics. Timeouts are in ms.

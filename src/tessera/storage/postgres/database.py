@@ -10,7 +10,7 @@ from functools import cache
 import psycopg
 
 from tessera.core.runtime import Runtime
-from tessera.storage import catalogue, hints
+from tessera.storage import catalogue, dialects, hints
 from tessera.storage.catalogue import Statement
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.port import CommitSummary
@@ -27,7 +27,7 @@ from tessera.storage.remote_clock import Clock
 @cache
 def _statements() -> Mapping[str, Statement]:
     """Return the store's PostgreSQL statements, loaded once per process."""
-    return catalogue.load(dialect=catalogue.POSTGRES)
+    return catalogue.load(dialect=dialects.POSTGRES)
 
 
 class SharedMetrics:

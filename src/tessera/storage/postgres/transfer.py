@@ -13,7 +13,7 @@ import psycopg
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
-from tessera.storage import catalogue
+from tessera.storage import catalogue, dialects
 from tessera.storage.port import Verb
 from tessera.storage.postgres.connection import connect, translate_error
 from tessera.storage.postgres.database import Database
@@ -223,7 +223,7 @@ class PostgresTarget(_Endpoint):
         )
 
     def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
-        parsed = catalogue.load(dialect=catalogue.POSTGRES)[statement]
+        parsed = catalogue.load(dialect=dialects.POSTGRES)[statement]
         with translate_errors(), self.connection.transaction():
             psycopg.RawCursor(self.connection).executemany(
                 parsed.text, [parsed.bind(params) for params in param_sets]

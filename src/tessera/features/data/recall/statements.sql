@@ -8,7 +8,7 @@ on conflict (in_bucket, place, key) do update set version = excluded.version, si
 -- name: add_reflex
 -- Store the text that a reflex or tombstone is matched by. It is empty if the record no longer is one.
 insert into reflexes (noun, warns, text)
-select noun, :warns, :text from nouns where in_bucket = 0 and place = :store and key = :key
+select noun, :warns::smallint, :text from nouns where in_bucket = 0 and place = :store and key = :key
 on conflict (noun) do update set text = excluded.text;
 
 -- name: step_for
@@ -53,7 +53,7 @@ where bucket = :bucket and key = :key order by version desc limit :limit;
 -- name: record_slice
 -- row: SliceRow
 -- Read a byte range of a record's value.
-select version, octet_length(value) as size, substr(cast(value as blob), :first + 1, :length) as bytes
+select version, octet_length(value)::bigint as size, substr(cast(value as blob), :first::integer + 1, :length::integer) as bytes
 from records where store = :store and key = :key and version = :version;
 
 -- name: record_bytes
@@ -71,7 +71,7 @@ select substr(bytes, 1, :bytes) as bytes from chunks where upload = :upload and 
 -- name: brief_beginning
 -- row: ChunkRow
 -- Read the first bytes of a task's brief. Workspace tasks are excluded, because their briefs are private.
-select substr(cast(brief as blob), 1, :bytes) as bytes
+select substr(cast(brief as blob), 1, :bytes::integer) as bytes
 from tasks t cross join briefs b on b.serial = t.serial cross join queues q on q.queue = t.queue
 where t.task_id = :task_id and q.workspace_id is null;
 

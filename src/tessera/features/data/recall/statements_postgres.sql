@@ -1,23 +1,3 @@
--- name: add_reflex
--- Store the text that a reflex or tombstone is matched by. It is empty if the record no longer is one.
-insert into reflexes (noun, warns, text)
-select noun, cast(:warns as smallint), :text from nouns where in_bucket = 0 and place = :store and key = :key
-on conflict (noun) do update set text = excluded.text;
-
--- name: record_slice
--- row: SliceRow
--- Read a byte range of a record's value.
-select version, octet_length(value)::bigint as size,
-  substr(convert_to(value, 'UTF8'), cast(:first as integer) + 1, cast(:length as integer)) as bytes
-from records where store = :store and key = :key and version = :version;
-
--- name: brief_beginning
--- row: ChunkRow
--- Read the first bytes of a task's brief. Workspace tasks are excluded, because their briefs are private.
-select substr(convert_to(brief, 'UTF8'), 1, cast(:bytes as integer)) as bytes
-from tasks t join briefs b on b.serial = t.serial join queues q on q.queue = t.queue
-where t.task_id = :task_id and q.workspace_id is null;
-
 -- name: catch_up_from
 -- row: Text
 -- Read the position of the index backfill after an upgrade. There is no row once it is complete.
@@ -118,13 +98,6 @@ or exists (
     select substring(d.value from '"queue":"([^"]*)"') from records d
     where d.store = n.place and d.key = n.key and d.version = n.version
   ) in (select json_array_elements_text(cast(:queues as json)))));
-
--- name: record_bytes
--- row: ChunkRow
--- Read a record's latest value as bytes.
-select convert_to(r.value, 'UTF8') as bytes
-from record_heads h join records r on r.store = h.store and r.key = h.key and r.version = h.version
-where h.store = :store and h.key = :key;
 
 -- name: remove_nouns_words
 -- Delete the indexed words of records or objects, given a JSON array of keys.

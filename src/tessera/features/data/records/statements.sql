@@ -48,7 +48,7 @@ select store, key, version from record_heads where store = :store and key = :key
 -- name: each_record_head
 -- row: RecordHeadRow
 -- Read the latest version numbers for a JSON array of [store, key] pairs, omitting unknown records.
-select h.store, h.key, h.version from json_each(:records) j cross join record_heads h
+select h.store, h.key, h.version from json_rows(:records) j cross join record_heads h
   on h.store = j.value ->> 0 and h.key = j.value ->> 1;
 
 -- name: record_latest

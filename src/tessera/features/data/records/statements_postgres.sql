@@ -1,9 +1,3 @@
--- name: each_record_head
--- row: RecordHeadRow
--- Read the latest version numbers for a JSON array of [store, key] pairs, omitting unknown records.
-select h.store, h.key, h.version from json_array_elements(cast(:records as json)) j (value) join record_heads h
-  on h.store = j.value ->> 0 and h.key = j.value ->> 1;
-
 -- name: remove_records
 -- Delete all versions of records, given a JSON array of keys.
 -- `offset 0` forces one lookup per key. Otherwise a young store's plan reads the whole record store.
@@ -49,8 +43,3 @@ from json_array_elements_text(cast(:keys as json)) j (value), lateral (
   select store, key, version, value, created_at from records
   where store = :store and key = j.value and version = 1 limit 1) r
 order by r.key;
-
--- name: erased_versions
--- row: ErasedVersion
--- Read the last erased versions for a JSON array of hashed names.
-select e.name_hash, e.version from json_array_elements_text(cast(:hashes as json)) j (value) join erased_versions e on e.name_hash = j.value;

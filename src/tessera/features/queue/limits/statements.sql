@@ -417,7 +417,7 @@ select (
 -- row: Scalar
 -- List the queues with an event of one of `types` (a JSON array) after `since`, among the last `limit` events.
 select distinct e.queue as value from events e
-where e.type in (select value from json_each(:types)) and e.seq > coalesce((
+where e.type in integers(:types) and e.seq > coalesce((
   select seq from events where seq > (select max(seq) from events) - :limit and at <= :since order by seq desc limit 1),
   (select max(seq) from events) - :limit);
 
@@ -515,7 +515,7 @@ select * from budgets where budget = :budget;
 -- name: budgets_among
 -- row: BudgetRow
 -- Get the budgets with the given ids (a JSON array).
-select * from budgets where budget in (select value from json_each(:ids));
+select * from budgets where budget in texts(:ids);
 
 -- name: budget_to_change
 -- row: BudgetRow
@@ -767,17 +767,17 @@ where x.serial = (select serial from tasks where task_id = :task_id) and (
 -- name: label_budgets
 -- row: BudgetRow
 -- Get the budgets of the labels in the JSON array `names`.
-select * from budgets where name in (select value from json_each(:names)) and scope = 'label';
+select * from budgets where name in texts(:names) and scope = 'label';
 
 -- name: label_budgets_to_change
 -- row: BudgetRow
 -- Get the rows of `label_budgets` in order to change them, or to wait for a change.
-select * from budgets where name in (select value from json_each(:names)) and scope = 'label';
+select * from budgets where name in texts(:names) and scope = 'label';
 
 -- name: budget_rules
 -- row: BudgetRuleRow
 -- Get the rules in the JSON array `names`.
-select *, cast(usd as text) as usd_text from budget_rules where name in (select value from json_each(:names));
+select *, cast(usd as text) as usd_text from budget_rules where name in texts(:names);
 
 -- name: budget_rules_page
 -- row: BudgetRuleRow
@@ -841,8 +841,8 @@ from (
         cross join task_waits w on w.serial = x.serial
       where own.serial = q.serial and b.question_id = q.question_id and w.awaited = :awaited
         and w.suspended_attempt = (select attempts from tasks where serial = x.serial)
-        and x.serial not in (select value from json_each(:serials)) limit 1) as heir
+        and x.serial not in integers(:serials) limit 1) as heir
     from questions q
-    where q.serial in (select value from json_each(:serials)) and q.purpose = 'budget' and coalesce(q.answered_at, 0) = 0) a
+    where q.serial in integers(:serials) and q.purpose = 'budget' and coalesce(q.answered_at, 0) = 0) a
   cross join tasks t on t.serial = a.heir) h
 where questions.question = h.question;

@@ -1,10 +1,3 @@
--- name: limits_of
--- row: Text
--- remembered until: define_limit, remove_limit
--- Get a queue's limits as a JSON array.
-select coalesce(json_agg(json_build_array(kind, resource, at_once, per_minute)), '[]')::text as value
-from limits where queue = :queue;
-
 -- name: add_limit_state
 -- rows: as arrays
 -- Create the usage row of a queue, kind or resource, unless it exists. `on conflict` alone would wait for its writers.
@@ -380,25 +373,6 @@ where t.state = 0 and t.due is null and t.uses is not null and (
   select coalesce(g.held <> '', true) from task_groups g where g.lane = t.lane and g.priority = t.priority
     and (md5(g.uses), g.uses) = (md5(t.uses), t.uses)) is not true;
 
--- name: resources_with_more
--- row: LimitStateRow
--- List the resources that may have spare capacity and hold a group with a priority higher than `above`.
-select * from limit_states s
-where queue = :queue and more = 1 and (
-  select max((
-    select g.priority from task_groups g where g.queue = s.queue and g.held = s.resource || k.column1 and g.held > ''
-    order by g.priority desc limit 1))
-  from (values (''), ('*!'), ('*/'), ('*+'), ('*~')) k) > :above
-order by resource;
-
--- name: queues_active
--- row: Scalar
--- List the queues with an event of one of `types` (a JSON array) after `since`, among the last `limit` events.
-select distinct e.queue as value from events e
-where e.type = any (array(select json_array_elements_text(cast(:types as json))::bigint)) and e.seq > coalesce((
-  select seq from events where seq > (select max(seq) from events) - :limit and at <= :since order by seq desc limit 1),
-  (select max(seq) from events) - :limit);
-
 -- name: resource_states_unless_locked
 -- row: LimitStateRow
 -- Get the usage rows of `resources` (a JSON array of names), skipping any that another transaction has locked. Locks
@@ -406,13 +380,6 @@ where e.type = any (array(select json_array_elements_text(cast(:types as json)):
 select s.* from json_array_elements_text(cast(:resources as json)) j (value) join lateral (
   select * from limit_states where queue = :queue and resource = j.value and kind = ''
   for no key update skip locked) s on true;
-
--- name: shared_rules
--- row: Text
--- remembered until: define_shared_limit, remove_shared_limit
--- Get the shared limits as a JSON array, in the format of `limits_of`.
-select coalesce(json_agg(json_build_array('', resource, at_once, per_minute, tokens_per_minute)), '[]')::text as value
-from shared_limits;
 
 -- name: shared_states
 -- row: LimitStateRow
@@ -459,26 +426,6 @@ where budget = any (array(
       where queue = (select queue from tasks where serial = :serial) and name like '%.landing')
   select b.budget from scopes s join budgets b on b.name = s.name and b.scope = s.scope));
 
--- name: budgets_among
--- row: BudgetRow
--- Get the budgets with the given ids (a JSON array).
-select * from budgets where budget = any (array(select json_array_elements_text(cast(:ids as json))));
-
--- name: label_budgets
--- row: BudgetRow
--- Get the budgets of the labels in the JSON array `names`.
-select * from budgets where name = any (array(select json_array_elements_text(cast(:names as json)))) and scope = 'label';
-
--- name: label_budgets_to_change
--- row: BudgetRow
--- Get the rows of `label_budgets` in order to change them, or to wait for a change.
-select * from budgets where name = any (array(select json_array_elements_text(cast(:names as json)))) and scope = 'label';
-
--- name: budget_rules
--- row: BudgetRuleRow
--- Get the rules in the JSON array `names`.
-select *, cast(usd as text) as usd_text from budget_rules where name = any (array(select json_array_elements_text(cast(:names as json))));
-
 -- name: forget_permits
 -- Delete the permits of a resource that have not been running for a minute. The last to end stays, as an estimate of tokens.
 delete from permits where ctid = any (array(
@@ -492,20 +439,3 @@ delete from permits where ctid = any (array(
 -- Delete a task's place in a line, and the places that were due before `due_at`, unless they are locked.
 delete from places where ctid = any (array(select ctid from places where serial = :serial and resource = :resource)
   || array(select ctid from places where due_at < :due_at for update skip locked));
-
--- name: pass_budget_questions
--- Move the open questions about labels' budgets from the tasks in `serials` (a JSON array) to other tasks that wait for them.
-update questions set serial = h.serial, queue = h.queue, fencing_token = h.fencing_token
-from (
-  select a.question, t.serial, t.queue, t.fencing_token from (
-    select q.question, (
-      select x.serial from task_labels own join budgets b on b.name = own.label and b.scope = 'label' join lanes l on true
-        join task_labels x on x.label = b.name and x.lane = l.lane and x.state = 0
-        join task_waits w on w.serial = x.serial
-      where own.serial = q.serial and b.question_id = q.question_id and w.awaited = :awaited
-        and w.suspended_attempt = (select attempts from tasks where serial = x.serial)
-        and x.serial <> all (array(select json_array_elements_text(cast(:serials as json))::bigint)) limit 1) as heir
-    from questions q
-    where q.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and q.purpose = 'budget' and coalesce(q.answered_at, 0) = 0) a
-  join tasks t on t.serial = a.heir) h
-where questions.question = h.question;

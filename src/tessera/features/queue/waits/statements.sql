@@ -30,7 +30,7 @@ from json_each(:names) j cross join group_members m on m.serial = :serial and m.
 -- Put children in groups. `rows` is a JSON array of [child's id, group, origin], where a new child has no origin.
 insert into group_members (serial, origin, name, child)
 select cast(:serial as bigint), coalesce(cast(j.value ->> 2 as bigint), t.serial), j.value ->> 1, t.serial
-from json_each(:rows) j cross join tasks t on t.task_id = j.value ->> 0 where true
+from json_rows(:rows) j cross join tasks t on t.task_id = j.value ->> 0 where true
 on conflict (serial, origin) do update set name = excluded.name, child = excluded.child;
 
 -- name: ignore_other_groups
@@ -91,7 +91,7 @@ order by q.question limit 1;
 -- name: toggle_questions
 -- Withdraw the listed questions in `questions` (a JSON array of numbers), and list the withdrawn ones again.
 update questions set is_withdrawn = 1 - is_withdrawn
-where question in (select value from json_each(:questions));
+where question in integers(:questions);
 
 -- name: insert_keyed_question
 -- rows: as arrays

@@ -25,19 +25,6 @@ from json_array_elements_text(cast(:names as json)) j (value)
   join lateral (select * from group_members where serial = :serial and name = j.value offset 0) m on true
   join lateral (select state, updated_at from tasks where serial = m.child offset 0) t on true;
 
--- name: join_groups
--- Put children in groups. `rows` is a JSON array of [child's id, group, origin], where a new child has no origin.
-insert into group_members (serial, origin, name, child)
-select cast(:serial as bigint), coalesce(cast(j.value ->> 2 as bigint), t.serial), j.value ->> 1, t.serial
-from json_array_elements(cast(:rows as json)) j (value)
-  join tasks t on t.task_id = j.value ->> 0 where true
-on conflict (serial, origin) do update set name = excluded.name, child = excluded.child;
-
--- name: ignore_other_groups
--- Stop the groups that are not in `names` (a JSON array) from waking a task.
-update group_members set wake_set = null
-where serial = :serial and wake_set >= '' and name not in (select json_array_elements_text(cast(:names as json)));
-
 -- name: await_groups
 -- Let the groups in `names` (a JSON array) wake a task: together if `wake_set` is given, or else each by itself. Every
 -- row exists already. An `update … from` would let the planner scan the list once per member.
@@ -75,11 +62,6 @@ select q.question, q.question_id, q.wait_key, q.park, q.key_id, q.text, q.answer
   q.answer, q.answered_at
 from json_array_elements_text(cast(:keys as json)) j (value)
   join lateral (select * from questions where serial = :serial and wait_key = j.value offset 0) q on true;
-
--- name: toggle_questions
--- Withdraw the listed questions in `questions` (a JSON array of numbers), and list the withdrawn ones again.
-update questions set is_withdrawn = 1 - is_withdrawn
-where question = any (array(select json_array_elements_text(cast(:questions as json))::bigint));
 
 -- name: needing_cleanup
 -- row: TitleRow
