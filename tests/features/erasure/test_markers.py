@@ -24,8 +24,8 @@ WITHOUT_MARKERS = {
         removed_costs receipt_log receipt_nodes statistics statistics_cursor statistics_marks
         statistics_changes key_uses erased_versions""",
     "settings": """
-        queues queue_turns keys approvals instructions limits shared_limits schedules retention_terms buckets
-        budget_rules""",
+        queues queue_settings keys approvals instructions limits shared_limits schedules retention_terms
+        buckets budget_rules""",
     "the spending of labels, which remains": "budgets removed_label_costs",
     "rows of unfinished tasks": "leases lock_requests places shared_turns inbox",
     "filled by retention, which has its own test below": "removed_owners",

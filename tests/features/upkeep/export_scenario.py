@@ -24,7 +24,7 @@ CARRIED = (
     "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
     "object_heads", "blobs", "chunks", "transcripts", "steps", "step_blobs", "shared_limits",
     "task_waits", "group_members", "task_messages", "budgets", "task_labels", "budget_rules",
-    "removed_label_costs", "queue_turns", "removed_owners", "erased_versions",
+    "removed_label_costs", "queue_settings", "removed_owners", "erased_versions",
 )  # fmt: skip
 REBUILT = (
     "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",

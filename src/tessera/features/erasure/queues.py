@@ -48,7 +48,7 @@ _CLEAR: Final = {
     "limits": "clear_limits",
     "limit_states": "clear_limit_states",
     "task_groups": "clear_task_groups",
-    "turns": "clear_turns",
+    "settings": "clear_settings",
     "unique_keys": "clear_unique_keys",
     "budgets": "clear_budgets",
     "workers": "clear_workers",

@@ -66,7 +66,7 @@ class QueueContents(Row, frozen=True):
     limits: int
     limit_states: int
     task_groups: int
-    turns: int
+    settings: int
     unique_keys: int
     budgets: int
     workers: int

@@ -133,7 +133,7 @@ select
   (select count(*) from limits where queue = :queue) as limits,
   (select count(*) from limit_states where queue = :queue) as limit_states,
   (select count(*) from task_groups where queue = :queue) as task_groups,
-  (select count(*) from queue_turns where queue = :queue) as turns,
+  (select count(*) from queue_settings where queue = :queue) as settings,
   (select count(*) from unique_keys where queue = :queue) as unique_keys,
   (select count(*) from budgets where queue = :queue and scope = 'queue') as budgets,
   (select count(*) from workers where queue = :queue) as workers,
@@ -169,10 +169,10 @@ delete from limit_states where (queue, resource, kind) in (
 delete from task_groups where task_group in (
   select task_group from task_groups where queue = :queue limit :limit);
 
--- name: clear_turns
--- Delete a page of a queue's rows in `queue_turns`.
-delete from queue_turns where queue in (
-  select queue from queue_turns where queue = :queue limit :limit);
+-- name: clear_settings
+-- Delete a page of a queue's rows in `queue_settings`.
+delete from queue_settings where queue in (
+  select queue from queue_settings where queue = :queue limit :limit);
 
 -- name: clear_unique_keys
 -- Delete a page of a queue's rows in `unique_keys`.

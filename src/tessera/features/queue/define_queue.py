@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
+from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
@@ -94,11 +95,10 @@ def _save(tx: Transaction, queue: int, before: QueueConfig, after: QueueConfig) 
     tx.write("define_queue", queue=queue, **settings)
     if after.turns_by == before.turns_by:
         return
+    stored = {"turns_by": after.turns_by} if after.turns_by else {}
+    tx.write("save_queue_settings", queue=queue, settings=json_text(stored))
     if after.turns_by:
-        tx.write("define_turns", queue=queue, label=after.turns_by)
         task_groups.limit(tx, [(queue, 1)])
-    else:
-        tx.write("remove_turns", queue=queue)
 
 
 def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *, paused: bool) -> QueueConfig:

@@ -212,19 +212,16 @@ order by name limit :limit;
 -- Get the next unused queue number.
 select coalesce(max(queue), 0) + 1 as value from queues;
 
--- name: turn_labels
+-- name: queue_settings
 -- row: Text
--- remembered until: define_turns, remove_turns
--- Get the `turns_by` settings as a JSON object, by queue number.
-select json_group_object(cast(queue as text), label) as value from queue_turns;
+-- remembered until: save_queue_settings
+-- Get the settings that are not columns of `queues`, as a JSON object by queue number.
+select json_group_object(cast(queue as text), json(settings)) as value from queue_settings;
 
--- name: define_turns
--- Set a queue's `turns_by`.
-insert into queue_turns (queue, label) values (:queue, :label) on conflict (queue) do update set label = excluded.label;
-
--- name: remove_turns
--- Remove a queue's `turns_by`.
-delete from queue_turns where queue = :queue;
+-- name: save_queue_settings
+-- Replace a queue's settings that are not columns of `queues`.
+insert into queue_settings (queue, settings) values (:queue, :settings)
+on conflict (queue) do update set settings = excluded.settings;
 
 -- name: define_queue
 -- Create a queue or update its settings.

@@ -159,11 +159,11 @@ where t.queue = any (array(select json_array_elements_text(cast(:queues as json)
     select 1 from questions b where b.serial = t.serial and b.park = t.parks and b.purpose = 'dependency')
 order by t.updated_at, t.serial limit :limit;
 
--- name: turn_labels
+-- name: queue_settings
 -- row: Text
--- remembered until: define_turns, remove_turns
--- Get the `turns_by` settings as a JSON object, by queue number.
-select coalesce(json_object_agg(queue, label), '{}')::text as value from queue_turns;
+-- remembered until: save_queue_settings
+-- Get the settings that are not columns of `queues`, as a JSON object by queue number.
+select coalesce(json_object_agg(queue, settings::json), '{}')::text as value from queue_settings;
 
 -- name: define_queue
 -- Create a queue or update its settings. Concurrent creations conflict on the name or on the number, and the later

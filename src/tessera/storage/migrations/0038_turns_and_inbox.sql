@@ -1,7 +1,7 @@
--- The queues in which tenants take turns, and the label that names a task's tenant (see limits/turns.py).
-create table queue_turns (
+-- A queue's settings that are not columns of `queues`, such as `turns_by`, as a JSON object.
+create table queue_settings (
   queue integer primary key references queues,
-  label text not null
+  settings text not null
 ) strict;
 
 -- The tasks that applications have enqueued in their own transactions, until they enter their queues (see features/inbox).

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from hashlib import sha256
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -26,7 +26,7 @@ _PREFIX: Final = f"{INSIDE} "  # no name of a user's resource starts with a spac
 
 def labels_by_queue(tx: Transaction) -> Mapping[int, str]:
     """Return the `turns_by` of each queue that has the setting."""
-    return _decoded(tx.one("turn_labels").value)
+    return _decoded(tx.one("queue_settings").value)
 
 
 def uses_in(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | None) -> str | None:
@@ -59,4 +59,5 @@ def _digest(text: str) -> str:
 
 @lru_cache(maxsize=16)
 def _decoded(text: str) -> Mapping[int, str]:
-    return msgspec.json.decode(text, type=dict[int, str])
+    by_queue = msgspec.json.decode(text, type=dict[int, dict[str, Any]])
+    return {queue: settings["turns_by"] for queue, settings in by_queue.items() if "turns_by" in settings}
