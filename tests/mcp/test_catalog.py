@@ -7,14 +7,16 @@ from typing import Any, get_args
 
 import jsonschema_rs
 import pytest
+from msgspec import defstruct, structs
 
 import tessera
 from tessera.core.errors import REGISTRY, InvalidRequest, StaleLease, TesseraError
-from tessera.features.queue.models import NEWER, Empty, Queues
+from tessera.features.queue.models import Empty, QueueConfig, Queues
 from tessera.mcp import tool_server, tool_texts
-from tessera.mcp.tool_catalog import catalog, problem
+from tessera.mcp.tool_catalog import catalog, problem, tool_of
 from tessera.surface import SURFACE
 from tests.support import tool_rules
+from tests.support.last_release import released_source
 
 CORE_TOOLS = ["queues", "claim", "heartbeat", "submit", "split", "park", "resume"]
 LEASE = {"task_id": "t_1", "fencing_token": 1}
@@ -146,11 +148,40 @@ def test_an_optional_schema_can_be_null() -> None:
     assert "null" in park["inputSchema"]["properties"]["input_schema"]["type"]
 
 
-def test_listing_a_queues_field_as_newer_hides_it(tmp_path, monkeypatch):
-    tool = catalog(False)["queues"]
-    monkeypatch.setitem(NEWER, "queues", NEWER["queues"] | {"queues.miss_limit"})
-    with tessera.open(tmp_path / "store.db") as store:
-        store.define_queue("q", max_crashes=3)
-        (queue,) = json.loads(tool.encode(Queues(store.queues(), None)))["queues"]
+def with_new_field(model):
+    """Return a model as a later release might define it."""
+    return defstruct(model.__name__, [("added", int, 1)], bases=(model,))
 
-    assert queue.keys() & {"max_attempts", "max_crashes", "miss_limit"} == {"max_attempts"}
+
+@pytest.mark.parametrize("short", [False, True])
+@pytest.mark.parametrize("name", sorted(VALID_ARGUMENTS))
+def test_a_new_field_is_not_offered(name, short, monkeypatch):
+    row = SURFACE[name]
+    released = tool_of(row, short=short).listed()
+    for attribute, value in list(vars(row).items()):
+        if isinstance(value, type):  # the request and response models
+            monkeypatch.setitem(vars(row), attribute, with_new_field(value))
+
+    tool = tool_of(row, short=short)
+
+    assert "added" in tool.hidden
+    assert tool.listed() == released
+    with pytest.raises(InvalidRequest, match="Unknown field 'added'"):
+        tool.ask({**VALID_ARGUMENTS[name], "added": 2})
+
+
+def test_a_new_field_is_not_returned(tmp_path):
+    tool = catalog(False)["queues"]
+    with tessera.open(tmp_path / "store.db") as store:
+        settings = structs.asdict(store.define_queue("q", max_crashes=3))
+    queue = with_new_field(QueueConfig)(**settings)
+
+    result = json.loads(tool.encode(with_new_field(Queues)([queue], None)))
+
+    assert result["queues"][0].keys() & {"max_attempts", "max_crashes", "added"} == {"max_attempts"}
+    jsonschema_rs.validate(tool.gives, result)
+
+
+def test_regular_tools_keep_their_released_output_schemas(tmp_path):
+    for tool in json.loads((released_source(tmp_path) / "tessera/mcp/all.json").read_bytes()):
+        assert catalog(True)[tool["name"]].gives == tool["outputSchema"]

@@ -197,7 +197,7 @@ class StructuredOnlyTool(Tool, frozen=True):
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
         """Run the tool's operation, and return its response as structured content, or its error as text."""
         try:
-            return tool_results.structured_only(self.encode(await execute(self, arguments)))
+            return tool_results.structured_only(self.encode(await execute(self, arguments), short=True))
         except TesseraError as error:
             return error_result(error)
 
@@ -497,7 +497,7 @@ def short_catalog(wide: bool) -> dict[str, Tool]:
     `put_record`.
     """
     tools = {tool.name: tool for tool in map(short_tool, ROWS)}
-    more = [tool_of(SURFACE[name]) for name in catalog(wide) if name not in tools]
+    more = [tool_of(SURFACE[name], short=True) for name in catalog(wide) if name not in tools]
     return {**tools, **{tool.name: StructuredOnlyTool(**structs.asdict(tool)) for tool in more}}
 
 

@@ -6,11 +6,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from functools import cache
+from functools import cache, partial
 from typing import Any, Final, get_args
 
 import msgspec
-from msgspec import UNSET, Struct, UnsetType, structs
+from msgspec import UNSET, Struct, UnsetType
 
 from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
@@ -20,9 +20,10 @@ from tessera.core.models import Model, decode
 from tessera.core.purposes import RESERVED_FIELDS
 from tessera.features.lite.models import ClaimAnswer
 from tessera.features.queue import waitable
-from tessera.features.queue.models import NEWER, Claim, Empty, Lease, Queues, TaskView
+from tessera.features.queue.models import Claim, Empty, Lease
 from tessera.mcp import tool_results, tool_texts
 from tessera.mcp.protocol import Result
+from tessera.mcp.released_fields import as_released, hidden_fields
 from tessera.mcp.tool_schemas import Schema, input_schema, output_schema, tagged_output_schema
 from tessera.surface import SURFACE, Row
 
@@ -31,7 +32,7 @@ _DESTRUCTIVE: Final = frozenset({"cancel"})  # irreversible
 _encode = msgspec.json.Encoder().encode
 
 
-class Claimed(Model, frozen=True):
+class ClaimResult(Model, frozen=True):
     """The result of the `claim` tool. If no task was claimed, `lease` is null and a retry delay is given."""
 
     lease: Lease | None
@@ -100,22 +101,16 @@ class Tool(Struct, frozen=True):
             },
         }
 
-    def encode(self, response: Any) -> bytes:
+    def encode(self, response: Any, *, short: bool = False) -> bytes:
         """Encode a response as the JSON that the HTTP API would return.
 
-        The response to a claim is wrapped in `Claimed`, whose `lease` is null if no task was claimed. If the
-        response is a task, a lease or a list of queues, fields that are newer than the tool are omitted.
+        The response to a claim is wrapped in `ClaimResult`, whose `lease` is null if no task was claimed.
+        Fields that are newer than the tool, in a regular or a `short` tool set, are omitted.
         """
-        if isinstance(response, TaskView | Lease):
-            newer = self.hidden.intersection(response.__struct_fields__) | {"labels"}
-            response = structs.replace(response, **dict.fromkeys(newer, UNSET))
         if issubclass(self.row.ask, Claim):
             is_empty = isinstance(response, Empty)
-            response = Claimed(None, response.retry_after_seconds) if is_empty else Claimed(response)
-        if isinstance(response, Queues):
-            unset = {path.removeprefix("queues."): UNSET for path in NEWER["queues"] if "." in path}
-            response = Queues([structs.replace(queue, **unset) for queue in response.queues], response.next)
-        return _encode(response)
+            response = ClaimResult(None, response.retry_after_seconds) if is_empty else ClaimResult(response)
+        return _encode(as_released(response, short=short))
 
 
 def problem(error: TesseraError) -> bytes:
@@ -140,7 +135,7 @@ def catalog(wide: bool) -> dict[str, Tool]:
     writing records and feeds.
     """
     rows = (row for row in SURFACE.values() if row.tool == "core" or (wide and row.tool))
-    return {row.name: tool_of(row, NEWER.get(row.name, frozenset())) for row in rows}
+    return {row.name: tool_of(row) for row in rows}
 
 
 @cache
@@ -149,14 +144,11 @@ def internal(operation: str) -> Tool:
     return Tool(SURFACE[operation], operation, "", "", {}, {}, False, False, False, frozenset())
 
 
-def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
-    """Build the MCP tool for an API operation, without the request fields in `hidden`.
-
-    The output schema omits response fields that were added after the tool's first release. Clients cache the
-    schema, so it must never change.
-    """
+def tool_of(row: Row, *, short: bool = False) -> Tool:
+    """Build an operation's MCP tool, with the fields released in the regular or the `short` tool sets."""
+    hidden = partial(hidden_fields, short=short)
     name = row.name
-    response = Claimed if issubclass(row.ask, Claim) else row.answer
+    response = ClaimResult if issubclass(row.ask, Claim) else row.answer
     required = frozenset({row.header} if row.header is not None and row.needs_header else ())
     takes = input_schema(row.ask, tool_texts.FIELDS.get(name, {}), required, hidden)
     for wait in waitable.FIELDS:
@@ -168,11 +160,11 @@ def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
         tool_texts.TITLES[name],
         tool_texts.DESCRIPTIONS[name],
         takes,
-        tagged_output_schema(get_args(ClaimAnswer))
+        tagged_output_schema(get_args(ClaimAnswer), hidden_fields)
         if name == "claim_next"
-        else output_schema(response, NEWER.get(name, frozenset())),
+        else output_schema(response, hidden_fields),
         row.reads,
         row.reads or name in _REPEATABLE,
         name in _DESTRUCTIVE,
-        hidden,
+        hidden(row.ask),
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
@@ -40,27 +40,6 @@ from tessera.core.models import (
 )
 from tessera.core.purposes import Purpose, Subject
 
-# Fields added to each operation after its MCP tool was released. Released tools omit them, because clients
-# validate responses against the schema they already have. The short-form tools include them.
-NEWER: Final[dict[str, frozenset[str]]] = {
-    "claim": frozenset(
-        {"handover", "lease.handover", "has_budget", "lease.has_budget", "labels", "lease.labels"}
-    ),
-    "heartbeat": frozenset(
-        {"progress", "fraction", "checkpoint", "renew", "handover", "has_budget", "labels"}
-    ),
-    "enqueue": frozenset(
-        {"title", "cancel_after_seconds", "unique_key", "unique_until", "unique_seconds", "uses", "alone"}
-        | {"budget_usd", "budget_tokens", "labels"}
-    ),
-    "queues": frozenset({"queues.max_crashes", "queues.turns_by"}),
-    "submit": frozenset({"retry"}),
-    "split": frozenset({"children.title", "children.uses", "children.alone", "children.labels"}),
-    "task": frozenset({"cancel_at", "labels", "follow", "original"}),
-    "park": frozenset({"cancel_at", "labels", "purpose", "subject"}),
-    **dict.fromkeys(("resume", "cancel"), frozenset({"cancel_at", "labels"})),
-    "release": frozenset({"cancel_at", "labels", "pause_seconds", "resource"}),
-}
 Line = Annotated[str, Meta(max_length=limits.PROGRESS_BYTES_MAX)]
 Fraction = Annotated[float, Meta(ge=0, le=1)]
 Title = Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]
