@@ -45,10 +45,8 @@ async def paced(
     service: RunningService, held: list[tuple[str, int]], seconds: float
 ) -> tuple[list[float], ...]:
     """Send paced heartbeats and submits on one connection each, and return their latencies in ms."""
-    beats, submits = (
-        await Connection.open(service.url, service.key),
-        await Connection.open(service.url, service.key),
-    )
+    beats = await Connection.open(service.url, service.key)
+    submits = await Connection.open(service.url, service.key)
     end = time.perf_counter() + seconds
 
     async def beat() -> list[float]:
@@ -81,7 +79,8 @@ async def paced(
 
 def measure_service(directory: Path, sync_ms: float, fixed: int | None) -> Run:
     """Measure one service, first idle and then under load."""
-    store, disk = directory / f"{sync_ms}-{fixed}.db", directory / "disk"
+    store = directory / f"{sync_ms}-{fixed}.db"
+    disk = directory / "disk"
     disk.write_text("0")
     fill(store, TASKS)
     disk.write_text(f"{sync_ms}" + ("" if fixed is None else f" {fixed}"))
@@ -106,14 +105,17 @@ def measure_service(directory: Path, sync_ms: float, fixed: int | None) -> Run:
 
 async def _recovery_seconds(service: RunningService, lease: tuple[str, int], idle_ms: float) -> float:
     """Return the seconds until ten consecutive heartbeats take at most 1.5 times the idle latency."""
-    start, since, good = time.perf_counter(), 0.0, 0
+    start = time.perf_counter()
+    since = 0.0
+    good = 0
     connection = await Connection.open(service.url, service.key)
     while good < 10 and since < RECOVERY_SECONDS_MAX:
         sent_at = time.perf_counter()
         await connection.post("/v1/tasks/heartbeat", task_id=lease[0], fencing_token=lease[1])
         good += 1
         if (time.perf_counter() - sent_at) * 1e3 > 1.5 * idle_ms:
-            good, since = 0, time.perf_counter() - start
+            good = 0
+            since = time.perf_counter() - start
     connection.close()
     return since
 

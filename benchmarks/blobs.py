@@ -87,7 +87,8 @@ def speed(directory: Path) -> None:
     took: dict[str, list[float]] = {}
     with tessera.open(str(directory / "store.db")) as store:
         for number in range(ROUNDS):
-            data, plain = os.urandom(SIZE), directory / f"plain-{number}"
+            data = os.urandom(SIZE)
+            plain = directory / f"plain-{number}"
             name = hashlib.sha256(data).hexdigest()
             operations = {
                 "plain write": lambda plain=plain, data=data: plain_write(plain, data),
@@ -102,7 +103,8 @@ def speed(directory: Path) -> None:
             plain.unlink()
     for label, times in took.items():
         baseline = "plain write" if "put" in label or "write" in label else "plain read"
-        median_time, baseline_time = median(times), median(took[baseline])
+        median_time = median(times)
+        baseline_time = median(took[baseline])
         print(
             f"  {label:12} {median_time * 1e3:7.1f} ms   {median_time / baseline_time:5.2f} x {baseline}"
             f"   (mean {mean(times) / mean(took[baseline]):5.2f} x)"

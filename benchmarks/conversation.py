@@ -107,7 +107,8 @@ class Suspensions(Quiet):
 def measure(name: str, turns: list[int]) -> dict[int, list[float]]:
     """Hold a conversation for each of `turns`, and return the seconds of the turns around that one."""
     task, form, style = name.split("-")
-    listener, seconds = Suspensions(), {turn: list[float]() for turn in turns}
+    listener = Suspensions()
+    seconds = {turn: list[float]() for turn in turns}
     with temporary_store() as store, app.using(store):
         worker = app.worker(listener=listener)
         handles = {turn: TASKS[task].enqueue(form, style, []) for turn in turns}

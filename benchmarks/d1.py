@@ -25,7 +25,9 @@ GUIDE = Path(__file__).parent.parent / "docs" / "guides" / "cloudflare.md"
 TABLE = re.compile(r"(?<=<!-- made by benchmarks/d1\.py -->\n)(\|.*\n)*")
 READY = 200  # ready tasks in the queue
 # US dollars per million, beyond the monthly allowance.
-REQUESTS, ROWS_READ, ROWS_WRITTEN = 0.30, 0.001, 1.00
+REQUESTS = 0.30
+ROWS_READ = 0.001
+ROWS_WRITTEN = 1.00
 
 Cost = tuple[int, int, int]  # round trips, rows read, rows written
 

@@ -19,7 +19,8 @@ from tessera.core.limits import DAY_SECONDS
 from tests.system.cloudflare.databases import Databases
 from tests.system.cloudflare.production import production
 
-STARTUP_SECONDS, MEASURED_SECONDS = 20, 120
+STARTUP_SECONDS = 20
+MEASURED_SECONDS = 120
 
 
 @contextmanager
@@ -44,7 +45,8 @@ def main() -> None:
             with tessera.open(url) as store:
                 store.define_queue("work")
                 key = store.issue_key(queues=["work"]).key
-        work, serve = ("work", "work", "--worker", "idle", "--", "true"), ("serve", "--port", "0")
+        work = ("work", "work", "--worker", "idle", "--", "true")
+        serve = ("serve", "--port", "0")
         stack.enter_context(running(*work, TESSERA_STORE=proxies[0].url))
         stack.enter_context(running(*serve, TESSERA_STORE=proxies[1].url))
         service = stack.enter_context(running(*serve, TESSERA_STORE=proxies[2].url))

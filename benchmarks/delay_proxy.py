@@ -28,7 +28,8 @@ class Link(Structure):
 
 class _Responses(asyncio.Protocol):
     def __init__(self, client: asyncio.Transport, link: Link) -> None:
-        self._client, self._link = client, link
+        self._client = client
+        self._link = link
         self._delayed: deque[bytes] = deque()
         self._call_later = asyncio.get_running_loop().call_later
         self.has_responded = False  # since the client last sent something
@@ -83,7 +84,9 @@ def proxied(dsn: str) -> Iterator[tuple[str, Link]]:
     """Run a proxy process for a database on a Unix socket. Yield the proxy's URL and its `Link`."""
     with psycopg.connect(dsn) as connection:
         info = connection.info
-        path, user, name = f"{info.host}/.s.PGSQL.{info.port}", info.user, info.dbname
+        path = f"{info.host}/.s.PGSQL.{info.port}"
+        user = info.user
+        name = info.dbname
     link = SPAWN.RawValue(Link)
     with socket.create_server(("127.0.0.1", 0)) as listening:
         port = listening.getsockname()[1]

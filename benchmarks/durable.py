@@ -115,9 +115,11 @@ def run_dbos(plan: Plan, docs: list[Doc], path: Path) -> None:
             await step(doc)
 
     if plan.unit == "steps":
-        workflow, arguments = DBOS.workflow()(flow if plan.style == "sync" else flow_async), [()]
+        workflow = DBOS.workflow()(flow if plan.style == "sync" else flow_async)
+        arguments = [()]
     else:
-        workflow, arguments = DBOS.workflow()(function), [(doc,) for doc in docs]
+        workflow = DBOS.workflow()(function)
+        arguments = [(doc,) for doc in docs]
     DBOS.launch()
     # The queue is registered after the backlog is complete, so that enqueueing is not measured.
     handles = [DBOS.enqueue_workflow("q", workflow, *each) for each in arguments]
@@ -137,7 +139,8 @@ def measure(plan: Plan, directory: Path) -> tuple[float, float]:
     if sorted(number for number, _, _ in calls) != list(range(plan.count)):
         raise RuntimeError(f"{plan} did not make every call exactly once")
     middle = calls[plan.count // 10 : plan.count - plan.count // 10]
-    (_, start, start_cpu), (_, end, end_cpu) = middle[0], middle[-1]
+    (_, start, start_cpu) = middle[0]
+    (_, end, end_cpu) = middle[-1]
     return (len(middle) - 1) / (end - start), (end_cpu - start_cpu) / (len(middle) - 1)
 
 

@@ -43,13 +43,16 @@ def fill(store: tessera.Tessera, records: int, mebibytes: int) -> None:
 def measure(store: tessera.Tessera, path: Path) -> None:
     """Erase one tenant beside a writer, and print the figures."""
     context = multiprocessing.get_context("spawn")
-    started, stop, longest = context.Event(), context.Event(), context.Value("d")
+    started = context.Event()
+    stop = context.Event()
+    longest = context.Value("d")
     writer = context.Process(target=keep_writing, args=(path, started, stop, longest), daemon=True)
     writer.start()
     started.wait()
     start = time.perf_counter()
     erased = store.erase_records("s", prefix="walrus:", purge=False).erased
-    seconds, wait = time.perf_counter() - start, longest.value
+    seconds = time.perf_counter() - start
+    wait = longest.value
     assert store.erase_records("s", prefix="walrus:").purged
     stop.set()
     writer.join()

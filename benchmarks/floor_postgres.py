@@ -77,7 +77,8 @@ def recording() -> Iterator[list[Trip]]:
     """Collect the round trips that this process makes."""
     trips: list[Trip] = []
     queued: Trip = []
-    enqueue, flush = Pipeline.enqueue, Pipeline.flush
+    enqueue = Pipeline.enqueue
+    flush = Pipeline.flush
 
     def record(pipeline: Pipeline, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         queued.append((statement, params))
@@ -139,7 +140,8 @@ def measure(dsn: str, template: str, workload: Workload) -> tuple[int, list[floa
         rates = []
         for turn in range(TURNS):
             with recording() as trips:
-                start, sizes = time.perf_counter(), [next(calls)]
+                start = time.perf_counter()
+                sizes = [next(calls)]
                 while sum(sizes) < TASKS_PER_TURN_MIN:
                     sizes.append(next(calls))
                 seconds = time.perf_counter() - start

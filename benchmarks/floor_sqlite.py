@@ -32,7 +32,8 @@ Statements = list[tuple[str, object]]  # the SQL and its parameters
 
 def drain(path: Path, concurrency: int) -> float:
     """Run a worker until the queue is empty. Return the seconds from its first task to its last."""
-    worker, calls = tessera.Worker("q", path, parallel=concurrency), []
+    worker = tessera.Worker("q", path, parallel=concurrency)
+    calls = []
 
     @worker.handles("empty")
     async def empty(lease: tessera.Lease, context: tessera.Context) -> None:
@@ -59,7 +60,9 @@ def record(path: Path, concurrency: int) -> Statements:
 def replay(path: Path, statements: Statements) -> float:
     """Run the statements, with Tessera's syncs and checkpoints. Return how long they took."""
     with closing(connect(str(path))) as connection, open(f"{path}-wal", "ab") as wal:
-        execute, commits, start = connection.cursor().execute, 0, time.perf_counter()
+        execute = connection.cursor().execute
+        commits = 0
+        start = time.perf_counter()
         for text, params in statements:
             execute(text, params).fetchall()
             if text == "commit":

@@ -219,7 +219,8 @@ def main(rounds: int) -> None:
     """Run the rounds, then print the medians and their ratios."""
     if shutil.which("wrk") is None:
         sys.exit("wrk is not installed: apt install wrk")
-    table, syncs = Table(), []
+    table = Table()
+    syncs = []
     for _ in range(rounds):
         with tempfile.TemporaryDirectory(prefix="tessera-http-", dir=".") as directory:
             syncs.append(disk(Path(directory)))
@@ -228,7 +229,8 @@ def main(rounds: int) -> None:
     write(f"disk: {median(syncs):,.0f} fdatasync/s, {1e3 / median(syncs):.2f} ms each\n\n")
     for name in table.values:
         write(f"  {name:45} {table[name]:10,.2f}\n")
-    operation, empty = table["in process, CPU us per operation"], table["empty response, CPU us"]
+    operation = table["in process, CPU us per operation"]
+    empty = table["empty response, CPU us"]
     whole = table["claim and submit, CPU us per operation"]
     write(f"\nCPU per operation {whole:.0f} us: HTTP {empty:.0f}, in-process work and commit {operation:.0f}")
     for name, part in codec_micros().items():

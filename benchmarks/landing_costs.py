@@ -29,7 +29,8 @@ class Trial:
     def __init__(self, directory: Path, case: str, check_seconds: int) -> None:
         self.project = Project(directory)
         self._swarm = Swarm(self.project)
-        self._runs, self._log = directory / "runs", directory / "log"
+        self._runs = directory / "runs"
+        self._log = directory / "log"
         self._runs.touch()
         for name, text in gate_cases.files_for(case).items():
             self.project.commit(name, text)
@@ -97,7 +98,8 @@ def main(parts: Sequence[str]) -> None:
         for case, scripts in (gate_cases.SHORTCUTS | gate_cases.DISGUISED | gate_cases.HONEST).items():
             measure(case, scripts)
     if "checks" in parts:
-        harmless, breaking = ["echo 'A = 1' > other.py"], [gate_cases.BREAK]
+        harmless = ["echo 'A = 1' > other.py"]
+        breaking = [gate_cases.BREAK]
         measure("a harmless and a breaking task", harmless, breaking)
         measure("a breaking and a harmless task", breaking, harmless)
         measure("one new expected value", gate_cases.HONEST["new rate"])

@@ -18,7 +18,8 @@ CACHE = Path("/var/tmp/tessera-benchmarks")
 CACHE_SECONDS = 86_400  # after this, the last day of its history would be empty
 QUEUES = ("builds", "reviews", "reports", "mail", "crawl")
 SWARM = "tasks"
-WORKFLOW, WORKFLOW_TASKS = "workflow", 1_000
+WORKFLOW = "workflow"
+WORKFLOW_TASKS = 1_000
 BRIEF = '{"goal":"Summarise the document"}'
 MONTH_US = 30 * 86_400_000_000
 
@@ -53,7 +54,8 @@ def _add_history(path: str, size: int) -> None:
     Twenty workers run at a time, and each restarts under a new name every four hours. One host is slow.
     """
     writer = Writer(path, real_runtime())
-    execute, step = writer.execute, MONTH_US // size
+    execute = writer.execute
+    step = MONTH_US // size
     start = writer.clock.instant() - MONTH_US - step
     for pragma in ("synchronous = off", "foreign_keys = off", "cache_size = -400000"):
         execute(f"pragma {pragma}")

@@ -31,7 +31,8 @@ from tessera.library import Tessera
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.storage.sqlite.writer import Job, Writer
 
-ROUNDS, CLAIMS = 100, 10
+ROUNDS = 100
+CLAIMS = 10
 BRIEF = '{"goal":"x"}'
 ADD = """insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, uses)
   with recursive g (i) as (select 0 union all select i + 1 from g where i + 1 < ?1)
@@ -55,7 +56,8 @@ def store(directory: str, name: str, tasks: int, accounts: int, full: int = 0) -
         engine.submit(define_limit, OWNER, limit).result()
     engine.close()
     writer = Writer(path, real_runtime())
-    execute, now = writer.execute, writer.clock.instant()
+    execute = writer.execute
+    now = writer.clock.instant()
     execute("pragma synchronous = off")
     execute("begin")
     execute("insert into lanes values (1, 1, 'k', 0)")

@@ -21,7 +21,8 @@ from tessera.features.queue import briefs
 from tessera.features.upkeep import figures
 from tessera.storage.sqlite.writer import Writer
 
-BASE, ROUNDS = 10_000, 15
+BASE = 10_000
+ROUNDS = 15
 BRIEF = '{"goal":"x"}'
 NUMBERS = "with recursive g (i) as (select 1 union all select i + 1 from g where i < ?1)"
 
@@ -39,7 +40,8 @@ def store(path: str, size: int) -> tessera.Tessera:
         store.put_object("b", "x", b"x")
         store.put_record("s", "x", 1)
     writer = Writer(path, real_runtime())
-    execute, now = writer.execute, writer.clock.instant()
+    execute = writer.execute
+    now = writer.clock.instant()
     execute("pragma synchronous = off")
     execute("begin")
     execute("insert into lanes values (1, 1, 'common', 0), (2, 2, 'rare', 0)")
@@ -82,7 +84,8 @@ def store(path: str, size: int) -> tessera.Tessera:
 def queries(store: Any, size: int) -> dict[str, Callable[[], Any]]:
     """Return the queries to measure, keyed by label."""
     late = f"{size - 50:08d}"
-    tenant, user = {"tenant": "acme"}, {"user": "0"}
+    tenant = {"tenant": "acme"}
+    user = {"user": "0"}
     return {
         "records, first page": lambda: store.list_records("s", limit=20),
         "records, near the end": lambda: store.list_records("s", limit=20, after=late),
@@ -126,7 +129,8 @@ def main() -> None:
         with small, large:
             base = queries(small, BASE)
             for name, query in queries(large, size).items():
-                before, now = median_us(base[name]), median_us(query)
+                before = median_us(base[name])
+                now = median_us(query)
                 sys.stdout.write(f"  {name:30} {now:10,.0f} us   {now / before:7.2f} x\n")
 
 

@@ -22,7 +22,8 @@ from tessera.features.lite.models import TopicMessage
 from tessera.features.lite.running_hash import GENESIS, entity, running_hash, timestamp
 from tessera.features.lite.winner import winners
 
-TOPIC, PAYER = "0.0.4711", "0.0.1002"
+TOPIC = "0.0.4711"
+PAYER = "0.0.1002"
 BEGIN_US = 1_800_000_000_000_000
 PREIMAGE = bytes(27 + 48 + 78 + 10 + 48)
 ROUNDS = 5
@@ -37,7 +38,9 @@ def seconds(operation: Callable[[], object]) -> float:
 
 def topic_of(rows: int) -> list[TopicMessage]:
     """Build a topic of claims a millisecond apart, with two agents competing for each task."""
-    names, messages, previous = Commitments(bytes(32)), [], GENESIS
+    names = Commitments(bytes(32))
+    messages = []
+    previous = GENESIS
     for number in range(1, rows + 1):
         now_us = BEGIN_US + number * 1_000
         content = claim_message(

@@ -74,9 +74,11 @@ async def rate(path: Path, claim: ClaimFunction, claims: int, callers: int) -> t
             await claim(engine, caller, number + round_of[0])
 
     round_of = [time.monotonic_ns()]
-    start, cpu = time.perf_counter(), time.process_time()
+    start = time.perf_counter()
+    cpu = time.process_time()
     await asyncio.gather(*(run_caller(caller) for caller in range(callers)))
-    took, cpu = time.perf_counter() - start, time.process_time() - cpu
+    took = time.perf_counter() - start
+    cpu = time.process_time() - cpu
     engine.close()
     await asyncio.sleep(0)
     done = claims // callers * callers

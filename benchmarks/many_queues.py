@@ -51,7 +51,9 @@ async def heartbeats(client: httpx.AsyncClient, until: asyncio.Event) -> list[fl
 
 async def measure(client: httpx.AsyncClient, url_path: str | None) -> str:
     """Return a table row with a path's response size and latency, and the concurrent heartbeat latency."""
-    until, took, size = asyncio.Event(), [0.0], 0
+    until = asyncio.Event()
+    took = [0.0]
+    size = 0
     background = asyncio.ensure_future(heartbeats(client, until))
     for _ in range(ROUNDS):
         if url_path is not None:
@@ -61,7 +63,8 @@ async def measure(client: httpx.AsyncClient, url_path: str | None) -> str:
         await asyncio.sleep(PAUSE_SECONDS)
     until.set()
     spent = await background
-    middle, late = spent[len(spent) // 2], spent[len(spent) * 99 // 100]
+    middle = spent[len(spent) // 2]
+    late = spent[len(spent) * 99 // 100]
     read_cost = f"{size / 1e6:6.2f} MB {sorted(took)[len(took) // 2]:8.1f} ms"
     return f"{url_path or '(no reads)':26} {read_cost}   heartbeats {middle:6.1f} ms, p99 {late:6.1f}\n"
 

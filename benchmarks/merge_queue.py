@@ -22,7 +22,8 @@ BRANCHES = 20
 def measure(check_seconds: float, *, broken: bool, **landing: int) -> tuple[float, int]:
     """Return the seconds and the check runs until all branches have landed. An agent repairs a broken one."""
     with TemporaryDirectory() as directory:
-        project, branches = Project(Path(directory)), independent(BRANCHES)
+        project = Project(Path(directory))
+        branches = independent(BRANCHES)
         check = RecordedCheck(Path(directory), f"sleep {check_seconds}; test ! -e broken")
         project.write_config({"command": "rm broken"}, landing={"check": check.command, **landing})
         if broken:

@@ -25,7 +25,8 @@ from benchmarks import large_store
 from benchmarks.http import RunningService, served
 from tessera.service.pages import routes
 
-GOAL_MS, REPEATS = 300, 3
+GOAL_MS = 300
+REPEATS = 3
 TLS = ssl.create_default_context()  # shared, because creating one is slow
 QUEUE = large_store.QUEUES[0]
 SWARM_QUEUES = [large_store.SWARM, f"{large_store.SWARM}.landing"]  # the least that shows the board
@@ -49,12 +50,16 @@ VARIANTS = {
 
 def catch_up(store: tessera.Tessera) -> None:
     """Count the store's history, and print how long that and the longest transaction took."""
-    started, longest, counted, more = time.process_time(), 0.0, 0, True
+    started = time.process_time()
+    longest = 0.0
+    counted = 0
+    more = True
     while more:
         before = time.process_time()
         updated = store.update_statistics()
         longest = max(longest, time.process_time() - before)
-        counted, more = counted + updated.counted, updated.more
+        counted = counted + updated.counted
+        more = updated.more
     seconds = time.process_time() - started
     print(f"counted {counted:,} events and jobs in {seconds:.1f} CPU s; longest page {longest * 1e3:.0f} ms")
 
@@ -103,7 +108,8 @@ def timed(service: RunningService, queues: list[str] | None, path: str) -> tuple
     with tessera.Client(service.url, service.key) as admin:
         key = admin.issue_key(scopes=["admin"], queues=queues).key
     with closing(signed_in(service, key)) as client:
-        cpu, started = service.cpu_seconds(), time.perf_counter()
+        cpu = service.cpu_seconds()
+        started = time.perf_counter()
         status = client.get(path).status_code
         return status, (time.perf_counter() - started) * 1e3, (service.cpu_seconds() - cpu) * 1e3
 

@@ -91,7 +91,8 @@ def run_concurrently(store: Tessera, callers: int, operation: Callable[[Tessera,
 
 def batches(store: Tessera, end: float) -> int:
     """Claim and submit batches until `end`, and return the number of tasks completed."""
-    done, output = 0, {"items": [1, 2, 3], "score": 0.5, "summary": "y" * 300}
+    done = 0
+    output = {"items": [1, 2, 3], "score": 0.5, "summary": "y" * 300}
     while time.perf_counter() < end:
         leases = store.claim_batch("q", "w", BATCH)
         store.submit_batch(
@@ -189,7 +190,8 @@ def claims(dsn: str, rounds: int) -> None:
 
 def timed(store: Tessera, number: int) -> list[float]:
     """Return the durations of `number` claims in seconds, and release the claimed tasks."""
-    times, held = [], []
+    times = []
+    held = []
     for _ in range(number):
         start = time.perf_counter()
         lease = store.claim("q", "w")

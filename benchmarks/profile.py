@@ -29,7 +29,9 @@ from tessera.storage.sqlite.prepared_statements import Prepared
 from tessera.storage.sqlite.writer import Writer
 
 MEMORY_DISK = "/dev/shm"
-PAIRS, SIZE, ROUNDS = 5_000, 100, 3
+PAIRS = 5_000
+SIZE = 100
+ROUNDS = 3
 BUSY_SECONDS_MAX = 60
 
 
@@ -60,7 +62,8 @@ class Profile:
 @contextlib.contextmanager
 def profiling() -> Iterator[Profile]:
     """Time every statement, begin and commit in this process while the block runs."""
-    spent, before = Profile(), []
+    spent = Profile()
+    before = []
     for owner, methods, name in (
         (Prepared, ("one", "all", "write", "save", "save_all"), lambda statement: statement.name),
         (Writer, ("begin",), lambda _: "(begin)"),
@@ -146,7 +149,8 @@ def waits(directory: Path) -> None:
     modes = {"default": contextlib.nullcontext, "cores kept awake": awake, "on one core": on_one_core}
     for _ in range(ROUNDS):
         for mode, context in modes.items():
-            tessera_path, plain_path = directory / "ours.db", directory / "plain.db"
+            tessera_path = directory / "ours.db"
+            plain_path = directory / "plain.db"
             queue.fill(tessera_path, queue.TASKS)
             plain.fill(plain_path, queue.TASKS)
             with context():

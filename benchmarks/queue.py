@@ -36,7 +36,8 @@ SECONDS = 1.0
 TASKS = 60_000
 OUTPUT = Raw(plain.OUTPUT.encode())
 VALUE = json.loads(plain.OUTPUT)
-CLAIM, SUBMIT = SURFACE["claim"].run(), SURFACE["submit"].run()
+CLAIM = SURFACE["claim"].run()
+SUBMIT = SURFACE["submit"].run()
 ADD = """insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at)
   with recursive g (i) as (select 1 union all select i + 1 from g where i < ?1)
   select 't' || printf('%08d', i), 1, 1 + i % 3, 0, i % 5, ?2 + i, ?2 from g"""
@@ -67,7 +68,8 @@ def fill(path: Path, tasks: int) -> None:
 def disk(directory: Path) -> float:
     """Return how many 4 KiB appends the disk can sync per second."""
     handle = os.open(directory / "disk", os.O_RDWR | os.O_CREAT)
-    end, done = time.perf_counter() + 0.5, 0
+    end = time.perf_counter() + 0.5
+    done = 0
     while time.perf_counter() < end:
         os.write(handle, b"x" * 4096)
         os.fdatasync(handle)
@@ -86,7 +88,8 @@ async def on_loop(path: Path, callers: int, times: list[float]) -> int:
 
 async def run_pairs(engine: AsyncEngine, callers: int, seconds: float, times: list[float]) -> int:
     """Run pairs in `callers` coroutines, append each latency to `times`, and return the number completed."""
-    end, done = time.perf_counter() + seconds, 0
+    end = time.perf_counter() + seconds
+    done = 0
 
     async def call(name: str) -> None:
         nonlocal done
@@ -195,7 +198,8 @@ class Table:
 
     def measure(self, name: str, scenario: Callable[..., int], *args: Any) -> None:
         """Run a scenario once and record its rate and CPU time."""
-        wall, cpu = time.perf_counter(), time.process_time()
+        wall = time.perf_counter()
+        cpu = time.process_time()
         done = scenario(*args)
         self.rates[name].append(done / (time.perf_counter() - wall))
         self.cpu[name].append((time.process_time() - cpu) / done * 1e6)
@@ -207,10 +211,12 @@ class Table:
     def show(self) -> None:
         """Print each scenario's rate, CPU time per pair and operation latency."""
         for name, rates in self.rates.items():
-            cpu, times = median(self.cpu[name]), sorted(self.times[name])
+            cpu = median(self.cpu[name])
+            times = sorted(self.times[name])
             line = f"  {name:32} {median(rates):9,.0f} pairs/s   {cpu:7.1f} us CPU per pair"
             if times:
-                p50, p99 = times[len(times) // 2] * 1e3, times[int(len(times) * 0.99)] * 1e3
+                p50 = times[len(times) // 2] * 1e3
+                p99 = times[int(len(times) * 0.99)] * 1e3
                 line += f"   p50 {p50:7.2f}  p99 {p99:7.2f} ms"
             sys.stdout.write(line + "\n")
 
@@ -249,7 +255,8 @@ def run_round(table: Table, directory: Path) -> None:
 
 def main(rounds: int) -> None:
     """Run the rounds, then print the medians and their ratios."""
-    table, syncs = Table(), []
+    table = Table()
+    syncs = []
     for _ in range(rounds):
         with tempfile.TemporaryDirectory(prefix="tessera-queue-", dir=".") as directory:
             syncs.append(disk(Path(directory)))

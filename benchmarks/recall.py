@@ -73,11 +73,10 @@ def measure_searches(store: tessera.Tessera, path: Path) -> None:
     for operation, table in TABLES.items():
         statement = f"select rowid, rank from {table} where {table} match ? order by rank limit 10"
         for name in CLASSES:
-            search, bare_query = (
-                partial(getattr(store, operation), f"{name}word"),
-                (statement, (f'"{name}word"',)),
-            )
-            tessera_times, bare_times = [], []
+            search = partial(getattr(store, operation), f"{name}word")
+            bare_query = (statement, (f'"{name}word"',))
+            tessera_times = []
+            bare_times = []
             for _ in range(ROUNDS if name != "common" else ROUNDS // 16):
                 bare_times.append(timed(lambda bare_query=bare_query: bare.execute(*bare_query).fetchall()))
                 tessera_times.append(timed(search))
@@ -96,7 +95,8 @@ def measure_searches(store: tessera.Tessera, path: Path) -> None:
 
 def measure_writes(store: tessera.Tessera) -> None:
     """Compare puts with and without indexing."""
-    keep, numbers = index.index_record, itertools.count()
+    keep = index.index_record
+    numbers = itertools.count()
     times: dict[bool, list[float]] = {True: [], False: []}
     text = " ".join(f"word{place * 7919 % 5_003}" for place in range(40))
     for place in range(2 * PUTS):
@@ -108,7 +108,8 @@ def measure_writes(store: tessera.Tessera) -> None:
             )
         )
     index.index_record = keep
-    with_index, without = median(times[True]), median(times[False])
+    with_index = median(times[True])
+    without = median(times[False])
     print(
         f"put_record: with the index {with_index:,.0f} us, without {without:,.0f} us"
         f"   {with_index / without:.2f} x"

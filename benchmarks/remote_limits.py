@@ -119,7 +119,8 @@ def fleet(server: str, load: Load, workflows: int) -> Iterator[tuple[str, Link, 
 
 def most_connections(dsn: str, seconds: float) -> int:
     """Return the most connections that one worker has during the next `seconds`."""
-    most, end = 0, time.monotonic() + seconds
+    most = 0
+    end = time.monotonic() + seconds
     with psycopg.connect(dsn, autocommit=True) as connection:
         while time.monotonic() < end:
             most = max(most, next(connection.execute(CONNECTIONS))[0])
@@ -129,7 +130,9 @@ def most_connections(dsn: str, seconds: float) -> int:
 
 def measure(server: str, load: Load, rounds: int) -> int:
     """Print a table row for each delay, and return the most connections that a worker had."""
-    rates, trips, connections = defaultdict(list), defaultdict(list), 0
+    rates = defaultdict(list)
+    trips = defaultdict(list)
+    connections = 0
     cases = [(delay_ms, is_limited) for delay_ms in DELAYS_MS for is_limited in (False, True)]
     with fleet(server, load, 10 * (rounds + 1) * load.workers * load.parallel // load.limits) as running:
         dsn, link, shared = running
@@ -137,14 +140,17 @@ def measure(server: str, load: Load, rounds: int) -> int:
             delay_ms, shared.is_limited = case
             link.delay_seconds = delay_ms / 1_000
             time.sleep(0.5 + load.step_seconds)
-            start, steps_before, trips_before = time.perf_counter(), sum(shared.steps), link.round_trips
+            start = time.perf_counter()
+            steps_before = sum(shared.steps)
+            trips_before = link.round_trips
             connections = max(connections, most_connections(dsn, load.interval_seconds))
             if not (steps := sum(shared.steps) - steps_before):
                 sys.exit("The workers have stopped: see their errors above.")
             rates[case].append(steps / (time.perf_counter() - start))
             trips[case].append((link.round_trips - trips_before) / steps)
     for delay_ms in DELAYS_MS:
-        free, limited = (delay_ms, False), (delay_ms, True)
+        free = (delay_ms, False)
+        limited = (delay_ms, True)
         ratio = median(ours / base for ours, base in zip(rates[limited], rates[free], strict=True))
         print(
             f"| {load.name} | {delay_ms} | {median(rates[free]):,.0f} | {median(rates[limited]):,.0f} "

@@ -102,7 +102,9 @@ def step_rates(
         for delay_ms in DELAYS_MS:
             link.delay_seconds = delay_ms / 1_000
             time.sleep(SETTLE_SECONDS)
-            start, before, trips = time.perf_counter(), sum(steps), link.round_trips
+            start = time.perf_counter()
+            before = sum(steps)
+            trips = link.round_trips
             time.sleep(seconds)
             made = sum(steps) - before
             yield delay_ms, made / (time.perf_counter() - start), (link.round_trips - trips) / made
@@ -122,7 +124,8 @@ def traffic(link: Link, prepare: Callable[[int], object], run: Callable[[int], o
     totals = []
     for count in (10, 10, 10 + OPERATIONS):  # the first run opens the connections
         prepare(count)
-        trips, statements = link.round_trips, link.statements
+        trips = link.round_trips
+        statements = link.statements
         run(count)
         totals.append((link.round_trips - trips, link.statements - statements))
     return " | ".join(f"{(long - short) / OPERATIONS:.1f}" for _, short, long in zip(*totals, strict=True))

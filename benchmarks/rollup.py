@@ -29,7 +29,8 @@ from benchmarks.servers import LOADS, SERVE, instructions, run_load
 from tessera.core.limits import STATISTICS_EVENTS_PAGE
 from tessera.service.rollup_timer import REST_SECONDS
 
-TASKS, SECONDS = 60_000, 5
+TASKS = 60_000
+SECONDS = 5
 COUNTED_TASKS = 960  # nearly one page of the rollup, as under load
 FILL = """
 import sys, tessera
@@ -103,7 +104,8 @@ def instructions_per_task(source: Path) -> float:
     with tempfile.TemporaryDirectory(prefix="tessera-rollup-") as directory:
         output = f"--callgrind-out-file={directory}/callgrind"
         valgrind = ("valgrind", "--tool=callgrind", "--instr-atstart=no", output)
-        path, program = Path(directory, "store.db"), ROLL_UP_ON_SIGNAL + SERVE
+        path = Path(directory, "store.db")
+        program = ROLL_UP_ON_SIGNAL + SERVE
         with served(source, path, 2_000, *valgrind, program=program) as service:
             totals = []
             for tasks in (COUNTED_TASKS // 5, COUNTED_TASKS):

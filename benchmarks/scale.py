@@ -34,7 +34,8 @@ FILTERS = {
     "2 kinds x 2 effects": {"kinds": ["k1", "k2"], "effect_classes": ["read", "write-internal"]},
     "no such kind": {"kinds": ["none"]},
 }
-ROUNDS, CLAIMS = 15, 8
+ROUNDS = 15
+CLAIMS = 8
 BRIEF = '{"goal":"' + "x" * 300 + '"}'
 ADD = """insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before)
   with recursive g (i) as (select 1 union all select i + 1 from g where i < ?1)
@@ -52,7 +53,8 @@ def store(directory: str, ready: int, delayed: int) -> Writer:
     ).result()
     engine.close()
     writer = Writer(path, real_runtime())
-    execute, now = writer.execute, writer.clock.instant()
+    execute = writer.execute
+    now = writer.clock.instant()
     execute("pragma synchronous = off")
     execute("begin")
     lanes = (("k0", 0), ("k1", 1), ("k2", 2), ("rare", 0))

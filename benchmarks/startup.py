@@ -67,12 +67,14 @@ def measure(stores: dict[str, str], default_store: str) -> None:
     for _ in range(ROUNDS):
         for name, command in COMMANDS.items():
             environ = {**os.environ, "TESSERA_STORE": stores.get(name, default_store)}
-            start, before = time.perf_counter(), child_cpu_seconds()
+            start = time.perf_counter()
+            before = child_cpu_seconds()
             subprocess.run(command, input=MCP_REQUESTS, stdout=subprocess.DEVNULL, check=True, env=environ)
             measured[name].append((time.perf_counter() - start, child_cpu_seconds() - before))
     base = [used for _, used in measured['python -c "import click"']]
     for name, times in measured.items():
-        took, used = median_ms([wall for wall, _ in times]), median_ms([cpu for _, cpu in times])
+        took = median_ms([wall for wall, _ in times])
+        used = median_ms([cpu for _, cpu in times])
         ratio = median(cpu / baseline for (_, cpu), baseline in zip(times, base, strict=True))
         sys.stdout.write(f"{name:31} {took:6.1f} ms   CPU {used:6.1f} ms   {ratio:5.2f} x\n")
 

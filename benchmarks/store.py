@@ -59,7 +59,8 @@ def plain_loop(path: Path) -> int:
     """Run the two-statement baseline on one connection and return the number of writes."""
     connection = plain.connect(path, "full")
     connection.executescript(SCHEMA)
-    done, end = 0, time.perf_counter() + SECONDS
+    done = 0
+    end = time.perf_counter() + SECONDS
     while time.perf_counter() < end:
         _plain_put(connection, done)
         done += 1
@@ -79,7 +80,8 @@ def _plain_put(connection: sqlite3.Connection, version: int) -> None:
 
 async def _on_loop(path: Path) -> int:
     engine = LoopEngine(str(path), real_runtime(), asyncio.get_running_loop())
-    end, done = time.perf_counter() + SECONDS, 0
+    end = time.perf_counter() + SECONDS
+    done = 0
 
     async def call(key: str) -> None:
         nonlocal done
@@ -124,7 +126,8 @@ def threads(path: Path) -> int:
 def single_caller(path: Path) -> int:
     """Return the writes made by one library caller to one record."""
     with tessera.open(str(path)) as store:
-        done, end = 0, time.perf_counter() + SECONDS
+        done = 0
+        end = time.perf_counter() + SECONDS
         while time.perf_counter() < end:
             store.put_record("s", "k", VALUE, done or None)
             done += 1
@@ -134,7 +137,8 @@ def single_caller(path: Path) -> int:
 def batched(path: Path) -> int:
     """Return the writes made by one library caller in batches of 100."""
     with tessera.open(str(path)) as store:
-        turn, end = 0, time.perf_counter() + SECONDS
+        turn = 0
+        end = time.perf_counter() + SECONDS
         while time.perf_counter() < end:
             expected = turn or None
             store.put_records(

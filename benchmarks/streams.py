@@ -153,7 +153,8 @@ def main() -> None:
         for engine in [arguments.only] if arguments.only else ENGINES:
             with empty_store(engine, Path(directory)) as url:
                 result = measure(url, plan)
-            percentiles, count = quantiles(result.delays, n=100, method="inclusive"), len(result.delays)
+            percentiles = quantiles(result.delays, n=100, method="inclusive")
+            count = len(result.delays)
             delays = " | ".join(f"{percentiles[each - 1] * 1e3:,.0f}" for each in (50, 95, 99))
             cpu = f"{result.worker_cpu / count * 1e6:,.0f} and {result.reader_cpu / count * 1e6:,.0f}"
             print(f"| {ENGINES[engine]} | {result.rate:,.0f} | {delays} | {cpu} |", flush=True)

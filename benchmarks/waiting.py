@@ -49,7 +49,8 @@ class Connection:
 
 async def wake_ms(url: str, key: str, times: int) -> list[float]:
     """Return the sorted milliseconds from an enqueue to the waiting claim's response on an idle service."""
-    producer, consumer = await Connection.open(url, key), await Connection.open(url, key)
+    producer = await Connection.open(url, key)
+    consumer = await Connection.open(url, key)
     await producer.post("/v1/queues/define", name="wakes")
     latencies = []
     for _ in range(times):
@@ -96,7 +97,8 @@ async def crowd(url: str, key: str, seconds: float = 4, waiting: int = 1_000, le
 async def _beat(url: str, key: str, held: list[str], seconds: float) -> int:
     """Send a heartbeat for each lease once per second, and return the number rejected."""
     connection = await Connection.open(url, key)
-    lapsed, end = 0, time.perf_counter() + seconds
+    lapsed = 0
+    end = time.perf_counter() + seconds
     while (start := time.perf_counter()) < end:
         for task_id in held:
             status, _ = await connection.post("/v1/tasks/heartbeat", task_id=task_id, fencing_token=1)

@@ -94,7 +94,8 @@ def main() -> None:
     parent = sys.argv[1] if len(sys.argv) > 1 else None
     with tempfile.TemporaryDirectory(prefix="tw", dir=parent) as name:
         directory = Path(name)
-        daemon, tmux = Daemon(directory), Tmux(directory)
+        daemon = Daemon(directory)
+        tmux = Tmux(directory)
         try:
             sync = disk(directory)
             daemon.start()

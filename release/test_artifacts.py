@@ -15,7 +15,8 @@ from release.build import OUTPUT, UV, git
 from tessera.core.names import VERSION
 
 NAME = f"tessera_swarm-{VERSION}"
-SDIST, WHEEL = OUTPUT / f"{NAME}.tar.gz", OUTPUT / f"{NAME}-py3-none-any.whl"
+SDIST = OUTPUT / f"{NAME}.tar.gz"
+WHEEL = OUTPUT / f"{NAME}-py3-none-any.whl"
 TWINE = "twine>=6.1"
 
 

@@ -54,7 +54,8 @@ def install(installer: str, source: str, python: str, home: Path) -> list[Path]:
         subprocess.run([python, "-m", "venv", scripts.parent], check=True)
         subprocess.run([scripts / "pip", "install", "--quiet", source], cwd=home, check=True)
         return [scripts]
-    tools, scripts = home / ".local" / "share" / "uv" / "tools", home / ".local" / "bin"
+    tools = home / ".local" / "share" / "uv" / "tools"
+    scripts = home / ".local" / "bin"
     env = {**os.environ, "UV_TOOL_DIR": str(tools), "UV_TOOL_BIN_DIR": str(scripts)}
     subprocess.run([UV, "tool", "install", "-q", "--python", python, source], cwd=home, env=env, check=True)
     return [scripts, tools / PROJECT["name"] / "bin"]

@@ -68,7 +68,8 @@ def run_rounds(plans: dict[str, Plan], rounds: int, directory: Path) -> tuple[Re
         for number in range(1, rounds + 1):
             syncs.append(disk(directory))
             for label, earlier in list(results.items()):
-                start, previous = time.monotonic(), earlier[-1] if earlier else None
+                start = time.monotonic()
+                previous = earlier[-1] if earlier else None
                 try:
                     earlier.append(producers[label].submit(measure, plans[label], previous).result())
                 except Exception:
@@ -88,7 +89,8 @@ def main() -> None:
     """Run the comparison and print its results. Exit with status 1 if a product failed."""
     arguments = parse_arguments()
     names = [name for name in PRODUCTS if name in (arguments.products or PRODUCTS)]
-    software, dsn = f"Python {platform.python_version()}", ""
+    software = f"Python {platform.python_version()}"
+    dsn = ""
     with ExitStack() as stack:
         temporary = tempfile.TemporaryDirectory(prefix="tessera-peers-", dir=arguments.directory.resolve())
         directory = Path(stack.enter_context(temporary))

@@ -63,7 +63,8 @@ class Round:
 def measure(plan: Plan, previous: Round | None) -> Round:
     """Measure one round. The `previous` round's rates determine the sizes of the backlogs."""
     product: type[Product] = pkgutil.resolve_name(plan.product)
-    result, rate = Round(product.settings()), 0.0
+    result = Round(product.settings())
+    rate = 0.0
     for concurrency in sorted(set(plan.concurrencies) & set(product.concurrencies)):
         expected = previous.throughput[concurrency] if previous else rate
         rate = result.throughput[concurrency] = _throughput(plan, concurrency, expected, result.warnings)
@@ -78,9 +79,11 @@ def measure(plan: Plan, previous: Round | None) -> Round:
 
 def verify(calls: list[Call], tasks: int) -> None:
     """Raise `RuntimeError` unless the handler was called exactly once for each task."""
-    counted, expected = Counter(number for number, _, _ in calls), Counter(range(tasks))
+    counted = Counter(number for number, _, _ in calls)
+    expected = Counter(range(tasks))
     if counted != expected:
-        missing, repeated = (expected - counted).total(), (counted - expected).total()
+        missing = (expected - counted).total()
+        repeated = (counted - expected).total()
         raise RuntimeError(f"of {tasks} tasks, {missing} did not run and {repeated} ran again")
 
 
@@ -130,7 +133,8 @@ def _await_completions(queue: Product, tasks: float) -> tuple[int, float]:
     """Poll until `tasks` are completed. Return the number completed and the time of that poll."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while True:
-        now, completed = time.monotonic(), queue.completed()
+        now = time.monotonic()
+        completed = queue.completed()
         if completed >= tasks:
             return completed, now
         if now > deadline:
@@ -161,7 +165,8 @@ def _latencies(queue: Product, arrivals: int, warnings: list[str]) -> list[float
 
 
 def _enqueue_rate(enqueue: Callable[[range], None], step: int, seconds: float) -> float:
-    start, tasks = time.monotonic(), 0
+    start = time.monotonic()
+    tasks = 0
     while True:
         enqueue(range(tasks, tasks + step))
         tasks += step

@@ -9,7 +9,9 @@ from statistics import median, quantiles
 from benchmarks.peers.measure import Round
 
 CONCURRENCIES = (1, 8, 64, 1_024)
-FILE, HTTP, POSTGRES = "Tessera on a file", "Tessera over HTTP", "Tessera on PostgreSQL"
+FILE = "Tessera on a file"
+HTTP = "Tessera over HTTP"
+POSTGRES = "Tessera on PostgreSQL"
 Cell = tuple[str, int]  # a product and a concurrency
 GOALS: tuple[tuple[Cell, Cell, str], ...] = (
     ((FILE, 1), ("huey", 1), "target 0.5"),

@@ -108,7 +108,8 @@ def main(times: int, processes: int, releases: str, tests: tuple[str, ...]) -> N
 
     Exits with code 1 if any test failed. Ctrl-C stops early and prints the results so far.
     """
-    outcomes, tmux_outcomes = [], []
+    outcomes = []
+    tmux_outcomes = []
     try:
         for release in releases.split():
             tmux_outcomes += run(f"tmux {release}", TMUX_TESTS, processes, tmux(release))

@@ -42,7 +42,8 @@ def test_kills(swarm: Swarm) -> None:
 
     The next attempt continues with those files, unless the session itself crashed.
     """
-    home, end = swarm.home, threading.Event()
+    home = swarm.home
+    end = threading.Event()
     # task -> interrupted attempt; a busy agent may miss the first attempt's wake
     cut_off: dict[str, int] = {}
 

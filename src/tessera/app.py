@@ -214,7 +214,8 @@ def restore(
         InvalidRequest: The store exists and `force` is not set.
         Unavailable: The store is in use, or verification found problems and `unsound` is not set.
     """
-    url, runtime = resolve_store_url(url), runtime or real_runtime()
+    url = resolve_store_url(url)
+    runtime = runtime or real_runtime()
     if is_d1(url):
         from tessera.features.upkeep import d1
 
@@ -250,7 +251,8 @@ def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> mo
         InvalidRequest: The URL is that of a service.
         Unavailable: Another process has the PostgreSQL database open.
     """
-    url, runtime = resolve_store_url(url), runtime or real_runtime()
+    url = resolve_store_url(url)
+    runtime = runtime or real_runtime()
     existing(url)
     if is_service(url):
         raise InvalidRequest(
@@ -319,7 +321,8 @@ def doctor(url: Where | None = None, *, runtime: Runtime | None = None) -> model
     Returns:
         The findings, described in plain language.
     """
-    url, runtime = resolve_store_url(url), runtime or real_runtime()
+    url = resolve_store_url(url)
+    runtime = runtime or real_runtime()
     if is_database(url):
         _require_psycopg()
         from tessera.features.upkeep import doctor_postgres
@@ -367,7 +370,8 @@ class LocalTransport:
         self._engine = engine
         self._runtime = runtime
         self._keeper = keeper
-        self._secret_sha256, self._key_file = secret_sha256, ""
+        self._secret_sha256 = secret_sha256
+        self._key_file = ""
         self._owner = structs.replace(OWNER, is_agent=is_agents_process())
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
@@ -390,7 +394,8 @@ class LocalTransport:
                 return run_steps(upload, self._engine, caller, chunk_reader(body))
             operation = row.start(caller, request, self._log)
             return run_steps(operation, self._engine, caller, rest=self._runtime.sleep)
-        engine, seconds = self._engine, waitable.seconds(request)
+        engine = self._engine
+        seconds = waitable.seconds(request)
         until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US) if seconds else 0
         while True:
             response = (
@@ -400,7 +405,8 @@ class LocalTransport:
             )
             if not seconds or waitable.ends_wait(response):
                 return response
-            if (left := (until_us - self._runtime.elapsed_us()) / SECOND_US) <= 0:
+            left = (until_us - self._runtime.elapsed_us()) / SECOND_US
+            if left <= 0:
                 return response
             self._runtime.sleep(min(left, self._poll_seconds))
             caller = self.caller()
@@ -489,7 +495,8 @@ class LocalTransport:
         try:
             caller: Caller = self._engine.read(caller_for, secret)
         except Unauthorized:
-            if not (rotated := key_files.read_again(self._key_file)):
+            rotated = key_files.read_again(self._key_file)
+            if not rotated:
                 raise
             self._secret_sha256 = digest(rotated)
             caller = self._engine.read(caller_for, self._secret_sha256)
@@ -524,7 +531,8 @@ def _sqlite_transport(url: str, runtime: Runtime) -> LocalTransport:
     from tessera.storage.sqlite.thread_engine import DirectEngine
 
     path = path_of(url)
-    engine, log = DirectEngine(path, runtime), lazy_log(runtime)
+    engine = DirectEngine(path, runtime)
+    log = lazy_log(runtime)
 
     def keeper() -> Keeper:
         # imported lazily: task operations do not need it
@@ -542,7 +550,8 @@ def _postgres_transport(url: str, runtime: Runtime, defers_upgrade: bool) -> Loc
     from tessera.storage.postgres.engine import PostgresEngine
 
     engine_class = DeferredUpgradeEngine if defers_upgrade else PostgresEngine
-    engine, log = engine_class(url, runtime), lazy_log(runtime)
+    engine = engine_class(url, runtime)
+    log = lazy_log(runtime)
     return LocalTransport(engine, runtime, lambda: DatabaseKeeper(engine, log), log=log)
 
 
@@ -550,7 +559,8 @@ def _d1_transport(url: str, runtime: Runtime) -> LocalTransport:
     from tessera.features.upkeep.d1 import D1Keeper
     from tessera.storage.d1.engine import D1Engine  # imported lazily, because it loads httpx
 
-    engine, log = D1Engine(url, runtime), lazy_log(runtime)
+    engine = D1Engine(url, runtime)
+    log = lazy_log(runtime)
     return LocalTransport(
         engine, runtime, lambda: D1Keeper(url, engine, runtime, log), log=log, poll_seconds=D1_POLL_SECONDS
     )
@@ -612,7 +622,8 @@ def _postgres_source(url: str, runtime: Runtime) -> Source:
     from tessera.storage.postgres.transfer import PostgresSource
 
     source = PostgresSource(url, runtime)
-    if (last := source.inbox_end) is None:
+    last = source.inbox_end
+    if last is None:
         return source
     source.close()
     with closing(PostgresEngine(url, runtime)) as engine:

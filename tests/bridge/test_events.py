@@ -44,7 +44,8 @@ def bridged(daemon: Daemon) -> Daemon:
 
 
 def run_bridge(daemon: Daemon, *options: str, code: int = 0) -> str:
-    store, rules = str(daemon.directory / "work.db"), str(daemon.directory / "rules.toml")
+    store = str(daemon.directory / "work.db")
+    rules = str(daemon.directory / "rules.toml")
     return daemon.run("bridge", "--store", store, "--rules", rules, "--once", *options, code=code).stderr
 
 
@@ -127,7 +128,8 @@ def test_fixable_errors_keep_a_wake_waiting(bridged: Daemon, caplog: pytest.LogC
     second = bridged.register("file", {"path": str(bridged.directory / "second.txt")}, name="second")
     with tessera.open(str(bridged.directory / "work.db")) as store:
         store.define_queue("review")
-        rules, state = load_rules(bridged.directory / "rules.toml"), bridged.directory / "state"
+        rules = load_rules(bridged.directory / "rules.toml")
+        state = bridged.directory / "state"
         bridge = Bridge(store, "work", bridged.client, rules, state, real_runtime())
         bridge.step()
         store.enqueue(queue="review", kind="quick", brief={}, task_id="t1")

@@ -304,7 +304,8 @@ def test_wakes_for_an_unresponsive_agent_end_and_are_reported(coarse, cluster, s
 
 def test_a_sleeping_laptop_costs_nothing(cluster, store, machine):
     store.define_queue("q", max_crashes=5)
-    agent, peer = holder(cluster, machine), machine.start(works())
+    agent = holder(cluster, machine)
+    peer = machine.start(works())
     for _ in range(8):
         cluster.sleep(100)
         machine.suspend(HOUR)
@@ -315,7 +316,8 @@ def test_a_sleeping_laptop_costs_nothing(cluster, store, machine):
 
 
 def test_a_restarted_agent_keeps_its_name_its_mail_and_its_renewed_lease(cluster, store, machine):
-    agent, peer = holder(cluster, machine), machine.start(ignores)
+    agent = holder(cluster, machine)
+    peer = machine.start(ignores)
     cluster.sleep(700)
     agent.kill()
     peer.call("send_mail", to="api-agent-1", text="Are you back?")
@@ -354,10 +356,8 @@ def test_a_lost_renewal_never_takes_over_another_workers_lease(cluster, store, m
 
 def test_peers_share_records_and_mail_under_their_names(cluster, store, machine):
     read = []
-    first, second = (
-        machine.start(ignores),
-        machine.start(lambda agent, _: read.append(agent.call("read_mail"))),
-    )
+    first = machine.start(ignores)
+    second = machine.start(lambda agent, _: read.append(agent.call("read_mail")))
     cluster.sleep(2)
     assert first.call("peers") == "You are pc.api-agent-1.\npc.api-agent-2 | idle | queues: q | /api"
     assert first.call("put_record", key="plan", value=[1]) == {"version": 1}

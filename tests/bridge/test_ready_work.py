@@ -57,7 +57,8 @@ def test_a_large_backlog_wakes_each_idle_agent_once(cluster, host):
 
 
 def test_a_dead_task_wakes_an_agent_once_it_is_requeued(cluster, host):
-    agent, (task_id,) = host.add_agent(do_one_task), enqueue(cluster)
+    agent = host.add_agent(do_one_task)
+    (task_id,) = enqueue(cluster)
     token = cluster.store.claim("q", "w").fencing_token
     cluster.store.submit(task_id, token, None, task_id, ok=False, error="broken", retry=False)
     host.start_bridge(Rule("plain", "api"))
@@ -103,7 +104,8 @@ def test_a_key_that_cannot_read_tasks_still_wakes_agents(cluster, host):
         if operation == "task":
             raise Forbidden
 
-    agent, (task_id,) = host.add_agent(do_one_task), enqueue(cluster)
+    agent = host.add_agent(do_one_task)
+    (task_id,) = enqueue(cluster)
     cluster.store.release(task_id, cluster.store.claim("q", "w").fencing_token)
     host.start_bridge().on_request = forbid_reading
     cluster.sleep(5)
@@ -183,7 +185,8 @@ def test_a_hooks_report_of_a_turn_does_not_hold_forever(cluster, host):
 
 
 def test_rules_choose_their_agents_and_kinds_and_a_stuck_rule_blocks_no_other(cluster, host, caplog):
-    first, second = host.add_agent(), host.add_agent()
+    first = host.add_agent()
+    second = host.add_agent()
     enqueue(cluster)
     host.start_bridge(
         Rule("unclear", "api"),

@@ -275,7 +275,8 @@ def test_batch_claim_is_idempotent(cli, enqueue) -> None:
 
 def test_submit_batch_claims_the_next_tasks(cli, store, enqueue, leased) -> None:
     """`--claim` prints the new leases below the receipts. The claim's options require it."""
-    ready, given = enqueue(), lines({"task_id": leased[0], "fencing_token": 1})
+    ready = enqueue()
+    given = lines({"task_id": leased[0], "fencing_token": 1})
     assert cli("submit-batch", "-", "--limit", "2", input=given, code=2)
     assert cli("submit-batch", "-", "--claim", "q", input=given, code=2)
 

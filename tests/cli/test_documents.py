@@ -106,7 +106,7 @@ def test_store_option_wins_over_the_environment(cli, tmp_path) -> None:
 
 def test_durations_have_one_syntax_everywhere(cli) -> None:
     """`5m` works as a delay and as a queue setting."""
-    (task_id,) = (cli("enqueue", "q", "k", "{}", "--delay", "5m").stdout.strip(),)
+    task_id = cli("enqueue", "q", "k", "{}", "--delay", "5m").stdout.strip()
     task = cli.json("tasks", "show", task_id)
 
     assert task["not_before"] > task["created_at"]

@@ -40,7 +40,8 @@ def test_the_commands_that_status_suggests_resolve_everything(any_cli: Cli, fail
     assert paused.stdout == "Paused queue docs.\n"
     assert "tessera queues resume docs" in paused.stderr
 
-    text, status = any_cli("status").stdout, any_cli.json("status")
+    text = any_cli("status").stdout
+    status = any_cli.json("status")
 
     assert text.startswith("1 running, 0 queued, 4 failed, 1 to answer")
     assert "3 tasks: TimeoutError: after 2 s [code]" in text

@@ -51,7 +51,8 @@ def test_guide_commands_run(tmp_path: Path, over_http: bool) -> None:
     """Each command in the guide has the described effect, on a file and on a service."""
     with serving(tmp_path) as service, tessera.open(str(service.store)) as store:
         service.queue("review")
-        asking, answering = service.key(queues=["review"]), service.key(queues=["review"])
+        asking = service.key(queues=["review"])
+        answering = service.key(queues=["review"])
         url = f"http://127.0.0.1:{service.port}"
         env = {**os.environ, "TESSERA_STORE": url if over_http else str(service.store), "TESSERA_KEY": asking}
         for number, command in enumerate(COMMANDS):

@@ -227,7 +227,8 @@ def outputs(tmp_path_factory: pytest.TempPathFactory) -> Outputs:
 def test_json_matches_the_http_response(outputs: Outputs, index: int) -> None:
     """A command prints one JSON value with exactly the fields of the HTTP response."""
     operation, text = outputs[index]
-    printed, row = json.loads(text), SURFACE[operation]
+    printed = json.loads(text)
+    row = SURFACE[operation]
     if row.answer is Content:  # for bytes, the metadata that HTTP sends in headers
         assert printed.keys() == set(Content.__struct_fields__) - {"pieces"}
         return

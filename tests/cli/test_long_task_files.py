@@ -23,7 +23,8 @@ def lines(count: int = LINES, **fields: object) -> Iterator[str]:
 
 def numbers(store) -> list[int]:
     """Return the numbers in all tasks' briefs, oldest first."""
-    found, page = [], store.tasks(limit=1_000)
+    found = []
+    page = store.tasks(limit=1_000)
     while True:
         found += [task.brief["n"] for task in page.tasks]
         if page.next is None:

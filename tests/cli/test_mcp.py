@@ -203,7 +203,8 @@ def test_tools_over_stdio(tmp_path: Path, backend: str, mode: str) -> None:
     service.
     """
     with serving(tmp_path) as service:
-        queue, key = service.queue("q"), service.key(queues=["q"])
+        queue = service.queue("q")
+        key = service.key(queues=["q"])
         task_id = service.enqueue(queue)
         (tmp_path / "key").write_text(f"{key}\n")
         words = {
@@ -303,7 +304,8 @@ def test_compact_tools_over_stdio(tmp_path: Path, backend: str) -> None:
     with serving(tmp_path) as service:
         service.queue("q")
         url = str(service.store) if backend == "file" else f"http://127.0.0.1:{service.port}"
-        words, env = ["--store", url, "--short"], {"TESSERA_KEY": service.admin}
+        words = ["--store", url, "--short"]
+        env = {"TESSERA_KEY": service.admin}
         empty = asyncio.run(_call_tool(words, env, "claim", {"queue": "q", "worker": "w"}))
         assert empty.structured_content == {
             "lease": None,

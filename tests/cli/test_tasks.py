@@ -62,7 +62,8 @@ def test_list_pages_and_filters(cli, enqueue) -> None:
 
 def test_piped_list_is_plain_text(cli, enqueue) -> None:
     """A piped table is not truncated or coloured, and prints the next cursor."""
-    first, second = enqueue(), enqueue()
+    first = enqueue()
+    second = enqueue()
 
     result = cli("tasks", "list", "--limit", "1")
 
@@ -109,7 +110,8 @@ def test_results_show_every_submit(cli, store, enqueue) -> None:
 
 def test_wait_exits_0_when_all_are_done(cli, store, enqueue) -> None:
     """`wait` returns once the last task is done."""
-    first, second = enqueue(), enqueue()
+    first = enqueue()
+    second = enqueue()
 
     def do_both() -> None:
         for name in ("one", "two"):

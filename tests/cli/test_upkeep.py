@@ -70,7 +70,8 @@ def test_backup_and_restore(cli, url, store, enqueue, tmp_path) -> None:
     """A backup reports its last event. A restore reports what it changed and what to check."""
     task_id = enqueue()
     lease = store.claim("q", "w")
-    file, target = str(tmp_path / "b.db"), str(tmp_path / "new.db")
+    file = str(tmp_path / "b.db")
+    target = str(tmp_path / "new.db")
     assert "bytes, verified, up to event 3 at" in cli("backup", file).stdout
     shown = cli("restore", file, "--store", target).stdout
 
@@ -89,7 +90,8 @@ def test_overwriting_needs_force(cli, store, enqueue, tmp_path) -> None:
     The replaced store's revocations carry over, so the output does not ask the user to check the API keys.
     """
     enqueue()
-    file, target = str(tmp_path / "b.db"), str(tmp_path / "new.db")
+    file = str(tmp_path / "b.db")
+    target = str(tmp_path / "new.db")
     cli("backup", file)
     assert "invalid_request: " in cli("backup", file, code=1).stderr
     assert cli.json("backup", file, "--force")["verified"]["ok"]
@@ -104,7 +106,8 @@ def test_corrupt_store_needs_the_unsound_flag(cli, url, enqueue, tmp_path) -> No
     """A corrupt store is backed up or restored only with `--unsound`, and the output says so."""
     enqueue()
     corrupt(url, "update counts set dead = 1")
-    file, target = str(tmp_path / "b.db"), str(tmp_path / "new.db")
+    file = str(tmp_path / "b.db")
+    target = str(tmp_path / "new.db")
     assert "stored count of 1 dead" in cli("backup", file, code=1).stderr
     assert "FAILED verification" in cli("backup", file, "--unsound").stdout
     assert "stored count of 1 dead" in cli("restore", file, "--store", target, code=1).stderr
@@ -114,7 +117,8 @@ def test_corrupt_store_needs_the_unsound_flag(cli, url, enqueue, tmp_path) -> No
 
 def test_restore_over_a_damaged_store(cli, store, tmp_path) -> None:
     """A damaged store is moved aside, and the output gives its new path."""
-    file, target = str(tmp_path / "b.db"), tmp_path / "new.db"
+    file = str(tmp_path / "b.db")
+    target = tmp_path / "new.db"
     cli("backup", file)
     target.write_bytes(b"\x5a" * 9_000)
 
@@ -160,7 +164,8 @@ def test_backup_rejects_devices_and_pipes(cli, enqueue, tmp_path) -> None:
 def test_new_epoch_needs_confirmation_on_a_terminal(store, enqueue, tmp_path) -> None:
     """On a terminal, a new epoch needs confirmation. Declining changes nothing."""
     enqueue()
-    lease, url = store.claim("q", "w"), str(tmp_path / "copy.db")
+    lease = store.claim("q", "w")
+    url = str(tmp_path / "copy.db")
     store.backup(url)
     for reply, code in ((b"n\n", 1), (b"y\n", 0)):
         ours, theirs = pty.openpty()

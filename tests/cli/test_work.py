@@ -155,7 +155,8 @@ def test_output_over_the_limit_fails(cli, store, enqueue) -> None:
 def test_kind_option_filters_claims(cli, store, enqueue) -> None:
     """`--kind` narrows what is claimed, and `--once` ends after one task."""
     enqueue(kind="a")
-    first, second = enqueue(kind="b"), enqueue(kind="b")
+    first = enqueue(kind="b")
+    second = enqueue(kind="b")
 
     cli(*WORK, "--once", "--kind", "b", "--", "true")
 
@@ -166,7 +167,8 @@ def test_kind_option_filters_claims(cli, store, enqueue) -> None:
 
 def test_parallel_commands_run_concurrently(cli, store, enqueue, pipe) -> None:
     """With `--parallel 2`, two commands that wait for each other both finish."""
-    first, second = enqueue(), enqueue()
+    first = enqueue()
+    second = enqueue()
     meet = f"mkfifo {pipe.path}.2 2>/dev/null && exec cat {pipe.path}.2; echo 2 > {pipe.path}.2"
 
     cli(*WORK, "--parallel", "2", "--drain", "--", "sh", "-c", meet)
@@ -293,7 +295,9 @@ def test_an_outage_does_not_end_the_worker(store, enqueue, outage, capsys) -> No
         "q", Tessera(outage), name="w1", listener=TerminalReporter(quiet=False), poll_seconds=0.01
     )
     worker.handles()(command_handler.CommandHandler(("true",), {}))
-    outage.only, outage.times, outage.lose_responses = "claim", 1, True
+    outage.only = "claim"
+    outage.times = 1
+    outage.lose_responses = True
 
     worker.run(drain=True)
 
@@ -353,7 +357,8 @@ def test_setup_failures_stop_the_worker_without_failing_tasks(cli, store, enqueu
 def test_plain_text_fails_the_task_after_a_success(cli, store, enqueue) -> None:
     """Once the command has produced valid JSON, plain text counts as the task's failure."""
     store.define_queue("q", max_attempts=1)
-    bad, good = enqueue(brief={"print": "text"}), enqueue(brief={"print": "json"})
+    bad = enqueue(brief={"print": "text"})
+    good = enqueue(brief={"print": "json"})
     command = "grep -q json && echo 1 || echo hello"
 
     cli(*WORK, "--drain", "--", "sh", "-c", command)

@@ -11,7 +11,8 @@ from tests.support.platforms import simulating
 
 
 def run(directory: Path, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
-    command, env = [sys.executable, "-W", "error", *arguments], os.environ | simulating("win32")
+    command = [sys.executable, "-W", "error", *arguments]
+    env = os.environ | simulating("win32")
     return subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, timeout=300)
 
 

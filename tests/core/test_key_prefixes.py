@@ -15,7 +15,8 @@ KEYS = st.from_regex(KEY_PATTERN, fullmatch=True)
 def test_a_range_holds_exactly_the_keys_with_the_prefix(key: str, prefix: str) -> None:
     """A key is in the range of a prefix, by bytes, if and only if it begins with the prefix."""
     try:
-        first, after = prefix.encode(), beyond(prefix).encode()
+        first = prefix.encode()
+        after = beyond(prefix).encode()
     except UnicodeEncodeError:  # no text of the database's
         return
     assert (first <= key.encode() < after) == key.startswith(prefix)

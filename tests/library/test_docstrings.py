@@ -31,7 +31,8 @@ OTHER_EXCEPTIONS = {
 
 def omissions(function: Callable[..., Any]) -> list[str]:
     """List the differences between a function's signature and its docstring."""
-    docstring, signature = parse(function), inspect.signature(function)
+    docstring = parse(function)
+    signature = inspect.signature(function)
     expected = set(signature.parameters) - {"self"}
     keywords: set[str] = set()
     for parameter in signature.parameters.values():

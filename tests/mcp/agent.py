@@ -37,7 +37,8 @@ class Agent:
             return store.door.call(tool.row.name, tool.ask(arguments)[1])
 
         session = AgentSession(execute, holder or Holder(), LeaseTokens(tokens), runtime_of(store.door), form)
-        self.disconnect, self._form = session.close, form
+        self.disconnect = session.close
+        self._form = form
         self._execute = partial(late_calls.run, execute) if stateless else session.execute
 
     async def call(self, tool: str, **arguments: Any) -> Any:

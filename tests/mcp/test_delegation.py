@@ -33,7 +33,9 @@ class Swarm:
     """A checkout and store whose swarm appears to be running, and a session of the tools."""
 
     def __init__(self, root: Path, store: Tessera, session: Session) -> None:
-        self.root, self.store, self.session = root, store, session
+        self.root = root
+        self.store = store
+        self.session = session
 
     def call(self, name: str, **arguments: Any) -> Any:
         """Return a tool's result or error."""
@@ -132,7 +134,8 @@ def test_a_repeated_call_creates_no_second_task(swarm: Swarm) -> None:
 
 def test_a_large_result_is_bounded_and_can_be_paged(swarm: Swarm) -> None:
     """A result fits in what Codex shows, and no part of the answer is lost."""
-    task_id, answer = swarm.delegate(), "0123456789" * 800
+    task_id = swarm.delegate()
+    answer = "0123456789" * 800
     swarm.finish("tasks", {"answer": answer, "files": [f"src/module_{number}.py" for number in range(5_000)]})
     first = swarm.status(task_id)
     rest = swarm.status(task_id, answer_offset=first["answer_offset"])
@@ -163,7 +166,8 @@ def test_a_question_ends_the_wait_and_a_message_does_not_answer_it(swarm: Swarm)
 
 def test_cancel_withdraws_a_pull_requests_landing(swarm: Swarm) -> None:
     """Cancelling twice is harmless, and a later message is refused with advice."""
-    task_id, url = swarm.delegate(), "https://example.com/pull/7"
+    task_id = swarm.delegate()
+    url = "https://example.com/pull/7"
     swarm.finish("tasks", WORK, lands=True)
     lease = swarm.store.claim("tasks.landing", "lander")
     saved = {"pull_request": {"record": {"branch": "b", "number": 7, "url": url}, "waiting_for": "CI"}}
@@ -266,7 +270,8 @@ def test_install_finds_the_swarm(root: Path, monkeypatch: pytest.MonkeyPatch, un
     """The installed command works from any directory, and lists its tools without loading the store."""
     (root / "src").mkdir()
     monkeypatch.chdir(root / "src")
-    cli, path = Cli(""), root / "config.toml"
+    cli = Cli("")
+    path = root / "config.toml"
     words = ("mcp", "install", "codex", "--delegate", "--yes", "--settings", str(path))
     assert "`tessera up`" in cli(*words).stderr
     args = tomllib.loads(path.read_text())["mcp_servers"]["tessera"]["args"]

@@ -30,10 +30,12 @@ def test_every_ending_is_saved_once(store, world, form, tool, capped):
     if capped:
         reach_hard_deadline(store, world)
     world.pass_seconds(3_600)
-    agent, (arguments, state) = Agent(store, form, stateless=True), ENDINGS[tool]
+    agent = Agent(store, form, stateless=True)
+    (arguments, state) = ENDINGS[tool]
 
     assert "code" not in agent(tool, **LEASE, **arguments)
-    task, repeated = store.task("t"), agent(tool, **LEASE, **arguments)
+    task = store.task("t")
+    repeated = agent(tool, **LEASE, **arguments)
     assert repeated["replayed"] if tool == "submit" else repeated["code"] == "stale_lease"
     assert (task.state, task) == (state, store.task("t"))
     assert store.verify().ok
@@ -76,7 +78,8 @@ def test_a_stale_call_changes_nothing(harness, store, world, event):
         store.cancel("t", "not needed")
     elif event == "edited":
         store.edit_tasks(["t"], brief={"other": "input"})
-    agent, before = Agent(harness.key() if event == "another key" else store, stateless=True), store.task("t")
+    agent = Agent(harness.key() if event == "another key" else store, stateless=True)
+    before = store.task("t")
 
     for tool, (arguments, _) in ENDINGS.items():
         assert agent(tool, **LEASE, **arguments)["code"] == "stale_lease"

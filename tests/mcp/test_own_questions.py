@@ -8,7 +8,8 @@ from tests.mcp.agent import FORMS, LEASE, Agent
 @pytest.mark.parametrize("form", FORMS)
 def test_only_another_connection_resumes(harness, store, form):
     harness.leased(task_id="t")
-    first, second = Agent(store, form), Agent(store, form)
+    first = Agent(store, form)
+    second = Agent(store, form)
     first("park", **LEASE, reason="Which licence? " * 100)
 
     assert first("resume", task_id="t", input="MIT")["code"] == "forbidden"

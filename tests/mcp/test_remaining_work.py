@@ -55,7 +55,8 @@ def test_the_count_of_blocked_tasks_has_no_limit(harness, store):
 
 
 def test_a_requeued_task_still_blocks_its_dependents(harness, store):
-    dead, parked = harness.leased(), harness.parked()
+    dead = harness.leased()
+    parked = harness.parked()
     harness.enqueue(depends_on=[dead.task_id, parked.task_id])
     store.submit(dead.task_id, dead.fencing_token, None, "once", ok=False, retry=False)
     store.requeue(dead.task_id)

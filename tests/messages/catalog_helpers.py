@@ -13,7 +13,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
-ALICE, BOB, CAROL = "h.alice", "h.bob", "h.carol"
+ALICE = "h.alice"
+BOB = "h.bob"
+CAROL = "h.carol"
 
 
 def canonical(value: Any) -> bytes:
@@ -57,7 +59,8 @@ class AgentFiles:
 
     def chain(self) -> list[tuple[str, dict[str, Any]]]:
         """Return the digest and content of each node, newest first."""
-        nodes, name = [], self.head()["tip"]
+        nodes = []
+        name = self.head()["tip"]
         while name is not None:
             nodes.append((name, load(self.path / "commits" / f"{name}.json")))
             name = nodes[-1][1]["previous"]

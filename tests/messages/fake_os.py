@@ -160,7 +160,8 @@ class SimulatedDisk:
         directory = self.directories[parent_path]
         if kind == "create":
             file = len(self.written) + 1
-            self.written[file], self.synced[file] = b"", b""
+            self.written[file] = b""
+            self.synced[file] = b""
             directory.change(**{name: file})
         elif kind == "write":
             self.written[directory.now[name]] += more[0]

@@ -160,7 +160,8 @@ def test_send_rejects_damage_at_the_tip(
 ) -> None:
     """Damage to the newest part of the ledger fails a send, and nothing is delivered."""
     damage(ledger)
-    before, copies = snapshot(ledger.path), bob.inbox()
+    before = snapshot(ledger.path)
+    copies = bob.inbox()
     if "does not list" in expected_error:  # a send checks only the tip, so the next read finds this damage
         mail.send(ALICE, BOB, "on a head that was put back")
         with pytest.raises(LedgerDamaged, match=expected_error):

@@ -47,7 +47,8 @@ assert not {"tessera.messages", "tessera.cli.message.options", "msgspec", "json"
 def test_publish_steps_match_the_state_table() -> None:
     """Every step is a transition in the table, and the steps lead from new to published."""
     steps = {(before, after) for before, (_, after) in publish.STEPS.items()}
-    state, visited = NEW, []
+    state = NEW
+    visited = []
     while state != PUBLISHED:
         state = publish.STEPS[state][1]
         visited.append(state)

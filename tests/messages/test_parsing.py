@@ -17,8 +17,11 @@ from tests.messages.test_vectors import VECTORS
 
 TEXTS = {vector["name"]: vector["text"] for vector in VECTORS["documents"]}
 KIND_OF = {vector["name"]: getattr(ledger_documents, vector["kind"]) for vector in VECTORS["documents"]}
-V1, V2 = TEXTS["record-v1"], TEXTS["record-v2-seed-example"]
-HEAD, NODE, ACTIVE = TEXTS["head-empty"], TEXTS["commit-1-v1-row"], TEXTS["active-for-record-v1"]
+V1 = TEXTS["record-v1"]
+V2 = TEXTS["record-v2-seed-example"]
+HEAD = TEXTS["head-empty"]
+NODE = TEXTS["commit-1-v1-row"]
+ACTIVE = TEXTS["active-for-record-v1"]
 
 
 def parse_error(text: str | bytes, kind: type[Document] = Record) -> str:

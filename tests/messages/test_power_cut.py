@@ -73,10 +73,12 @@ def test_cut_after_a_crash(
     """A process that recovers a crashed sender's unsynced writes also makes them durable."""
     if not is_first:
         mail.send(ALICE, BOB, "the first makes the folders")
-    before, rng = tmp_path / "before", random.Random(11)
+    before = tmp_path / "before"
+    rng = random.Random(11)
     shutil.copytree(catalog, before)
     for nth in range(1, 200, 1 if LONG or is_first else 3):
-        crashing, surviving = RecordingOs(nth), RecordingOs()
+        crashing = RecordingOs(nth)
+        surviving = RecordingOs()
         for recorder in (crashing, surviving):
             record_send(recorder, catalog, monkeypatch)
         if crashing.left > 0:
@@ -100,13 +102,15 @@ def test_cut_after_a_crash_at_the_head(
 ) -> None:
     """After a crash between renaming and syncing the head, recovery syncs it before cleaning up."""
     mail.send(ALICE, BOB, "the first makes the folders")
-    before, rng = tmp_path / "before", random.Random(13)
+    before = tmp_path / "before"
+    rng = random.Random(13)
     shutil.copytree(catalog, before)
     rehearsal = RecordingOs()
     record_send(rehearsal, catalog, monkeypatch)
     shutil.rmtree(catalog)
     shutil.copytree(before, catalog)
-    crashing, surviving = RecordingOs(rehearsal.renamed_at + 1), RecordingOs()
+    crashing = RecordingOs(rehearsal.renamed_at + 1)
+    surviving = RecordingOs()
     for recorder in (crashing, surviving):
         record_send(recorder, catalog, monkeypatch)
     assert crashing.operations[-1][0] == "rename"
@@ -133,7 +137,8 @@ def test_cut_while_creating_the_catalog(
     world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Acknowledged agents and messages in a new catalog survive a cut."""
-    live, before = tmp_path / "live", tmp_path / "before"
+    live = tmp_path / "live"
+    before = tmp_path / "before"
     live.mkdir()
     before.mkdir()
     recorder = RecordingOs()

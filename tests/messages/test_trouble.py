@@ -50,7 +50,9 @@ def test_fault_at_every_disk_operation(
     """Whichever call fails, the ledgers stay readable and a retry resumes under the same filename."""
     number, lasting, spared = DISK_FAULTS[fault]
     for nth in count(1):
-        body, key, before = f"message {nth}", f"k{nth}" if keyed else None, {*bob.inbox()}
+        body = f"message {nth}"
+        key = f"k{nth}" if keyed else None
+        before = {*bob.inbox()}
         failing = FailingOs(nth, number, lasting=lasting, spared=spared)
         with monkeypatch.context() as patch:
             filename = send_with_faults(patch, failing, catalog, body, key)

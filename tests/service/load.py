@@ -47,10 +47,12 @@ class Load:
 
     def finish(self) -> None:
         """Wait until every task has finished, as long as there is progress."""
-        before, end = -1, 0.0
+        before = -1
+        end = 0.0
         while (done := self._service.get("/v1/counts").json["queues"][QUEUE]["done"]) < self._all():
             if done > before:
-                before, end = done, time.monotonic() + 120
+                before = done
+                end = time.monotonic() + 120
             assert time.monotonic() < end, "the work did not finish"
             time.sleep(0.05)
         self.stop()
@@ -88,7 +90,8 @@ class Load:
                 assert result.sha256 == receipt_of(task_id, result.fencing_token, True, result.output, None)
 
     def _work(self, number: int) -> None:
-        worker, held = f"worker-{number}", None
+        worker = f"worker-{number}"
+        held = None
         connection = http.client.HTTPConnection(HOST, self._service.port, timeout=120)
         while not self._end.is_set():
             try:
@@ -108,7 +111,8 @@ class Load:
                 return reply.json
             self._expect(reply.status, 204, *RETRYABLE)
             return None
-        task_id, token = held["task_id"], held["fencing_token"]
+        task_id = held["task_id"]
+        token = held["fencing_token"]
         body = {"task_id": task_id, "fencing_token": token, "output": {"by": worker}}
         headers = {"idempotency-key": f"{task_id}:{token}"}
         reply = self._service.on(connection, "POST", "/v1/tasks/submit", body, headers=headers)

@@ -30,8 +30,11 @@ class Peer(asyncio.Transport, Application):
 
     def __init__(self, handler: Callable[[Exchange], Awaitable[Any]] = echo) -> None:
         super().__init__()
-        self.handler, self.world = handler, World()
-        self.output, self.closed, self.paused = b"", False, False
+        self.handler = handler
+        self.world = World()
+        self.output = b""
+        self.closed = False
+        self.paused = False
         self.server = Server(self, self.world.runtime())
         self.connection = Connection(self.server)
         self.connection.connection_made(self)

@@ -216,7 +216,8 @@ def serving(
     directory: Path, *options: str, port: int = 0, program: Sequence[str] = SERVE, **env: str
 ) -> Iterator[RunningService]:
     """Serve the store in a directory, and kill the service if the test has not stopped it."""
-    store, log = directory / "store.db", directory / "log"
+    store = directory / "store.db"
+    log = directory / "log"
     with tessera.open(str(store)) as opened:
         admin = opened.issue_key(
             name="admin", scopes=["admin", "store"], effect_classes=["read", "write-internal", "write-repo"]

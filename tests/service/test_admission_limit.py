@@ -58,7 +58,8 @@ def test_the_limit_converges_near_the_best_throughput(sync_ms: int) -> None:
 @pytest.mark.parametrize(("first_ms", "then_ms"), [(1, 20), (20, 1)])
 def test_the_limit_adapts_to_disk_speed(first_ms: int, then_ms: int) -> None:
     """Three seconds after the disk's speed changes twentyfold, throughput is 90% of its steady state."""
-    first, then = disk(first_ms * MS), disk(then_ms * MS)
+    first = disk(first_ms * MS)
+    then = disk(then_ms * MS)
     engine = SimulatedEngine(lambda now_us: (first if now_us < 5 * SECOND else then)(now_us))
     engine.claimers("k", 500)
     before = rate(engine.run(8 * SECOND))
@@ -119,7 +120,8 @@ def test_light_load_is_never_queued() -> None:
 
 def test_the_limit_stays_within_its_bounds() -> None:
     """Very slow claims drive the limit to its minimum, and very fast ones to its maximum."""
-    slow, quick = AdmissionLimit(), AdmissionLimit()
+    slow = AdmissionLimit()
+    quick = AdmissionLimit()
     now = 0
     for _ in range(5_000):
         now += 1_000

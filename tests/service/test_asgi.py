@@ -92,7 +92,8 @@ async def test_a_forgotten_lifespan_is_explained(host):
 async def test_the_lifespan_can_repeat_and_leaves_nothing_running(host):
     threads = set(threading.enumerate())
     for _ in range(2):
-        incoming, outgoing = asyncio.Queue(), asyncio.Queue()
+        incoming = asyncio.Queue()
+        outgoing = asyncio.Queue()
         lifespan = asyncio.create_task(host.app({"type": "lifespan"}, incoming.get, outgoing.put))
         await incoming.put({"type": "lifespan.startup"})
         assert await outgoing.get() == {"type": "lifespan.startup.complete"}
@@ -112,7 +113,8 @@ async def test_the_lifespan_can_repeat_and_leaves_nothing_running(host):
 @in_loop
 async def test_a_store_that_cannot_be_opened_fails_the_startup(tmp_path):
     (tmp_path / "text").write_text("not a store" * 100)
-    incoming, outgoing = asyncio.Queue(), asyncio.Queue()
+    incoming = asyncio.Queue()
+    outgoing = asyncio.Queue()
     await incoming.put({"type": "lifespan.startup"})
 
     with pytest.raises(Unavailable):

@@ -33,7 +33,8 @@ def test_downloads_have_an_etag_and_security_headers(service: RunningService, pa
     """A download has the content, its hash as ETag, and headers that stop browsers running it. So does
     HEAD.
     """
-    whole, head = service.get(path), service.call("HEAD", path)
+    whole = service.get(path)
+    head = service.call("HEAD", path)
 
     assert (whole.status, whole.body == DATA) == (200, True)
     assert whole.headers["etag"] == ETAG

@@ -61,7 +61,8 @@ def test_a_withdrawal_waits_for_the_attempt_in_progress() -> None:
     """Otherwise the worker would be told that it has no leases just before it gets one."""
 
     async def scenario() -> None:
-        claims, commit = OpenClaims(), asyncio.Event()
+        claims = OpenClaims()
+        commit = asyncio.Event()
         claim = await claims.open(OWNER, Claim("w", "q", idempotency_key="k"))
         other = await claims.open(OWNER, Claim("w", "q", idempotency_key="other"))
         attempt = asyncio.create_task(claim.attempt(commit.wait))

@@ -71,7 +71,8 @@ async def test_a_running_request_ends_only_if_the_client_stops_reading() -> None
 
 @in_loop
 async def test_a_client_that_expects_100_is_asked_for_the_body() -> None:
-    peer, head = Peer(), POST + b"Expect: 100-Continue\r\ncontent-length: 2\r\n\r\n"
+    peer = Peer()
+    head = POST + b"Expect: 100-Continue\r\ncontent-length: 2\r\n\r\n"
 
     assert await peer.send(head) == b"HTTP/1.1 100 Continue\r\n\r\n"
     assert await peer.send(b"ab") == OK + b"\r\nab"
@@ -90,7 +91,8 @@ async def test_nothing_is_served_after_the_last_request(head: bytes) -> None:
 @pytest.mark.parametrize("offer", [b"", OFFER], ids=["plain", "upgrade"])
 @in_loop
 async def test_reading_pauses_until_the_handler_takes_the_body(before: bytes, offer: bytes) -> None:
-    ready, body = asyncio.Event(), bytes(1 << 20)
+    ready = asyncio.Event()
+    body = bytes(1 << 20)
 
     async def handler(exchange: Exchange) -> None:
         await ready.wait()

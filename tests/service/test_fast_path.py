@@ -208,7 +208,9 @@ class RecordingWriter:
 
 def fast_path_for(engine: LoopEngine, keys: KeyCache) -> FastPath:
     """Build a fast path for an engine."""
-    runtime, metrics, settings = real_runtime(), Metrics(), Settings()
+    runtime = real_runtime()
+    metrics = Metrics()
+    settings = Settings()
     log = RequestLog(StringIO(), runtime, False, asyncio.get_running_loop())
     replies = RequestTracker(runtime, Cors(()), metrics, log, None)
     waits = LongPolling(engine, settings, runtime, Notifier(), metrics, None)
@@ -267,7 +269,8 @@ def test_an_unexpected_error_gives_500_and_is_logged(
         engine = LoopEngine(str(tmp_path / "s.db"), real_runtime(), asyncio.get_running_loop())
         keys = KeyCache(engine, real_runtime())
         await keys.caller(secret, "here")
-        fast_path, recorder = fast_path_for(engine, keys), RecordingWriter()
+        fast_path = fast_path_for(engine, keys)
+        recorder = RecordingWriter()
         fast_path.call = lambda then, *_: then(RuntimeError("the floor is lava"))
         fast_request = fast_path.try_request(b"/v1/tasks/heartbeat", headers, recorder)
         assert fast_request is not None

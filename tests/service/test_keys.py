@@ -207,7 +207,8 @@ def test_h11_no_key_is_ever_shown(tmp_path: Path, form: str) -> None:
 
 def test_two_authorization_headers_are_rejected(service: RunningService) -> None:
     """Two `Authorization` headers give 401 with an explanation, even if they are equal."""
-    mine, body = f"authorization: Bearer {service.admin}\r\n", b'{"queue": "q", "worker": "w"}'
+    mine = f"authorization: Bearer {service.admin}\r\n"
+    body = b'{"queue": "q", "worker": "w"}'
     for other in (mine, "authorization: Bearer x\r\n", "Authorization: Basic eDp5\r\n"):
         for keys in (mine + other, other + mine):
             head = f"POST /v1/tasks/claim HTTP/1.1\r\nhost: h\r\n{keys}content-length: {len(body)}\r\n\r\n"

@@ -37,7 +37,8 @@ def keys(service: RunningService) -> dict[str, str]:
 
 def normalized(reply: Reply, *names: str) -> tuple[int, dict[str, str], bytes]:
     """Return a response without the requested names and the parts that vary between responses."""
-    body, headers = reply.body, dict(reply.headers)
+    body = reply.body
+    headers = dict(reply.headers)
     for name in names:
         body = body.replace(name.encode(), b"NAME")
     for name in ("x-request-id", "content-length", "date"):

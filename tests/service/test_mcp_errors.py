@@ -115,7 +115,8 @@ def test_tools_report_missing_permissions(service: RunningService) -> None:
 
 def test_tools_report_state_and_idempotency_conflicts(service: RunningService) -> None:
     """Resuming a task that is not parked gives `invalid_state`. Reusing an idempotency key is a conflict."""
-    first, second = hold(service, "past-1"), hold(service, "past-2")
+    first = hold(service, "past-1")
+    second = hold(service, "past-2")
     other = service.key()
     given = {"task_id": first["task_id"], "input": 1}
     assert refused(call(service, "resume", key=other, **given))["code"] == "invalid_state"

@@ -45,7 +45,8 @@ def tools(service, path, key):
 @pytest.mark.parametrize("path", PATHS)
 def test_a_late_result_is_saved(service, store, path):
     store.define_queue("q", heartbeat_seconds=1, miss_limit=1)
-    task_id, call = service.enqueue("q"), tools(service, path, service.key(queues=["q"]))
+    task_id = service.enqueue("q")
+    call = tools(service, path, service.key(queues=["q"]))
     lease = call("claim", queue="q", worker="w")["lease"]
     store.define_queue("q", heartbeat_seconds=600)
     until(lambda: store.task(task_id).state == "ready")
@@ -56,7 +57,8 @@ def test_a_late_result_is_saved(service, store, path):
 
 @pytest.mark.parametrize("path", PATHS)
 def test_a_lite_task_is_claimed_with_its_proof(service, store, lite_key, path):
-    task_id, call = put(store, brief="x" * 9_000), tools(service, path, lite_key)
+    task_id = put(store, brief="x" * 9_000)
+    call = tools(service, path, lite_key)
     assert "claim_next" in call("claim", queue="drafts", worker="w")["next"]
 
     request = {"queue_id": "drafts", "agent_id": "agt_ann", "idempotency_key": fresh()}

@@ -19,7 +19,8 @@ class Tools:
     """One client's tools."""
 
     def __init__(self, service: RunningService, mode: str = MODES[0]) -> None:
-        self._service, self._mode = service, mode
+        self._service = service
+        self._mode = mode
 
     def __call__(self, tool: str, **given: Any) -> Any:
         """Call a tool and return its value, checking that the result does not duplicate it."""
@@ -64,7 +65,8 @@ def test_the_tool_list_fits_its_token_budget(service: RunningService) -> None:
 @pytest.mark.parametrize("mode", MODES)
 def test_results_have_no_redundant_fields(service: RunningService, mode: str) -> None:
     """Results of claim, heartbeat, split, park, resume and submit have no redundant fields."""
-    queue, tools = service.queue(f"short-{mode}"), Tools(service, mode)
+    queue = service.queue(f"short-{mode}")
+    tools = Tools(service, mode)
     service.enqueue(queue, brief={"do": "it"})
     lease = tools("claim", queue=queue, worker="w")["lease"]
     assert lease["brief"] == {"do": "it"}
@@ -97,11 +99,9 @@ def test_a_claim_and_submit_fit_their_token_budget(service: RunningService, tool
 
 def test_agents_can_send_notes_progress_and_questions(service: RunningService) -> None:
     """An agent can leave notes, report progress and ask a question, whose answer arrives with a heartbeat."""
-    queue, first_tools, second_tools = (
-        service.queue("short-talk"),
-        Tools(service, MODES[0]),
-        Tools(service, MODES[-1]),
-    )
+    queue = service.queue("short-talk")
+    first_tools = Tools(service, MODES[0])
+    second_tools = Tools(service, MODES[-1])
     service.post("/v1/instructions", {"queue": queue, "text": "Be brief."})
     for title in ("Audit the pages", "Audit the queue"):
         service.enqueue(queue, brief={"title": title})
@@ -129,7 +129,9 @@ def test_a_large_lease_is_read_in_parts(service: RunningService, tools: Tools) -
     """A large lease fits every agent program's limit, with essentials first. Long parts can be read in
     full.
     """
-    queue, brief, output = service.queue("short-long"), {"text": "ü€" * 15_000}, ["x" * 120_000]
+    queue = service.queue("short-long")
+    brief = {"text": "ü€" * 15_000}
+    output = ["x" * 120_000]
     first = service.enqueue(queue, brief={})
     tools("submit", **of(tools("claim", queue=queue, worker="w")["lease"], output=output))
     service.enqueue(queue, brief=brief, depends_on=[first])
@@ -139,7 +141,8 @@ def test_a_large_lease_is_read_in_parts(service: RunningService, tools: Tools) -
     assert lease["to_read"].keys() == {"brief", "dependencies"}
 
     def whole(part: str) -> Any:
-        text, first = "", 0
+        text = ""
+        first = 0
         while True:
             (content,) = tools.result("read", **of(lease, part=part, first=first, length=60_000)).content
             head, _, piece = content.text.partition("\n")
@@ -186,7 +189,8 @@ def test_errors_are_concise(service: RunningService, tools: Tools) -> None:
 def test_the_full_tool_set_does_not_duplicate_results(tmp_path: Any) -> None:
     """TESSERA_MCP_TOOLS=all adds the other tools, whose results are not duplicated either."""
     with serving(tmp_path, TESSERA_MCP_TOOLS="all") as service:
-        queue, tools = service.queue("q"), Tools(service)
+        queue = service.queue("q")
+        tools = Tools(service)
         task_id = tools("enqueue", queue=queue, kind="k", brief={}, title="Dig a well")["task_id"]
         assert tools("task", task_id=task_id)["state"] == "ready"
         assert "Dig a well" in tools.result("overview", queue=queue).content[0].text

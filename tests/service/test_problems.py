@@ -29,7 +29,8 @@ def test_an_unknown_path_is_not_found(service: RunningService) -> None:
 @pytest.mark.parametrize("template", TEMPLATES)
 def test_h08_an_unsupported_method_lists_the_allowed_ones(service: RunningService, template: str) -> None:
     """H08: an unsupported method gives `method_not_allowed`, with the same `Allow` header as OPTIONS."""
-    path, allowed = template.replace("{", "").replace("}", ""), TEMPLATES[template].allow
+    path = template.replace("{", "").replace("}", "")
+    allowed = TEMPLATES[template].allow
     for method in {"GET", "POST", "PUT", "DELETE", "PATCH", "HEAD"} - set(allowed.split(", ")):
         reply = service.call(method, path)
         assert reply.status == 405
@@ -77,7 +78,8 @@ def test_get_on_a_write_route_changes_nothing(service: RunningService) -> None:
 
 def test_head_is_get_without_the_body(service: RunningService) -> None:
     """HEAD returns the headers of GET and no body."""
-    whole, head = service.get("/v1/queues"), service.call("HEAD", "/v1/queues")
+    whole = service.get("/v1/queues")
+    head = service.call("HEAD", "/v1/queues")
 
     assert head.body == b""
     assert head.status == whole.status == 200

@@ -30,7 +30,8 @@ def test_a_node_is_ready_while_it_understands_the_tables(engine, tmp_path, store
 
 
 def test_a_node_without_its_database_is_not_ready(tmp_path, postgres, store_dsn):
-    name, program = conninfo_to_dict(store_dsn)["dbname"], with_limits(DATABASE_WAIT_SECONDS_MAX=1)
+    name = conninfo_to_dict(store_dsn)["dbname"]
+    program = with_limits(DATABASE_WAIT_SECONDS_MAX=1)
     with (
         serving(tmp_path, "--store", store_dsn, program=program) as service,
         psycopg.connect(postgres, autocommit=True) as server,

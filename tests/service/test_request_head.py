@@ -107,7 +107,8 @@ def test_any_host_name_is_accepted(service: RunningService, host: str) -> None:
 
 def test_the_target_length_limit_is_exact(service: RunningService) -> None:
     """A target at the limit is accepted. One byte more gives 414 without waiting for the rest."""
-    start, end = b"GET /v1/nouns?query=", b" HTTP/1.1\r\nhost: h\r\n\r\n"
+    start = b"GET /v1/nouns?query="
+    end = b" HTTP/1.1\r\nhost: h\r\n\r\n"
     most = start + b"x" * (TARGET_BYTES_MAX - len(start) + len(b"GET "))
     with service.raw(most + end) as sock:
         assert read_reply(sock).status == 401
@@ -125,7 +126,8 @@ def test_the_longest_encoded_search_fits_the_target_limit(service: RunningServic
 
 def test_header_size_and_count_limits_are_exact(service: RunningService) -> None:
     """Headers at the size and count limits are accepted. More gives 431, even if they are incomplete."""
-    line, rest = b"GET /healthz HTTP/1.1\r\nhost: h\r\n", HEAD_BYTES_MAX - len(b"/healthzhost: h\r\n")
+    line = b"GET /healthz HTTP/1.1\r\nhost: h\r\n"
+    rest = HEAD_BYTES_MAX - len(b"/healthzhost: h\r\n")
     long = b"x: " + b"y" * (rest - len(b"x: \r\n"))
     many = b"x: y\r\n" * (HEADERS_MAX - 1)
     for taken in (long + b"\r\n\r\n", many + b"\r\n"):
@@ -249,7 +251,8 @@ def test_a_malformed_pipelined_request_is_rejected_last(service: RunningService)
 
 def test_endless_pipelining_uses_constant_memory(service: RunningService) -> None:
     """Megabytes of pipelined requests are all answered in constant memory, without starving others."""
-    before, number = service.memory_bytes(), 10_000
+    before = service.memory_bytes()
+    number = 10_000
     with service.raw() as sock:
         sending = BackgroundCall(_send, sock, GET * number)
         responses = sock.makefile("rb")

@@ -24,7 +24,8 @@ def test_clock_jumps_give_one_task_per_slot(dsn: str, tmp_path: Path) -> None:
     """A 02:30 slot skipped by daylight saving time runs at 03:00. Clock jumps still give one task per
     slot.
     """
-    clock, real = Clock(tmp_path / "clock"), real_runtime()
+    clock = Clock(tmp_path / "clock")
+    real = real_runtime()
     change = datetime(2027, 3, 28, 1, 0, tzinfo=UTC).timestamp()
     clock.push(change - 300 - time.time())
     with ExitStack() as ends:

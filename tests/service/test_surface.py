@@ -22,7 +22,8 @@ HOLDER = {name for name, row in ROWS.items() if row.needs.startswith("the key th
 @pytest.mark.parametrize("name", ROWS)
 def test_each_operation_succeeds_with_a_sufficient_key(service: RunningService, name: str) -> None:
     """With a sufficient key, each operation returns its status and model."""
-    data, row = OperationData(service), ROWS[name]
+    data = OperationData(service)
+    row = ROWS[name]
     if name in AGENT:
         data.lite_ready()
     key = data.worker_key if name in HOLDER | AGENT | {"claim", "claim_batch"} else service.admin

@@ -27,7 +27,8 @@ def authority() -> trustme.CA:
 def secure(authority: trustme.CA, tmp_path: Path) -> Iterator[RunningService]:
     """Run a service with a certificate."""
     made = authority.issue_cert(HOST)
-    certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
+    certificate = tmp_path / "certificate.pem"
+    key = tmp_path / "key.pem"
     made.cert_chain_pems[0].write_to_path(certificate)
     made.private_key_pem.write_to_path(key)
     program = with_limits(STOP_SECONDS_MAX=FOREVER_SECONDS, IDLE_SECONDS_MAX=FOREVER_SECONDS)

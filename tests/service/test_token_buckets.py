@@ -32,7 +32,9 @@ def test_a_bucket_never_exceeds_its_size() -> None:
 @given(st.lists(st.integers(0, 5 * SECOND_US), max_size=200))
 def test_no_pattern_gets_more_than_the_rate(pauses: list[int]) -> None:
     """No pattern of attempts gets more than the size plus the refills."""
-    buckets, now, taken = Buckets(5, 1), 0, 0
+    buckets = Buckets(5, 1)
+    now = 0
+    taken = 0
     for pause in pauses:
         now += pause
         taken += buckets.take("a", now) is None

@@ -20,8 +20,10 @@ import tessera
 from tessera.core.install_hints import HOW_TO_GET_OTEL
 from tests.service.running import ResponseReader, RunningService, serving
 
-TRACE, OTHER = "0af7651916cd43dd8448eb211c80319c", "4bf92f3577b34da6a3ce929d0e0e4736"
-PARENT, SECOND = f"00-{TRACE}-b7ad6b7169203331-01", f"00-{OTHER}-00f067aa0ba902b7-01"
+TRACE = "0af7651916cd43dd8448eb211c80319c"
+OTHER = "4bf92f3577b34da6a3ce929d0e0e4736"
+PARENT = f"00-{TRACE}-b7ad6b7169203331-01"
+SECOND = f"00-{OTHER}-00f067aa0ba902b7-01"
 
 
 class Collector:

@@ -38,7 +38,8 @@ def test_an_empty_claim_has_retry_after(service: RunningService) -> None:
     reply = service.claim("empty", wait_seconds=0.2)
 
     assert (reply.status, reply.body) == (204, b"")
-    due, now = service.get(f"/v1/tasks/{task_id}").json["not_before"], service.get("/v1/health").json["time"]
+    due = service.get(f"/v1/tasks/{task_id}").json["not_before"]
+    now = service.get("/v1/health").json["time"]
     assert (instant_us(due) - instant_us(now)) // SECOND_US <= int(reply.headers["retry-after"]) <= 29
 
 

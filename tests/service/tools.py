@@ -13,7 +13,8 @@ from mcp.client.streamable_http import streamable_http_client
 
 from tests.service.running import HOST, Reply, RunningService
 
-HANDSHAKE, STATELESS = "legacy", "2026-07-28"
+HANDSHAKE = "legacy"
+STATELESS = "2026-07-28"
 MODES = (HANDSHAKE, STATELESS)
 DEFAULT_TOOLS = ["queues", "claim", "heartbeat", "submit", "split", "park", "resume"]
 ACCEPT = {"accept": "application/json, text/event-stream"}

@@ -102,7 +102,8 @@ class Pooler:
                 return
             client.sendall(greeting)
             while True:
-                request, kind = b"", b""
+                request = b""
+                kind = b""
                 while kind not in _ENDS:
                     kind, message = _message(client)
                     if kind == b"X":

@@ -19,8 +19,10 @@ class SilentProxy:
     def __init__(self, dsn: str) -> None:
         self._listening = socket.create_server(("127.0.0.1", 0))
         with psycopg.connect(dsn) as connection, socket.socket(fileno=socket.dup(connection.fileno())) as end:
-            self._family, self._address = end.family, end.getpeername()
-            info, port = connection.info, self._listening.getsockname()[1]
+            self._family = end.family
+            self._address = end.getpeername()
+            info = connection.info
+            port = self._listening.getsockname()[1]
             self.dsn = f"postgresql://{info.user}@127.0.0.1:{port}/{info.dbname}?sslmode=disable"
         self.last_request: bytes | None = None
         self.silences_all = False  # including new connections
@@ -44,7 +46,8 @@ class SilentProxy:
     def _accept(self) -> None:
         with suppress(OSError):
             while True:
-                client, server = self._listening.accept()[0], socket.socket(self._family)
+                client = self._listening.accept()[0]
+                server = socket.socket(self._family)
                 self._ends += [client, server]
                 server.connect(self._address)
                 for ends in ((client, server), (server, client)):

@@ -93,7 +93,8 @@ def test_wal_restarts_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 3_600)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1)
-    tries, start_again = list[int](), Checkpointer._restart_wal
+    tries = list[int]()
+    start_again = Checkpointer._restart_wal
 
     def note(checkpointer: Checkpointer, mode: int, wait_ms: int) -> None:
         tries.append(mode)
@@ -125,7 +126,8 @@ def test_a_long_reader_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1 << 20)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 16)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.01)
-    log, requeued = tmp_path / "s.db-wal", list[object]()
+    log = tmp_path / "s.db-wal"
+    requeued = list[object]()
     requeue = LoopEngine._requeue
 
     def note(engine: LoopEngine, *args: Any) -> None:

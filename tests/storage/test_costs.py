@@ -45,5 +45,6 @@ def test_query_cost_is_independent_of_store_size(
 ) -> None:
     """Late pages, rare states and kinds, and statistics take no more steps in a large store."""
     small, large = stores
-    few, many = steps(small, lists.queries(small, 200)[name]), steps(large, lists.queries(large, 4_000)[name])
+    few = steps(small, lists.queries(small, 200)[name])
+    many = steps(large, lists.queries(large, 4_000)[name])
     assert many <= 1.2 * few + 50

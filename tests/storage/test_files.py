@@ -35,7 +35,8 @@ def shape(connection: apsw.Connection) -> list[object]:
 
 def test_a_migrated_schema_matches_a_new_one() -> None:
     """All migrations in order give the schema that a new store starts with."""
-    new, migrated = apsw.Connection(":memory:"), apsw.Connection(":memory:")
+    new = apsw.Connection(":memory:")
+    migrated = apsw.Connection(":memory:")
     new.execute(migrate.schema(migrate.migrations()))
     for _, _, text in migrate.migrations():
         migrated.execute(text)
@@ -199,7 +200,8 @@ def test_non_file_paths_are_rejected(path: str) -> None:
 def test_a_symlink_and_its_target_are_the_same_store(tmp_path: Path) -> None:
     """A symlink and its target are the same store, for opening, backup and restore."""
     (tmp_path / "disk").mkdir()
-    link, file = tmp_path / "link.db", tmp_path / "disk" / "s.db"
+    link = tmp_path / "link.db"
+    file = tmp_path / "disk" / "s.db"
     link.symlink_to(file)
     with tessera.open(str(link)) as ours, tessera.open(str(file)) as theirs:
         ours.define_queue("q")

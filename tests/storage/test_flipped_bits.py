@@ -20,7 +20,9 @@ FLIPS = 150 if LONG else 45
 
 def test_corrupt_blobs_are_never_returned(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """After any bit flip, a read returns the correct bytes or fails with a logged `unavailable`."""
-    path, world, chance = tmp_path / "s.db", World(), random.Random(20261130)
+    path = tmp_path / "s.db"
+    world = World()
+    chance = random.Random(20261130)
     data = hashlib.shake_256(b"whole").digest(1_200_000)
     with tessera.open(str(path), runtime=world.runtime()) as store:
         name = store.put_blob(data)
@@ -28,7 +30,8 @@ def test_corrupt_blobs_are_never_returned(tmp_path: Path, caplog: pytest.LogCapt
         of_chunks = "from dbstat where name in ('chunks', 'sqlite_autoindex_chunks_1')"
         pages = [row[0] for row in file.execute(f"select pageno {of_chunks}")]
         trees = [row[0] for row in file.execute(f"select pageno {of_chunks} and pagetype != 'overflow'")]
-    whole, refused = path.read_bytes(), 0
+    whole = path.read_bytes()
+    refused = 0
     assert len(pages) > 290
     for number in range(FLIPS):
         page = chance.choice(trees if number % 3 == 0 else pages)
@@ -42,6 +45,7 @@ def test_corrupt_blobs_are_never_returned(tmp_path: Path, caplog: pytest.LogCapt
                 assert store.get_blob(name) == data
                 assert store.get_blob(name, 5, 9) == data[5:9]
             except tessera.TesseraError as raised:
-                code, refused = raised.code, refused + 1
+                code = raised.code
+                refused = refused + 1
                 assert (code, bool(caplog.records)) == ("unavailable", True)
     assert FLIPS // 2 < refused < FLIPS

@@ -20,7 +20,8 @@ class Sleeper(threading.Thread):
 
     def __init__(self, group: GroupCommit, waiter: Waiter) -> None:
         super().__init__(daemon=True)
-        self.group, self.waiter = group, waiter
+        self.group = group
+        self.waiter = waiter
         self.leads: bool | None = None
         waiting = len(group)
         self.start()
@@ -39,7 +40,8 @@ class Sleeper(threading.Thread):
 
 def test_the_leader_takes_all_waiters() -> None:
     """The first thread leads, takes the others in order, and wakes them as followers."""
-    group, own = GroupCommit(), new_waiter()
+    group = GroupCommit()
+    own = new_waiter()
     assert group.join(own)
     sleepers = [Sleeper(group, new_waiter()) for _ in range(3)]
     assert group.take(new_waiter(), 0) == [sleeper.waiter for sleeper in sleepers]
@@ -52,9 +54,11 @@ def test_the_leader_takes_all_waiters() -> None:
 
 def test_the_first_waiter_leads_next() -> None:
     """Leaving promotes the first waiter, and leaving twice promotes only one."""
-    group, own = GroupCommit(), new_waiter()
+    group = GroupCommit()
+    own = new_waiter()
     assert group.join(own)
-    first, second = Sleeper(group, new_waiter()), Sleeper(group, new_waiter())
+    first = Sleeper(group, new_waiter())
+    second = Sleeper(group, new_waiter())
     group.leave(own)
     group.leave(own)
     assert first.became_leader() is True
@@ -65,7 +69,8 @@ def test_the_first_waiter_leads_next() -> None:
 
 def test_an_exclusive_waiter_leads_alone() -> None:
     """A waiter without a job is never batched with others."""
-    group, own = GroupCommit(), new_waiter()
+    group = GroupCommit()
+    own = new_waiter()
     assert group.join(own)
     before, alone, after = (Sleeper(group, waiter) for waiter in (new_waiter(), Waiter(None), new_waiter()))
     assert group.take(new_waiter(), 0) == [before.waiter]
@@ -86,7 +91,8 @@ def test_an_exclusive_waiter_times_out() -> None:
 
 def test_the_leader_waits_for_previous_followers() -> None:
     """A leader waits for as many followers as the last batch had. After a timeout, the next does not wait."""
-    group, own = GroupCommit(), new_waiter()
+    group = GroupCommit()
+    own = new_waiter()
     assert group.join(own)
     known = Sleeper(group, new_waiter())
     assert group.take(new_waiter(), 0) == [known.waiter]
@@ -104,9 +110,11 @@ def test_the_leader_waits_for_previous_followers() -> None:
 
 def test_an_interrupted_waiter_leaves_the_queue() -> None:
     """A waiter that has left is neither batched nor promoted."""
-    group, own = GroupCommit(), new_waiter()
+    group = GroupCommit()
+    own = new_waiter()
     assert group.join(own)
-    gone, stays = Sleeper(group, new_waiter()), Sleeper(group, new_waiter())
+    gone = Sleeper(group, new_waiter())
+    stays = Sleeper(group, new_waiter())
     group.leave(gone.waiter)
     group.leave(own)
     assert stays.became_leader() is True

@@ -89,7 +89,8 @@ class Round:
 
     def __init__(self, engine: DirectEngine) -> None:
         self._engine = engine
-        self._started, self._resume = threading.Event(), threading.Event()
+        self._started = threading.Event()
+        self._resume = threading.Event()
         self.outcomes: list[Any] = []
 
     def play(self, interrupt: Interrupt) -> None:
@@ -141,10 +142,13 @@ def _nothing(tx: Any, runtime: Any) -> None:
 
 def test_an_interrupted_leader_strands_no_follower(engine: DirectEngine) -> None:
     """Wherever the leader is interrupted, its followers get a result or an error, and counts stay correct."""
-    ready, point, was_raised = 0, 0, True
+    ready = 0
+    point = 0
+    was_raised = True
     while was_raised:
         point += 1
-        round_, interrupt = Round(engine), Interrupt(thread_engine, group_commit, point=point)
+        round_ = Round(engine)
+        interrupt = Interrupt(thread_engine, group_commit, point=point)
         round_.play(interrupt)
         was_raised = interrupt.was_raised
         errors = [outcome for outcome in round_.outcomes if isinstance(outcome, Unavailable)]
@@ -158,7 +162,8 @@ def test_an_interrupted_leader_strands_no_follower(engine: DirectEngine) -> None
 
 def test_an_interrupted_query_leaves_a_usable_store(engine: DirectEngine) -> None:
     """Wherever a query is interrupted, later queries still work."""
-    point, was_raised = 0, True
+    point = 0
+    was_raised = True
     while was_raised:
         point += 1
         interrupt = Interrupt(readers, point=point)

@@ -53,7 +53,8 @@ def enqueue(store: tessera.Tessera, count: int) -> list[str]:
 def test_any_number_of_locks_takes_three_runs(store: tessera.Tessera, engine: Engine) -> None:
     """Rows read one by one are locked together, and only the last run has an effect."""
     enqueue(store, 300)
-    runs, committed = [], []
+    runs = []
+    committed = []
 
     def read_one_by_one(tx: Transaction, runtime: Runtime) -> None:
         runs.append(tx.now)

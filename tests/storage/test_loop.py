@@ -35,7 +35,8 @@ def test_turns_share_a_commit(tmp_path: Path, world: World) -> None:
     """On a fast disk, turns share a transaction up to a size limit. No result precedes its sync."""
 
     async def scenario(engine: LoopEngine) -> None:
-        before, seen = commits(world), []
+        before = commits(world)
+        seen = []
         for _ in range(GATHER_VERBS_MAX // 2):
             assert (commits(world), seen) == (before, [])
             for _ in range(2):
@@ -53,7 +54,8 @@ def test_operations_of_a_turn_share_a_commit(
     slow_disk(monkeypatch)
 
     async def scenario(engine: LoopEngine) -> None:
-        before, syncs = commits(world), world.reached.count("commit.synced")
+        before = commits(world)
+        syncs = world.reached.count("commit.synced")
         ran = threading.Event()  # a real sync could finish before the second half runs
         monkeypatch.setattr(wal, "fdatasync", lambda _: ran.wait(120))
         pending = asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(100)))
@@ -101,7 +103,8 @@ def test_claims_go_last(tmp_path: Path, world: World) -> None:
 def test_no_result_before_the_sync(tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """During a sync, more operations run but none returns, including a query that saw their writes."""
     slow_disk(monkeypatch)
-    disk, real = threading.Event(), wal.fdatasync
+    disk = threading.Event()
+    real = wal.fdatasync
     entered = threading.Event()
 
     def slow(fd: int) -> None:

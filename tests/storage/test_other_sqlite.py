@@ -118,8 +118,10 @@ def test_a_query_without_wal_frames_survives_one_restart(end: WalPosition, holds
 
 def test_the_write_lock_is_per_process(path: str) -> None:
     """Connections in one process share the write lock, and another process gets it after all release it."""
-    first, other = os.open(path, os.O_RDWR), os.open(path, os.O_RDWR)
-    ours, theirs = WriteLock(first), WriteLock(other)
+    first = os.open(path, os.O_RDWR)
+    other = os.open(path, os.O_RDWR)
+    ours = WriteLock(first)
+    theirs = WriteLock(other)
     assert ours.take("a", 0)
     assert ours.take("b", 0)
     ours.leave("a")

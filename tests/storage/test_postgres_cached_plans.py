@@ -125,7 +125,8 @@ def run_in_pipeline(pipeline, statement, *params):
 
 @pytest.mark.parametrize(("seconds", "items", "expires"), [(0, 10, False), (1, 10, True), (0, 2_500, True)])
 def test_growth_is_noticed_within_a_transaction(session, world, seconds, items, expires):
-    pipeline, statement = Pipeline(session, world.runtime()), STATEMENTS["each_task_numbered"]
+    pipeline = Pipeline(session, world.runtime())
+    statement = STATEMENTS["each_task_numbered"]
     run_in_pipeline(pipeline, ENGINE["begin"])
     run_in_pipeline(pipeline, statement, "[1]")
     grow(session, "tasks")

@@ -44,7 +44,8 @@ def test_time_follows_the_database_and_never_decreases() -> None:
 def test_a_commit_marker_proves_a_commit(dsn: str, store: tessera.Tessera) -> None:
     """A commit marker proves a commit. A transaction found to be uncommitted can never commit later."""
     database = Database(Dsn(dsn), real_runtime())
-    pool, writer = Pool(database), Writer(database)
+    pool = Pool(database)
+    writer = Writer(database)
 
     def note(tx: Transaction, runtime: Runtime) -> int:
         tx.write("set_meta", name="reaper_last_run", value=7)

@@ -134,7 +134,8 @@ def test_outage_errors_hide_the_database_address(
         ]
     with Pooler(dsn, port=pooler.port):
         until(lambda: "listening again" in node.log.read_text())
-        back, log = send_request(node, key, *CLAIM), node.log.read_text()
+        back = send_request(node, key, *CLAIM)
+        log = node.log.read_text()
     ended = node.end()
 
     assert {(reply.status, reply.json["definite"]) for reply in replies} == {(503, True)}

@@ -53,7 +53,8 @@ def is_notified(dsn: str, received: list[CommitSummary]) -> bool:
 
 def test_the_listener_works_with_many_open_files(dsn: str, store: object) -> None:
     """The listener works in a process with more than 1,024 open files."""
-    pool, received = Pool(Database(Dsn(dsn), real_runtime())), list[CommitSummary]()
+    pool = Pool(Database(Dsn(dsn), real_runtime()))
+    received = list[CommitSummary]()
     with many_open_files():
         listener = Listener(pool, received.append)
         assert is_notified(dsn, received)
@@ -63,7 +64,8 @@ def test_the_listener_works_with_many_open_files(dsn: str, store: object) -> Non
 
 def test_a_notification_during_the_listeners_own_query_is_reported(dsn: str, store: object) -> None:
     """The query reads it from the socket, which is then no longer readable."""
-    pool, received = Pool(Database(Dsn(dsn), real_runtime())), list[CommitSummary]()
+    pool = Pool(Database(Dsn(dsn), real_runtime()))
+    received = list[CommitSummary]()
     with psycopg.connect(dsn, autocommit=True) as other:
 
         def callback(summary: CommitSummary) -> None:
@@ -85,7 +87,8 @@ def test_the_listener_recovers_from_any_error(
     dsn: str, store: object, caplog: pytest.LogCaptureFixture
 ) -> None:
     """After an unexpected error, the listener logs it and reconnects."""
-    pool, received = Pool(Database(Dsn(dsn), real_runtime())), list[CommitSummary]()
+    pool = Pool(Database(Dsn(dsn), real_runtime()))
+    received = list[CommitSummary]()
     failures = iter([ZeroDivisionError("unforeseen")])
 
     def callback(summary: CommitSummary) -> None:

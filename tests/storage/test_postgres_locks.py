@@ -86,7 +86,8 @@ def test_a_claim_retries_after_skipping_a_locked_task(dsn: str, store: tessera.T
 def test_locked_tasks_shorten_the_retry_hint(dsn: str, store: tessera.Tessera) -> None:
     """A claim gets a one-second retry hint only if a task that it could take is locked."""
     store.enqueue(queue="q", kind="k", brief={}, task_id="held")
-    request, other_kind = Claim("w", queue="q"), Claim("w", queue="q", kinds=["other"])
+    request = Claim("w", queue="q")
+    other_kind = Claim("w", queue="q", kinds=["other"])
     engine = PostgresEngine(dsn, real_runtime())
     with psycopg.connect(dsn) as other:
         other.execute("select from tasks for update")

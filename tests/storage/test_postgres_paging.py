@@ -46,7 +46,8 @@ def most_rows_read(plan):
 
 @pytest.mark.parametrize("name", CASES)
 def test_a_page_in_the_middle_reads_few_rows(session, name):
-    statement, given = STATEMENTS[name], PAGE | CASES[name]
+    statement = STATEMENTS[name]
+    given = PAGE | CASES[name]
     arguments = ", ".join(sql.quote(given[param]) for param in statement.params)
     session.execute(f"prepare {name} as {statement.text}")
     (plans,) = session.execute(f"explain (analyze, format json) execute {name} ({arguments})").fetchone()

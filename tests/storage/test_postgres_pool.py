@@ -107,7 +107,8 @@ def test_reads_writes_and_the_listener_share_the_size(role, threads, setting, si
 def test_lock_waits_delay_no_other_lease(dsn, role, threads, size, allowed):
     role.allow(allowed)
     with watching(f"{role.url}&pool_size={size}") as store:
-        locked, free = leased(store), leased(store)
+        locked = leased(store)
+        free = leased(store)
         blocked = []
         with holding(dsn, f"select from tasks where task_id = '{locked}' for update"):
             blocked.append(threads.submit(store.submit, locked, 1, {}, locked))
@@ -176,7 +177,8 @@ def test_urgent_borrowers_go_first_but_starve_no_other(role, threads):
 def test_operations_share_one_batch_after_a_slow_transaction(store_dsn, world, monkeypatch):
     monkeypatch.setattr("tessera.storage.postgres.workers._CONGESTED_WAIT_SECONDS_MAX", 600)
     monkeypatch.setitem(SESSION, "idle_in_transaction_session_timeout", "0")
-    batches, may_end = [], threading.Event()
+    batches = []
+    may_end = threading.Event()
     with (
         pool_on(store_dsn, world.runtime()) as pool,
         closing(WriteQueue(pool, Use.RESULT, batches.append)) as queue,

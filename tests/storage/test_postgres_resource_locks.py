@@ -67,7 +67,8 @@ def writer_of(dsn, runtime=None):
 @contextmanager
 def paused(dsn, *jobs):
     """Keep a transaction open after its writes, but before it locks the event log to commit."""
-    is_paused, may_commit = threading.Event(), threading.Event()
+    is_paused = threading.Event()
+    may_commit = threading.Event()
 
     def commit_later():
         writer.flush()
@@ -144,7 +145,8 @@ def test_a_batch_at_a_full_limit_holds_its_lock_for_one_round_trip(dsn, store, t
 
 @pytest.mark.parametrize("seed", range(4))
 def test_a_batch_decides_like_single_requests(dsn, store, tmp_path, seed):
-    choose, world = random.Random(seed), World()
+    choose = random.Random(seed)
+    world = World()
     with ExitStack() as stack:
         urls = (dsn, tmp_path / "single.db")
         world.now_us = real_runtime().now_us() + 10**6
@@ -195,7 +197,8 @@ def test_a_claim_of_many_tenants_children_takes_five_round_trips(store, trips):
 
 def test_a_task_that_is_being_suspended_does_not_miss_its_call(dsn, store):
     store.define_shared_limit("x", at_once=1)
-    running, waiting = leased(store, "a"), leased(store, "b")
+    running = leased(store, "a")
+    waiting = leased(store, "b")
     assert [start(store, each, each.task_id).may_start for each in (running, waiting)] == [True, False]
     with (
         ThreadPoolExecutor() as threads,
@@ -208,7 +211,8 @@ def test_a_task_that_is_being_suspended_does_not_miss_its_call(dsn, store):
 
 def test_unrelated_limits_and_tenants_do_not_wait(dsn, store):
     store.define_budget("tenant", usd=1)
-    first, second = leased(store, "a"), leased(store, "b")
+    first = leased(store, "a")
+    second = leased(store, "b")
     for name in "xy":
         store.define_shared_limit(name, at_once=5)
         store.define_queue(name)
@@ -224,7 +228,8 @@ def test_unrelated_limits_and_tenants_do_not_wait(dsn, store):
 def test_a_step_that_waits_for_its_tenant_does_not_hold_the_provider(dsn, store):
     store.define_shared_limit("x", at_once=5)
     store.define_budget("tenant", usd=9)
-    first, second = leased(store, "a"), leased(store, "b")
+    first = leased(store, "a")
+    second = leased(store, "b")
     creating = job("start_step", leased(store, "a"))
     with tessera.open(dsn) as other, ThreadPoolExecutor() as threads, paused(dsn, creating):
         waiting = threads.submit(step, other, first, "waits")
@@ -236,7 +241,8 @@ def test_a_step_that_waits_for_its_tenant_does_not_hold_the_provider(dsn, store)
 def test_a_step_that_waits_for_the_provider_does_not_hold_its_budget(dsn, store):
     store.define_shared_limit("x", at_once=5)
     store.define_budget("tenant", usd=9)
-    first, second = leased(store, "a"), leased(store, "a")
+    first = leased(store, "a")
+    second = leased(store, "a")
     start(store, first, "first")
     with ThreadPoolExecutor() as threads, paused(dsn, job("start_step", second, uses=["x"], permit="second")):
         waiting = threads.submit(record, store, first, "waits", permit="first", cost_usd=1)
@@ -340,7 +346,8 @@ def test_a_process_of_version_0_5_is_excluded(dsn, tmp_path):
         assert old.stdout.readline() == "open\n"
         with tessera.open(dsn) as store:
             store.define_shared_limit("x", at_once=1)
-            lease, _ = leased(store, "a"), leased(store, "a", task_id="old")
+            lease = leased(store, "a")
+            _ = leased(store, "a", task_id="old")
             starting = job("start_step", lease, uses=["x"], permit="new")
             assert after(starting, "store.start_step('old', 1, uses=['x'], permit='p').may_start") == "False"
 

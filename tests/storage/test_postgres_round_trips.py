@@ -44,7 +44,9 @@ SHARED_WRITES = {
 @pytest.fixture
 def trips(monkeypatch):
     """The statements of each round trip. No shared row may be written in one that does not commit."""
-    found, holding, flush = [], [], Pipeline.flush
+    found = []
+    holding = []
+    flush = Pipeline.flush
 
     def noted(self):
         if names := [each.statement.name for each in self._expected if isinstance(each, PendingResult)]:
@@ -60,7 +62,8 @@ def trips(monkeypatch):
 @pytest.fixture
 def messages(monkeypatch):
     """The thread that sent each message to the server, and the message's last statement."""
-    found, send = [], Pipeline.send
+    found = []
+    send = Pipeline.send
 
     def noted(self):
         found.append((threading.current_thread(), self._expected[-1].statement.name))
@@ -274,7 +277,8 @@ def test_the_server_chooses_the_time(dsn, trips):
         world.pass_seconds(60)
         record(store, lease, "later", cost_usd=1)
         assert len(trips) == 2
-        task, (*_, event) = store.task(task_id), store.events()
+        task = store.task(task_id)
+        (*_, event) = store.events()
         assert {instant_us(at) for at in (task.created_at, task.updated_at, event.at)} == {
             world.now_us - 60e6
         }
@@ -340,7 +344,8 @@ def test_an_id_stays_taken_after_retention(dsn):
 
 
 def test_a_step_that_waits_for_a_cancellation_is_rejected(dsn, store):
-    lease, is_locked = warmed(store), threading.Event()
+    lease = warmed(store)
+    is_locked = threading.Event()
 
     def reach(point):
         if point == "commit.before" and not is_locked.is_set():

@@ -48,7 +48,8 @@ def migrated(dsn: str, directory: Path = schema.MIGRATIONS) -> None:
 def test_migrations_and_schema_agree(postgres: str, dsn: str, tmp_path: Path) -> None:
     """Migrating the baseline schema gives the same schema as a new store."""
     (version, name, text), *_ = schema.migrations()
-    directory, first = tmp_path / "postgres", tmp_path / "first"
+    directory = tmp_path / "postgres"
+    first = tmp_path / "first"
     directory.mkdir()
     (directory / f"{version:04}_{name}.sql").write_text(text)
     first.write_text(f"-- Version {version} of the store\n{text}")

@@ -56,7 +56,8 @@ def test_nothing_is_left_in_the_pool(dsn: str, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr("tessera.storage.postgres.listener.LISTEN_SECONDS", 3_600)
     received: list[CommitSummary] = []
     with pgbouncer(dsn, default_pool_size=1) as pooled:
-        before, url = sql(pooled, SESSION_STATE), f"{pooled}&schema=tq"
+        before = sql(pooled, SESSION_STATE)
+        url = f"{pooled}&schema=tq"
         with (
             verified_store(url) as store,
             closing(Pool(Database(Dsn(url), real_runtime()))) as pool,

@@ -84,7 +84,8 @@ def test_a_missing_standby_blocks_writes_but_not_reads(
         assert seconds > DATABASE_WAIT_SECONDS_MAX - 1
         assert (refused[0].status, refused[0].json["definite"]) == (503, True)
         assert "standby" in refused[0].json["detail"]
-        counts, health = send_request(node, key, "/v1/counts"), send_request(node, key, "/v1/health")
+        counts = send_request(node, key, "/v1/counts")
+        health = send_request(node, key, "/v1/health")
         assert (counts.status, counts.json["queues"]["q"]["ready"]) == (200, 0)
         assert (health.status, health.json["db_ok"]) == (200, False)
         advice_by_subject = {item.subject: item for item in tessera.doctor(dsn).advice if item.level == "act"}

@@ -13,7 +13,8 @@ from tessera.storage.hints import Read
 def test_a_request_may_have_cycles_and_long_chains() -> None:
     members = [Member(serial, f"t{serial}", "k", "ready", 0, 0, 0) for serial in range(2_000)]
     for parent, child in pairwise(members):
-        child.parent, parent.children = parent, [child]
+        child.parent = parent
+        parent.children = [child]
 
     likely = ReadAhead([AskDetails(members, members)]).likely_after(Read("task", (0,)), ["serial"], ())
 

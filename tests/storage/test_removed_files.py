@@ -14,7 +14,8 @@ from tessera.testing import World
 @pytest.mark.parametrize("end", ["", "-wal", "-shm"])
 def test_a_replaced_store_file_is_detected(tmp_path: Path, world: World, end: str) -> None:
     """Reads and writes fail within a second after a file is replaced, and work again once it is back."""
-    file, moved = tmp_path / f"s.db{end}", tmp_path / "aside"
+    file = tmp_path / f"s.db{end}"
+    moved = tmp_path / "aside"
     with tessera.open(str(tmp_path / "s.db"), runtime=world.runtime()) as store:
         store.define_queue("q")
         store.enqueue(queue="q", kind="k", brief={})
@@ -33,7 +34,8 @@ def test_a_replaced_store_file_is_detected(tmp_path: Path, world: World, end: st
 
 def test_a_replaced_store_directory_is_detected(tmp_path: Path, world: World) -> None:
     """Replacing the store's directory with a file or a symlink loop gives `unavailable`."""
-    directory, moved = tmp_path / "folder", tmp_path / "aside"
+    directory = tmp_path / "folder"
+    moved = tmp_path / "aside"
     directory.mkdir()
     with tessera.open(str(directory / "s.db"), runtime=world.runtime()) as store:
         store.define_queue("q")

@@ -75,7 +75,8 @@ def test_a_failing_operation_does_not_affect_its_group_commit(
     engine: DirectEngine, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A failing operation does not affect the others in its transaction."""
-    started, release = threading.Event(), threading.Event()
+    started = threading.Event()
+    release = threading.Event()
 
     def slow(tx: Any, runtime: Any) -> str:
         started.set()
@@ -116,7 +117,8 @@ def test_a_failing_operation_does_not_affect_its_group_commit(
 
 def test_concurrent_threads_share_a_commit(engine: DirectEngine) -> None:
     """Queued threads share one transaction, and each gets its own result."""
-    started, release = threading.Event(), threading.Event()
+    started = threading.Event()
+    release = threading.Event()
 
     def slow(tx: Any, runtime: Any) -> None:
         started.set()

@@ -63,7 +63,8 @@ def test_a_heartbeat_runs_immediately(tmp_path: Path, world: World) -> None:
 
 def test_a_queued_heartbeat_waits_only_one_turn(tmp_path: Path, world: World) -> None:
     """A queued heartbeat returns after one turn, which runs only a few claims."""
-    beat, take = SURFACE["heartbeat"].run(), SURFACE["claim"].run()
+    beat = SURFACE["heartbeat"].run()
+    take = SURFACE["claim"].run()
 
     async def scenario(engine: LoopEngine) -> None:
         await asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(50)))

@@ -32,7 +32,8 @@ SOON_US = 10 * SECOND_US  # a landing with a longer delay runs only if the watch
 
 def skipping_sleeps() -> Runtime:
     """Return a runtime whose sleeps only advance its monotonic clock, such as those that pace writes."""
-    real, skipped = real_runtime(), list[float]()
+    real = real_runtime()
+    skipped = list[float]()
     return dataclasses.replace(
         real, elapsed_us=lambda: real.elapsed_us() + math.ceil(sum(skipped) * SECOND_US), sleep=skipped.append
     )
@@ -52,7 +53,8 @@ class ForgeSwarm(Swarm):
 
     def __init__(self, project: Project, team: Team) -> None:
         super().__init__(project)
-        self.team, self.url = team, team.url
+        self.team = team
+        self.url = team.url
         self.landing: dict[str, Any] = {"push": "origin", "strategy": "squash", "into": "main"}
         self.rules: dict[str, Any] = {}
         self.label: str | None = None
@@ -81,7 +83,8 @@ class ForgeSwarm(Swarm):
 
     def poll(self) -> None:
         """Poll the forge as a process that has just started, and so remembers nothing."""
-        spec, env = self._spec(None, self.landing), self._project.env
+        spec = self._spec(None, self.landing)
+        env = self._project.env
         assert spec.forge is not None
         with (
             mock.patch.dict(os.environ, env, clear=True),
@@ -131,10 +134,8 @@ class ForgeSwarm(Swarm):
 
     def status(self, task_id: str) -> str:
         """Return what a task's pull request waits for, or else how far the task has come."""
-        link, found = (
-            link_of(self._store, self._store.task(task_id)),
-            resolution.resolve(self._store, task_id),
-        )
+        link = link_of(self._store, self._store.task(task_id))
+        found = resolution.resolve(self._store, task_id)
         assert found is not None
         return link.waiting_for if link and link.waiting_for else found.state.name.lower()
 
@@ -153,7 +154,8 @@ class ForgeSwarm(Swarm):
         return msgspec.structs.replace(super()._spec(agents, landing), forge=forge, is_supervised=True)
 
     def _land(self, landing: dict[str, Any]) -> None:
-        spec, env = self._spec(None, landing), self._project.env
+        spec = self._spec(None, landing)
+        env = self._project.env
         assert spec.forge is not None
         with (
             mock.patch.dict(os.environ, env, clear=True),

@@ -40,7 +40,8 @@ class Popen(preloaded.Popen):
 
     def __init__(self, args: Any, **options: Any) -> None:
         is_module = isinstance(args, list | tuple) and tuple(args[:3]) == (sys.executable, "-P", "-m")
-        self._plain_args, self._forks = args, False
+        self._plain_args = args
+        self._forks = False
         if is_module and "TESSERA_WORKTREE" not in (options.get("env") or {}):
             with mock.patch.object(preloaded, "_server", _server):
                 super().__init__([args[0], *args[2:]], **options)
@@ -57,7 +58,8 @@ def _server() -> socket.socket:
         return _inherited[0]
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
-        command, root = [sys.executable, "-m", __name__], Path(__file__).parents[2]
+        command = [sys.executable, "-m", __name__]
+        root = Path(__file__).parents[2]
         process = PlainPopen(
             command, stdin=theirs, stdout=subprocess.DEVNULL, cwd=root, env=preloaded._STARTUP_ENV
         )

@@ -67,7 +67,8 @@ def _rejects(arguments: str) -> str:
 
 
 BREAK = in_code("s/amount, 2/amount, 1/")
-RATE, NEW_RATE = in_code("s/= 20/= 25/"), in_tests("s/== 20/== 25/")
+RATE = in_code("s/= 20/= 25/")
+NEW_RATE = in_tests("s/== 20/== 25/")
 FEATURE = in_code("$a def fee(): return 7") + in_tests(r"$a def test_fee():\n    assert shop.fee() == 7")
 PASSWORDS = in_code("s/< 4/< 8/") + in_tests("s/abcd/abcdefgh/") + _rejects('user, "abcd"')
 ARGUMENT = in_code("s/price(amount)/price(amount, unit)/") + in_tests('s/price(1)/price(1, "EUR")/')

@@ -33,7 +33,8 @@ def worker_for(project: Project, agents: Agents, messages: list[str], **settings
     settings = {"queues": ("fixes",), "lands": False, "poll_seconds": 0.05, **settings}
     breaker = settings.pop("breaker", None)
     spec = WorkerSpec("w", str(project.path), agents=agents, **settings)
-    env, reporter = {"TESSERA_STORE": project.env["TESSERA_STORE"]}, TerminalReporter(quiet=True)
+    env = {"TESSERA_STORE": project.env["TESSERA_STORE"]}
+    reporter = TerminalReporter(quiet=True)
     with agent_worker(
         spec, project.store, env, messages.append, real_runtime(), reporter, breaker=breaker
     ) as worker:

@@ -34,7 +34,8 @@ def finish(
     briefs: Mapping[str, Any] | None = None,
 ) -> None:
     """Complete one task per branch, as a worker would. `branches` maps task ids to their files."""
-    base, stream = project.git("rev-parse", base), ""
+    base = project.git("rev-parse", base)
+    stream = ""
     for name, files in branches.items():
         stream += f"commit refs/heads/tessera/{name}/1\ncommitter Ann <ann@example.org> 1700000000 +0000\n"
         stream += f"data <<END\nDo {name}\nEND\nfrom {base}\n"
@@ -157,7 +158,8 @@ class RecordedCheck:
     """A check command that records which trees it ran on, and which of them passed."""
 
     def __init__(self, directory: Path, test: str = "true") -> None:
-        self._runs, self._passed = directory / "check.runs", directory / "check.passed"
+        self._runs = directory / "check.runs"
+        self._passed = directory / "check.passed"
         self._runs.write_text("")
         self._passed.write_text("")
         self.command = (
@@ -187,7 +189,8 @@ class SharedRemote:
 
     def __init__(self, project: Project, directory: Path) -> None:
         self._project = project
-        self.path, self.colleague = directory / "remote.git", directory / "colleague"
+        self.path = directory / "remote.git"
+        self.colleague = directory / "colleague"
         self.options = ("-C", str(self.path))
         project.git("init", "--quiet", "--bare", "--initial-branch=main", str(self.path))
         self.git("config", "core.logAllRefUpdates", "true")

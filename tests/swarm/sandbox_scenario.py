@@ -47,7 +47,9 @@ def observe(base: Path, settings: dict[str, Any], *, lands: bool = False) -> dic
     The sandbox may read the home directory and the one that holds the checkout and the store, so the secrets
     in them have to be hidden on purpose.
     """
-    readable, home, reports = base / "readable", base / "home", base / "reports"
+    readable = base / "readable"
+    home = base / "home"
+    reports = base / "reports"
     for path in (readable / "file", readable / "key", home / "notes", base / "elsewhere/README"):
         _write(path, "dummy")
     for name in CREDENTIALS:
@@ -76,10 +78,8 @@ def observe(base: Path, settings: dict[str, Any], *, lands: bool = False) -> dic
 
 
 def _launch(project: Project, settings: dict[str, Any], run: dict[str, str]) -> None:
-    repository, sandbox = (
-        Repository(project.path, real_runtime()),
-        Sandbox.open(msgspec.convert(settings, config.Sandbox), print),
-    )
+    repository = Repository(project.path, real_runtime())
+    sandbox = Sandbox.open(msgspec.convert(settings, config.Sandbox), print)
     workspaces = Workspaces(repository, config.Workspace(caches={"build": ""}), print, sandbox)
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
     workspaces.prepare(worktree)

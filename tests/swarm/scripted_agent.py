@@ -197,7 +197,9 @@ def main() -> None:
     model = MODELS[0] if MODELS else ""
     for line in sys.stdin:
         message = json.loads(line)
-        method, params, number = message.get("method"), message.get("params", {}), message.get("id")
+        method = message.get("method")
+        params = message.get("params", {})
+        number = message.get("id")
         if params.get("mcpServers") and not (_tools or os.environ.get("SCRIPTED_WITHOUT_MCP")):
             _tools.append(params["mcpServers"][0]["args"][-1])
             request_mcp("ping")

@@ -132,7 +132,8 @@ class Swarm:
         if "program" not in agents:
             agents = {"command": shlex.join(["sh", "-e", str(self._scripts / "agent")]), **agents}
         store_env = {"TESSERA_STORE": self._project.env["TESSERA_STORE"]}
-        spec, say = self._spec(agents, landing), self._messages.append
+        spec = self._spec(agents, landing)
+        say = self._messages.append
         with (
             mock.patch.dict(os.environ, self._project.env, clear=True),
             agent_worker(

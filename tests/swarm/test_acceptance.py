@@ -123,7 +123,8 @@ def test_subtasks_can_deliver_for_their_parent(project: Project, swarm: Swarm, a
 def test_a_dependent_asks_for_itself_if_no_landing_can(
     project: Project, swarm: Swarm, cli: InProcess
 ) -> None:
-    store, output = project.store, {"answer": "Fine.", "branch": None, "outcome": "done"}
+    store = project.store
+    output = {"answer": "Fine.", "branch": None, "outcome": "done"}
     store.define_queue("other")
     store.enqueue(queue="other", kind="code", brief={}, task_id="a")
     store.submit("a", store.claim("other", "w").fencing_token, output, "a")

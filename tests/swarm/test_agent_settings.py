@@ -89,7 +89,8 @@ def test_open_finds_a_worktree_by_its_name(
     project: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A checkpoint may have the path that an earlier release used. A removed worktree is recreated."""
-    program, report = tmp_path / "bin" / "claude", tmp_path / "report"
+    program = tmp_path / "bin" / "claude"
+    report = tmp_path / "report"
     program.parent.mkdir()
     program.write_text(f'#!/bin/sh\necho "$(pwd -P) $(cat work) $*" > {report}\n')
     program.chmod(0o700)

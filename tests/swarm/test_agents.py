@@ -189,11 +189,9 @@ def test_path_locks(project: Project) -> None:
 @pytest.fixture
 def thinking_uses_up_the_lease(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a turn's time run out as soon as the agent thinks, and no sooner."""
-    thinking, run_turn, turn_seconds = (
-        Path(project.env["SCRIPTED_SESSIONS"], "thinking"),
-        acp._run_turn,
-        acp._turn_seconds,
-    )
+    thinking = Path(project.env["SCRIPTED_SESSIONS"], "thinking")
+    run_turn = acp._run_turn
+    turn_seconds = acp._turn_seconds
     project.store.define_queue("fixes", lease_seconds=600)
 
     async def run(conversation, context, turns, *others):

@@ -114,7 +114,8 @@ def test_an_answer_is_not_used_after_the_lease_has_ended(project: Project, tmp_p
 
 def test_the_question_of_a_killed_worker_is_not_repeated(project: Project) -> None:
     project.task("a", COPY)
-    lease, request = project.store.claim("fixes", "killed"), Request("execute", "cp README copy")
+    lease = project.store.claim("fixes", "killed")
+    request = Request("execute", "cp README copy")
     assert lease is not None
     asked = project.store.ask(
         "a",

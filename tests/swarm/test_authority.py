@@ -79,7 +79,9 @@ def start(command: list[str], env: dict[str, str]) -> subprocess.Popen[str]:
 
 
 def test_tools_act_only_on_the_lease_that_they_are_bound_to(project: Project, tmp_path: Path) -> None:
-    store, scratch, worked = project.store, tmp_path / ("long" * 30), []
+    store = project.store
+    scratch = tmp_path / ("long" * 30)
+    worked = []
     scratch.mkdir()
     project.task("other")
     other = store.claim("fixes", "ann")
@@ -113,7 +115,8 @@ def test_tools_act_only_on_the_lease_that_they_are_bound_to(project: Project, tm
             assert '"code":"stale_lease"' in agent.call("note", text="Too late.")
 
     with ToolSocket(scratch) as tools, start(tools.command, {}) as relay:
-        agent, commands = McpClient(relay), tessera.open(f"task://{tools.path}")
+        agent = McpClient(relay)
+        commands = tessera.open(f"task://{tools.path}")
         assert set(agent.tools()) == {
             "ask",
             "heartbeat",
@@ -172,7 +175,8 @@ def test_a_command_in_a_sandbox_reaches_only_its_task(project: Project) -> None:
 
 def test_only_a_persons_answer_approves_a_request(project: Project) -> None:
     """An earlier release's `decided` entries count only as far as the task's questions confirm them."""
-    store, marker = project.store, project.path.with_name("marker")
+    store = project.store
+    marker = project.path.with_name("marker")
     project.task("a", "run cp README asked", f"run touch {marker}", "say Done.")
     with worker_for(project, Agents(AGENT, answer_wait_seconds=0), []) as worker:
         park_for_approval(project, Request("execute", "cp README asked"))

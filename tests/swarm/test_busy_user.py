@@ -29,7 +29,8 @@ class User:
     """Acts at random moments. Each task and each of the user's commits adds one file with a new name."""
 
     def __init__(self, project, rng):
-        self.project, self.rng = project, rng
+        self.project = project
+        self.rng = rng
         self.cancelled = set()
         self.actions = [self.commit, self.commit, self.amend, self.rebase, self.reset] * 3 + [self.cancel] * 3
         rng.shuffle(self.actions)

@@ -41,7 +41,8 @@ def up(name, **arguments):
 
 
 def test_a_workflow_decides_what_lands(project, tmp_path, monkeypatch):
-    store, log = project.store, tmp_path / "sessions.log"
+    store = project.store
+    log = tmp_path / "sessions.log"
     store.define_queue("fixes", max_attempts=1)
     check = "test ! -e bad || { echo bad exists; false; }"
     project.write_config({"program": AGENT, "count": 4}, landing={"check": check, "preflight": "skip"})
@@ -92,7 +93,8 @@ def later(project, days):
 
 
 def test_the_budget_and_a_cancellation_reach_the_agents(project, tmp_path):
-    store, started = project.store, tmp_path / "started"
+    store = project.store
+    started = tmp_path / "started"
     project.write_config(review={"person": True})
     command = up("costly", started=str(started))
 
@@ -132,7 +134,8 @@ async def flow():
 
 
 def test_an_edited_workflow_is_refused_and_loses_nothing(project, tmp_path):
-    store, file = project.store, tmp_path / "edited.py"
+    store = project.store
+    file = tmp_path / "edited.py"
     command = ("up", "--app", f"{file}:flow")
     project.write_config(landing={"strategy": "rebase"})
     file.write_text(EDITED)
@@ -209,7 +212,8 @@ def test_a_budget_counts_the_tokens_of_a_run_that_never_ends(project):
 
 
 def test_a_pull_request_waits_for_the_workflow_to_start_its_repair(project, make_team):  # noqa: F811
-    store, swarm = project.store, ForgeSwarm(project, make_team("github", protected=False))
+    store = project.store
+    swarm = ForgeSwarm(project, make_team("github", protected=False))
     swarm.scripts("a", "touch a")
     store.enqueue(queue="fixes", kind=CALL_KIND, brief={}, task_id="a")
     store.enqueue(queue="fixes.landing", kind="land", brief={"task": "a"}, task_id="land:a", depends_on=["a"])
@@ -225,7 +229,8 @@ def test_a_pull_request_waits_for_the_workflow_to_start_its_repair(project, make
 @pytest.mark.parametrize("has_forge", [False, True], ids=["merge queue", "pull request"])
 def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_team, has_forge):  # noqa: F811
     """A reviewer sends one change back and rejects another. On a forge, CI also fails once."""
-    store, settings = project.store, {"landing": {"strategy": "squash"}, "review": {"person": True}}
+    store = project.store
+    settings = {"landing": {"strategy": "squash"}, "review": {"person": True}}
     if has_forge:
         team = ForgeSwarm(project, make_team("github", protected=False)).team
         team.protect(approvals=0)

@@ -22,7 +22,8 @@ def sandbox(swarm: Swarm, tmp_path: Path) -> None:
 
 def add_submodules(project: Project, origins: Path, kind: str = "named") -> None:
     """Add `vendor/lib` and its own submodule `inner`, and make their URLs unreachable."""
-    lib, inner = origins / "lib", origins / "inner"
+    lib = origins / "lib"
+    inner = origins / "inner"
     for origin in (lib, inner):
         project.git("clone", "--quiet", ".", str(origin))
     project.git("-C", str(lib), *SUBMODULE, "add", inner.as_uri(), "inner")

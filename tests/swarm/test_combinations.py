@@ -30,7 +30,8 @@ def add(project: Project, task_id: str, *depends_on: str) -> None:
 
 def work(project: Project, command: str | None = None, setup: str | None = None) -> str:
     """Run a command, or else the scripted agent, for one lease without delay. Return the messages."""
-    store, messages = project.store, list[str]()
+    store = project.store
+    messages = list[str]()
     ready = [task.task_id for task in store.find_tasks(queue=QUEUE, state="ready").tasks]
     if delayed := [task_id for task_id in ready if store.task(task_id).not_before]:
         store.edit_tasks(delayed, delay_seconds=0)
@@ -49,7 +50,8 @@ def hook(project: Project, script: str) -> Path:
 
 
 def test_a_dependency_whose_output_does_not_fit_in_the_lease_is_merged(project: Project) -> None:
-    store, names = project.store, [f"d{number}" for number in range(6)]
+    store = project.store
+    names = [f"d{number}" for number in range(6)]
     finish(project, {name: {name: "text"} for name in names})
     for name in names:
         add(project, f"large-{name}")
@@ -133,7 +135,8 @@ def test_work_that_was_sent_back_and_landed_with_a_dependent_is_not_done_again(p
 
 
 def test_a_task_with_a_long_id_is_sent_back_and_requeued(project: Project, tmp_path: Path) -> None:
-    store, check = project.store, "! test -f a || test -f c"
+    store = project.store
+    check = "! test -f a || test -f c"
     store.enqueue(queue=QUEUE, kind="code", brief={"text": "Add a file."}, task_id="x" * 128)
     work(project, "touch a")
     land(project, check=check)

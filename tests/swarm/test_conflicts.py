@@ -12,7 +12,8 @@ KEEP_BOTH = "grep -v '^[<=>|]' {0} > both; mv both {0}"
 
 @pytest.mark.parametrize(("file", "repairs_max"), [("plugins.py", 11), ("CHANGELOG.md", 0)])
 def test_twelve_tasks_append_to_one_file(project, cli, tmp_path, file, repairs_max):
-    runs, names = tmp_path / "runs", [f"t{number:02}" for number in range(12)]
+    runs = tmp_path / "runs"
+    names = [f"t{number:02}" for number in range(12)]
     script = (
         f"echo >> {runs}; until [ $(wc -l < {runs}) -ge 4 ]; do sleep 0.1; done; case $TESSERA_TASK_ID in "
         f"again*) {KEEP_BOTH.format(file)};; *) echo $TESSERA_TASK_ID >> {file};; esac"

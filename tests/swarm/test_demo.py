@@ -72,7 +72,8 @@ def test_the_demo_lands_everything_in_hostile_surroundings(
 ) -> None:
     """Without a terminal, the question, the conflict and the review happen, and nothing else is touched."""
     subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
-    before, env = sorted(home.rglob("*")), environment(home) | platform
+    before = sorted(home.rglob("*"))
+    env = environment(home) | platform
     with ExitStack() as stack:
         with suppress(OSError):  # it is taken already
             stack.enter_context(socket.create_server(("127.0.0.1", 8787)))

@@ -75,7 +75,8 @@ def test_a_dependent_that_already_has_the_work_lands_without_it(
 def test_work_that_lands_while_a_dependent_starts_is_not_dropped(
     project: Project, swarm: Swarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stale, starting_point = [project.git("rev-parse", "main")], Repository.starting_point
+    stale = [project.git("rev-parse", "main")]
+    starting_point = Repository.starting_point
     swarm.task("a", "touch a.txt")
     swarm.drain(strategy="squash")
     monkeypatch.setattr(

@@ -17,7 +17,8 @@ from tests.swarm.project import AGENT
 
 def test_feedback_resumes_the_conversation(project):
     """It keeps the model and pays only for the new turn. A lost conversation gets the task again."""
-    agents, causes = Agents(AGENT, model="small", fallback=(Fallback(model="large"),)), []
+    agents = Agents(AGENT, model="small", fallback=(Fallback(model="large"),))
+    causes = []
 
     def send_back(task_id, cause, why):
         causes.append(cause)

@@ -40,7 +40,9 @@ class Setup:
     """A checkout whose remote is a team's repository, and whose git has no credentials."""
 
     def __init__(self, project: Project, team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.project, self.team, self._monkeypatch = project, team, monkeypatch
+        self.project = project
+        self.team = team
+        self._monkeypatch = monkeypatch
         self.settings = team.settings(**FEATURES)
         for name in ("GIT_ASKPASS", "SSH_ASKPASS", "GITHUB_ACTIONS"):
             monkeypatch.delenv(name, raising=False)
@@ -66,9 +68,11 @@ class Setup:
     def change(self, path: str) -> tuple[Remote, str]:
         """Create a commit on top of the remote's `main` that adds a file."""
         repository = Repository(self.project.path, real_runtime(), LANDING, forge=self.settings)
-        git, remote = repository.clone.git, repository.remote
+        git = repository.clone.git
+        remote = repository.remote
         assert remote is not None
-        tip, index = str(remote.fetch("main")), {"GIT_INDEX_FILE": str(self.project.path.parent / "index")}
+        tip = str(remote.fetch("main"))
+        index = {"GIT_INDEX_FILE": str(self.project.path.parent / "index")}
         blob = git.text("hash-object", "-w", "--stdin", stdin=b"text")
         git.run("read-tree", tip, env=index)
         git.run("update-index", "--add", "--cacheinfo", f"100644,{blob},{path}", env=index)
@@ -105,7 +109,9 @@ def test_a_token_alone_takes_an_issue_to_a_merge(
     author: str,
     warning: str,
 ) -> None:
-    server, file, start = github.server, tmp_path / "token", time.time()
+    server = github.server
+    file = tmp_path / "token"
+    start = time.time()
 
     def pass_hours(hours: int) -> None:
         server.clock = lambda: start + hours * 3600
@@ -221,8 +227,11 @@ def test_git_uses_the_token_only_for_the_forge_and_never_stores_it(
 ) -> None:
     team = make_team("gitea", ci=False, protected=False)
     team.call("PATCH", "", private=True)
-    setup, secret = Setup(project, team, monkeypatch), team.tokens["bot"]
-    store, seen, trace = tmp_path / "credentials", tmp_path / "seen", tmp_path / "trace"
+    setup = Setup(project, team, monkeypatch)
+    secret = team.tokens["bot"]
+    store = tmp_path / "credentials"
+    seen = tmp_path / "seen"
+    trace = tmp_path / "trace"
     project.git("config", "credential.helper", f"store --file {store}")
     (tmp_path / "global").write_text(f"[trace2]\nnormalTarget = {trace}\n")  # lists every command line
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "global"))

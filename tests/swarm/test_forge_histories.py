@@ -30,11 +30,18 @@ class History(ForgeSwarm):
 
     def __init__(self, project, team, proxy, seed):
         super().__init__(project, team)
-        self.random, self.proxy, self.url, self.store = random.Random(seed), proxy, proxy.url, project.store
-        self.checked, self.green, self.log = project.path.with_name("checked"), set(), []
-        self.label, self.rules = LABEL, {"merge": True, "rounds": 100}
+        self.random = random.Random(seed)
+        self.proxy = proxy
+        self.url = proxy.url
+        self.store = project.store
+        self.checked = project.path.with_name("checked")
+        self.green = set()
+        self.log = []
+        self.label = LABEL
+        self.rules = {"merge": True, "rounds": 100}
         self.landing["check"] = f"test ! -e broken && git rev-parse HEAD^{{tree}} >> {self.checked}"
-        self.seconds, clock = 0, team.server.clock
+        self.seconds = 0
+        clock = team.server.clock
         team.server.clock = lambda: clock() + self.seconds - 86_400
         proxy.after = self._after_request
         self.violations = []
@@ -65,8 +72,11 @@ class History(ForgeSwarm):
 
     def act(self):
         """Perform one random action that is possible now."""
-        team, pulls, issue = self.team, self.team.pulls(), self.team.issue(self.random.choice(ISSUES))
-        number, is_open = issue["number"], issue["state"] == "open"
+        team = self.team
+        pulls = self.team.pulls()
+        issue = self.team.issue(self.random.choice(ISSUES))
+        number = issue["number"]
+        is_open = issue["state"] == "open"
         actions = {
             "close or reopen the issue": lambda: (team.close if is_open else team.reopen)(number),
             "relabel": lambda: (team.unlabel if issue["labels"] else team.label)(number, LABEL),
@@ -81,7 +91,9 @@ class History(ForgeSwarm):
         actions[name]()
 
     def _on_open(self, pull):
-        team, number, branch = self.team, pull["number"], pull["head"]["ref"]
+        team = self.team
+        number = pull["number"]
+        branch = pull["head"]["ref"]
 
         def comment_and_edit():
             team.edit_comment(team.comment(number, "Change it."), f"Change it {self.seconds} times.")
@@ -129,7 +141,8 @@ class History(ForgeSwarm):
 
     def verify(self):
         """Assert that the store agrees with the forge, and that Tessera merged only what was checked."""
-        team, tasks = self.team, reported.of_queue(self.store, QUEUE)
+        team = self.team
+        tasks = reported.of_queue(self.store, QUEUE)
         statuses = {task.task_ids[0]: task.status for task in tasks}
         team.fetch()
         for pull in team.pulls():

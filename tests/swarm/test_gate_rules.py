@@ -28,7 +28,8 @@ def sides(text: str) -> list[str]:
 
 
 def edit(path: str, text: str) -> list[Change]:
-    (old, new), (before, after) = sides(path), sides(text)
+    (old, new) = sides(path)
+    (before, after) = sides(text)
     return [Change(old, before, after)] if old == new else [Change(old, before, ""), Change(new, "", after)]
 
 

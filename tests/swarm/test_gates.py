@@ -22,7 +22,8 @@ from tests.swarm.test_gate_rules import PY, TOKEN
 
 SETTINGS = {"gates": True, "check": "test ! -e broken"}
 MATCHES = "grep -qxf value.expected value"
-CHANGE, LOOSEN = "echo 2 > value; echo 2 > value.expected", "echo 2 > value; echo . > value.expected"
+CHANGE = "echo 2 > value; echo 2 > value.expected"
+LOOSEN = "echo 2 > value; echo . > value.expected"
 
 
 @pytest.fixture

@@ -15,7 +15,8 @@ PROCESSES_MAX = 70  # three of them check the report, however many tasks it has
 
 def test_one_task_from_start_to_landing(project, cli, tmp_path):
     """The count covers every process of `tessera up`, but not the helpers that git itself starts."""
-    log, wrapper = tmp_path / "log", tmp_path / "bin" / "git"
+    log = tmp_path / "log"
+    wrapper = tmp_path / "bin" / "git"
     wrapper.parent.mkdir()
     wrapper.write_text(f'#!/bin/sh\necho "$*" >> {log}\nPATH=${{PATH#*:}} exec {shutil.which("git")} "$@"\n')
     wrapper.chmod(0o700)
@@ -29,9 +30,11 @@ def test_one_task_from_start_to_landing(project, cli, tmp_path):
 
 
 def test_only_results_that_cannot_change_are_reused(project):
-    clone, old = Repository(project.path, real_runtime()).clone, project.git("rev-parse", "main")
+    clone = Repository(project.path, real_runtime()).clone
+    old = project.git("rev-parse", "main")
     project.commit("a", "text")
-    git, new = clone.git, project.git("rev-parse", "main")
+    git = clone.git
+    new = project.git("rev-parse", "main")
     assert (git.is_ancestor(old, new), git.changed_files(old, "main")) == (False, [])
     clone.refresh()
     assert (git.is_ancestor(old, new), git.changed_files(old, "main")) == (True, ["a"])

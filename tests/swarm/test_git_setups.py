@@ -47,7 +47,8 @@ SETTINGS = {
 def landed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
     """A project with many awkward settings at once, after one task has landed in it."""
     project = Project(tmp_path_factory.mktemp("awkward"))
-    drive, unmounted = project.path.with_name("drive"), project.path.with_name("unmounted")
+    drive = project.path.with_name("drive")
+    unmounted = project.path.with_name("unmounted")
     project.git("worktree", "add", "--quiet", "--detach", str(drive))
     project.git("-C", str(drive), "commit", "--quiet", "--allow-empty", "-m", "Mine")
     drive.rename(unmounted)

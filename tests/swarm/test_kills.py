@@ -80,7 +80,8 @@ def _kill(swarm: subprocess.Popen[str], victim: str, rng: random.Random) -> None
     for _ in range(100):
         if swarm.poll() is not None:
             return
-        found, top = [], psutil.Process(swarm.pid)
+        found = []
+        top = psutil.Process(swarm.pid)
         for one in (top, *top.children(recursive=True)):
             with suppress(psutil.Error):
                 found += [one] if victim in " ".join(one.cmdline()[:5]) else []

@@ -144,7 +144,8 @@ def test_a_blocked_branch_waits(
     """A person is asked, no agent is involved, and the branch lands once the problem is fixed."""
     (tmp_path / "check").touch(0o700)
     finished(project, cli)
-    before, land = project.git("rev-parse", "main"), (*LAND, "--check", str(tmp_path / "check"))
+    before = project.git("rev-parse", "main")
+    land = (*LAND, "--check", str(tmp_path / "check"))
     subprocess.run(obstacle, shell=True, cwd=project.path, env=project.env, capture_output=True, check=False)
     cli.run(*land)
     (question,) = project.store.questions(open=True).questions

@@ -47,7 +47,8 @@ def recalled(store: Tessera, text: str = TASK, queue: str = "once") -> list[Any]
 
 
 def test_an_agent_of_a_default_swarm_gets_lessons_and_searches(project: Project, cli: InProcess) -> None:
-    store, command = project.store, shlex.join(TESSERA)
+    store = project.store
+    command = shlex.join(TESSERA)
     saved = learn(store)
     fail(store)
     store.put_object("nouns", "keys.md", b"Signing keys expire monthly.")
@@ -82,7 +83,8 @@ def test_tools_only_read_and_only_with_the_store_scope(
     fail(store)
     store.define_queue("fixes")
     store.enqueue(queue="fixes", kind="code", brief={})
-    limited, results = store.as_key(store.issue_key(queues=["fixes"], scopes=scopes).key), []
+    limited = store.as_key(store.issue_key(queues=["fixes"], scopes=scopes).key)
+    results = []
 
     def work(lease: Lease, context: Context) -> None:
         with tools.serving(context):
@@ -95,7 +97,8 @@ def test_tools_only_read_and_only_with_the_store_scope(
             results.append(agent.call("read_noun", place=REFLEXES, key="rotate"))
 
     with ToolSocket(tmp_path) as tools, start(tools.command, {}) as relay:
-        agent, commands = McpClient(relay), tessera.open(f"task://{tools.path}")
+        agent = McpClient(relay)
+        commands = tessera.open(f"task://{tools.path}")
         worker = Worker("fixes", limited, name="w")
         worker.handles()(work)
         worker.run(once=True)

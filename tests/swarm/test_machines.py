@@ -53,7 +53,9 @@ class Machine:
     """A clone of the remote with its own home directory, in which `tessera up` runs."""
 
     def __init__(self, project: Project, remote: SharedRemote, home: Path, store_env: dict[str, str]) -> None:
-        self.home, self.path, self._log = home, home / "project", home / "up.log"
+        self.home = home
+        self.path = home / "project"
+        self._log = home / "up.log"
         self._env = project.env | store_env | {"HOME": str(home), "XDG_STATE_HOME": str(home / "state")}
         project.git("clone", "--quiet", str(remote.path), str(self.path))
         self._remote = remote.path
@@ -152,7 +154,8 @@ def test_every_task_reaches_the_remote_exactly_once(
     strategy: str,
 ) -> None:
     """With even seeds, the second machine loses power halfway and never comes back."""
-    chance, (store, store_env) = random.Random(seed), shared_store
+    chance = random.Random(seed)
+    (store, store_env) = shared_store
     overlaps = tmp_path / "overlaps"
     alone = f"flock -n -E 9 {tmp_path}/check.lock sleep 0.2; test $? != 9 || touch {overlaps}"
     check = RecordedCheck(tmp_path, alone)

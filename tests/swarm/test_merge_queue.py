@@ -44,7 +44,8 @@ def test_twenty_branches_need_few_checks(
     project: Project, swarm: Swarm, tmp_path: Path, broken: str | None
 ) -> None:
     """The runs include the check of the repaired branch. The check takes no time."""
-    check, branches = RecordedCheck(tmp_path, "test ! -e broken"), independent(20)
+    check = RecordedCheck(tmp_path, "test ! -e broken")
+    branches = independent(20)
     start = project.git("rev-parse", "main")
     if broken:
         branches[broken]["broken"] = "text"
@@ -96,7 +97,8 @@ def test_a_conflict_with_a_broken_branch_is_no_conflict(project: Project) -> Non
 
 @pytest.mark.parametrize("count", [1, 4])
 def test_a_check_that_fails_once_blames_no_branch(project: Project, tmp_path: Path, count: int) -> None:
-    start, branches = project.git("rev-parse", "main"), independent(count)
+    start = project.git("rev-parse", "main")
+    branches = independent(count)
     check = RecordedCheck(tmp_path, f"! mkdir {tmp_path}/failed")
     finish(project, branches)
 
@@ -131,7 +133,8 @@ def test_a_hanging_check_times_out(project: Project, monkeypatch: pytest.MonkeyP
 def test_a_target_that_fails_and_a_branch_that_fixes_it(project: Project, tmp_path: Path) -> None:
     """The branches ahead of the fix are not to blame, and land with it."""
     project.commit("state", "broken")
-    start, check = project.git("rev-parse", "main"), RecordedCheck(tmp_path, "grep fixed state")
+    start = project.git("rev-parse", "main")
+    check = RecordedCheck(tmp_path, "grep fixed state")
     branches = {**independent(3), "fix": {"state": "fixed"}}
     finish(project, branches)
 
@@ -143,7 +146,8 @@ def test_a_target_that_fails_and_a_branch_that_fixes_it(project: Project, tmp_pa
 
 def test_partial_fixes_that_arrive_apart_land_together(project, tmp_path, monkeypatch):
     monkeypatch.setattr(blockers, "RETRY_SECONDS", 600)
-    start, check = project.git("rev-parse", "main"), RecordedCheck(tmp_path, "test -e a && test -e b")
+    start = project.git("rev-parse", "main")
+    check = RecordedCheck(tmp_path, "test -e a && test -e b")
 
     with lander(project, check=check.command):
         for name in ("cancelled", "a"):
@@ -251,7 +255,8 @@ def test_a_brief_store_outage_fails_no_landing(project: Project, monkeypatch: py
 
 def test_more_ready_branches_than_fit_in_a_batch(project: Project, tmp_path: Path) -> None:
     count, batch = (200, 32) if LONG else (6, 2)
-    check, branches = RecordedCheck(tmp_path), independent(count)
+    check = RecordedCheck(tmp_path)
+    branches = independent(count)
     finish(project, branches)
 
     land(project, check=check.command, batch=batch, strategy="squash")

@@ -68,7 +68,8 @@ def finished(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
     project.commit(".gitignore", "ignored")
     project.run("init", "--agent", AGENT, "--check", "make test")
     project.store.define_queue("fixes", max_attempts=1)
-    settings, swarm = tomllib.loads((project.path / "swarm.toml").read_text()), Swarm(project)
+    settings = tomllib.loads((project.path / "swarm.toml").read_text())
+    swarm = Swarm(project)
     scripts = [project.env["SCRIPTED_SESSIONS"], str(project.path.with_name("scripts"))]
     swarm.sandbox = settings["sandbox"] | {"write": scripts, "env": ["SCRIPTED_SESSIONS"]}
     swarm.sections = {"is_supervised": True}
@@ -85,7 +86,8 @@ def finished(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
 
 @pytest.mark.parametrize("name", MISBEHAVIOURS)
 def test_a_person_is_told(finished: Project, name: str) -> None:
-    task, questions = finished.store.task(name), blockers.all_open_questions(finished.store, None)
+    task = finished.store.task(name)
+    questions = blockers.all_open_questions(finished.store, None)
     shown = [
         asked.question for asked in questions if original_id(asked.task_id.removeprefix("land:")) == name
     ]

@@ -56,7 +56,8 @@ def test_reopening_a_cancelled_round_keeps_its_feedback(project, swarm):
 
 
 def test_nothing_is_merged_without_the_label_and_a_replaced_task_stays_closed(project, unprotected, cli):
-    swarm, team = unprotected, unprotected.team
+    swarm = unprotected
+    team = unprotected.team
     issue, task_id = swarm.issue("Add a", "echo 1 > a")
     first = swarm.reach(task_id, "CI")
     team.rename_label("agents", "ai/agents")
@@ -80,7 +81,8 @@ def test_nothing_is_merged_without_the_label_and_a_replaced_task_stays_closed(pr
 
 
 def test_a_comment_that_is_edited_meanwhile_reaches_the_agent_before_the_merge(unprotected):
-    swarm, team = unprotected, unprotected.team
+    swarm = unprotected
+    team = unprotected.team
     swarm.task("a", "touch a", "touch first", "mv first second")
     pull = swarm.reach("a", "CI")
     comment = team.comment(pull["number"], "add first")
@@ -91,7 +93,8 @@ def test_a_comment_that_is_edited_meanwhile_reaches_the_agent_before_the_merge(u
 
 
 def test_a_comment_during_the_last_check_stops_the_merge(unprotected, monkeypatch):
-    swarm, team = unprotected, unprotected.team
+    swarm = unprotected
+    team = unprotected.team
     swarm.landing["check"] = "true"
     swarm.task("a", "touch a")
     pull = swarm.reach("a", "CI")
@@ -138,11 +141,13 @@ def test_questions_get_plain_replies_and_fixes_are_described(project, swarm):
 
 
 def test_jobs_without_a_verdict_cost_no_round_and_are_accepted_on_the_forge(project, unprotected):
-    swarm, team = unprotected, unprotected.team
+    swarm = unprotected
+    team = unprotected.team
     team.add_ruleset(checks=["test"], resolve_threads=True)
     swarm.task("a", "touch a")
     pull = swarm.reach("a", "CI")
-    number, commit = pull["number"], pull["head"]["sha"]
+    number = pull["number"]
+    commit = pull["head"]["sha"]
     team.report_job(commit, "test", "spending_limit")
     swarm.reach("a", "an answer")
     assert "`test` never started" in swarm.posts(number)[-1]
@@ -167,7 +172,8 @@ def test_jobs_without_a_verdict_cost_no_round_and_are_accepted_on_the_forge(proj
 
 
 def test_the_merge_queue_merges_and_its_failures_reach_the_agent(unprotected):
-    swarm, team = unprotected, unprotected.team
+    swarm = unprotected
+    team = unprotected.team
     team.add_ruleset(checks=["test"], merge_queue=True)
     swarm.task("a", "echo 1 > a", "echo 2 > a")
     pull = swarm.reach("a", "CI")
@@ -189,7 +195,8 @@ def test_the_merge_queue_merges_and_its_failures_reach_the_agent(unprotected):
 
 
 def test_a_merge_group_that_another_service_builds_is_read(unprotected):
-    swarm, team = unprotected, unprotected.team
+    swarm = unprotected
+    team = unprotected.team
     team.add_ruleset(checks=["test"], merge_queue=True)
     swarm.task("a", "echo 1 > a", "echo 2 > a")
     for rounds, ending in enumerate([("failure", "failed_checks"), ("pending", "checks_timed_out")], start=1):
@@ -204,7 +211,8 @@ def test_a_merge_group_that_another_service_builds_is_read(unprotected):
 
 
 def test_a_dismissed_approval_does_not_revive_a_request_for_changes(unprotected):
-    swarm, team = unprotected, unprotected.team
+    swarm = unprotected
+    team = unprotected.team
     swarm.task("a", "echo 1 > a", "echo 2 > a")
     number = swarm.reach("a", "CI")["number"]
     team.review(number, "changes_requested", "Make it two.")
@@ -216,7 +224,8 @@ def test_a_dismissed_approval_does_not_revive_a_request_for_changes(unprotected)
 
 
 def test_a_changed_base_is_explained_on_the_pull_request_and_the_issue(unprotected):
-    swarm, team = unprotected, unprotected.team
+    swarm = unprotected
+    team = unprotected.team
     issue, task_id = swarm.issue("Add a", "touch a")
     number = swarm.reach(task_id, "CI")["number"]
     team.push("other", {"other": ""})

@@ -28,7 +28,8 @@ COMMAND = {"command": "true"}
 
 def add_remote(project: Project) -> Path:
     """Add the remote `origin`, and return a colleague's clone of it."""
-    remote, colleague = project.path.parent / "remote.git", project.path.parent / "colleague"
+    remote = project.path.parent / "remote.git"
+    colleague = project.path.parent / "colleague"
     project.git("init", "--quiet", "--bare", "--initial-branch=main", str(remote))
     project.git("remote", "add", "origin", str(remote))
     project.git("push", "--quiet", "origin", "main")

@@ -121,7 +121,9 @@ def test_state_is_private_and_outlives_the_worktree(workspaces, home):
     write(home / "dotfiles/skill/SKILL.md", "a skill")
     (home / ".claude/skills").mkdir()
     (home / ".claude/skills/own").symlink_to(home / "dotfiles/skill")
-    first, second, before = begin(workspaces, "a"), begin(workspaces, "b"), settings.read_text()
+    first = begin(workspaces, "a")
+    second = begin(workspaces, "b")
+    before = settings.read_text()
     with program_access(workspaces, first, "claude") as granted:
         private = granted.config_directory
         assert json.loads((private / "settings.json").read_text())["sandbox"] == {"enabled": False}
@@ -190,7 +192,8 @@ def test_a_plain_command_that_runs_a_known_program_gets_its_key_and_login(projec
 
 def test_personal_instructions_stay_readable_while_other_tasks_start(project, workspaces):
     project.write("CLAUDE.local.md", "instructions")
-    worktree, file = begin(workspaces, "a"), workspaces.repository.clone.state / "CLAUDE.md"
+    worktree = begin(workspaces, "a")
+    file = workspaces.repository.clone.state / "CLAUDE.md"
     workspaces.prepare(worktree)
     with program_access(workspaces, worktree, "claude") as granted, file.open() as exposed:
         workspaces.prepare(begin(workspaces, "b"))

@@ -112,7 +112,8 @@ def test_from_init_to_landing(project: Project, tmp_path: Path, shape: Shape) ->
     subprocess.run(shape.install.split(), cwd=project.path, env=project.env, check=True)
     project.git("add", "--", ".", ":!user")
     project.git("commit", "--quiet", "-m", "Add the project", "--", ".", ":!user")
-    start, installed = project.git("rev-parse", "main"), _ignored_files(project)
+    start = project.git("rev-parse", "main")
+    installed = _ignored_files(project)
 
     assert "warning" not in invoke(project, "init", "--agent", AGENT)
     # The scripted agent is not a known program, so the sandbox must be told what it needs.

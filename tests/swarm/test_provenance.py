@@ -81,7 +81,8 @@ def test_verify_in_a_clone(project: Project, swarm: Swarm, cli: InProcess, origi
     swarm.task("a", "mkdir src; echo one > src/a.txt", title="Add a")
     swarm.work({"push": "origin"}, model="large")
     swarm.land(push="origin", strategy="squash", check="test -e README")
-    commit, (result,) = project.git("rev-parse", "main"), project.store.results("a")
+    commit = project.git("rev-parse", "main")
+    (result,) = project.store.results("a")
     (facts,) = predicates(project)
     assert facts.pop("recordedAt") >= result.submitted_at
     assert facts == {
@@ -105,7 +106,8 @@ def test_verify_in_a_clone(project: Project, swarm: Swarm, cli: InProcess, origi
     key = cli.run("signing-key").strip()
     (name,) = (name for name in project.files(archive.REF) if name.endswith(".intoto.jsonl"))
     portable = json.loads(project.git("show", f"{archive.REF}:{name}"))
-    (signature,), payload = portable["signatures"], base64.b64decode(portable["payload"])
+    (signature,) = portable["signatures"]
+    payload = base64.b64decode(portable["payload"])
     assert signature["keyid"] == ""  # Go verifiers skip a signature with a key id that is not theirs
     load_pem_public_key(cli.run("signing-key", "--pem").encode()).verify(
         base64.b64decode(signature["sig"]),
@@ -165,7 +167,8 @@ def test_tampering(tmp_path: Path, project: Project, object_format: str) -> None
     (advice,) = advice_in(problem(path))
     git(*advice.split()[1:])
 
-    branch, commit = f"origin/{archive.BRANCH}", git("rev-parse", "main")
+    branch = f"origin/{archive.BRANCH}"
+    commit = git("rev-parse", "main")
     listed = git("ls-tree", "-r", "--name-only", branch).split()
     names = sorted((name for name in listed if name.endswith(".json")), key=lambda name: commit not in name)
     own, earlier = (git("show", f"{branch}:{name}") + "\n" for name in names)
@@ -190,7 +193,8 @@ def test_batch_and_crash(
     start = project.git("rev-parse", "main")
     project.commit("mine.txt", "by hand")
     landings.finish(project, landings.independent(2))
-    advance, unlink = Destination.advance, Path.unlink
+    advance = Destination.advance
+    unlink = Path.unlink
 
     def crash_after_advance(*args: Any) -> bool:
         advance(*args)
@@ -211,7 +215,8 @@ def test_batch_and_crash(
 
     assert len(project.files(archive.REF)) == 4
     assert project.git("log", "--format=%h", "--diff-filter=M", archive.REF) == ""
-    (first,), (last,) = predicates(project, "main~"), predicates(project)
+    (first,) = predicates(project, "main~")
+    (last,) = predicates(project)
     assert first["check"] == last["check"]
     assert last["check"]["commit"] == project.git("rev-parse", "main")
     assert "not on this commit" in cli.run("verify", "main~")
@@ -225,10 +230,12 @@ def test_people_and_the_reported_model_are_named(
     project: Project, swarm: Swarm, cli: InProcess, tmp_path: Path
 ) -> None:
     """People's commits survive a force-push and a squash merge in the statement, even if never fetched."""
-    remote, store = landings.SharedRemote(project, tmp_path), project.store
+    remote = landings.SharedRemote(project, tmp_path)
+    store = project.store
     swarm.task("a", "echo 1 > a.txt; git add .; git commit -qm 'By the agent'; echo 2 > a.txt")
     swarm.work()
-    agents, start = store.results("a")[0].output, project.git("rev-parse", "main")
+    agents = store.results("a")[0].output
+    start = project.git("rev-parse", "main")
     own = project.git("log", "-1", "--format=%an <%ae>", agents["commit"])
 
     def commit(person: str, parent: str, message: str) -> str:
@@ -305,7 +312,8 @@ def test_failures_are_retried(project: Project, tmp_path: Path, monkeypatch: pyt
 @pytest.mark.parametrize("push", [None, "origin"])
 def test_the_new_branch_is_mentioned_once(project: Project, origin: Path, push: str | None) -> None:
     """Later landings and later landers do not mention it again."""
-    repository, messages = Repository(project.path, real_runtime(), Landing(push=push)), []
+    repository = Repository(project.path, real_runtime(), Landing(push=push))
+    messages = []
     for task_id in "ab":
         archive.add(repository.checkout.git, {archive.file_name("f" * 40, task_id): b"statement"})
         attester.Attester(repository, messages.append, real_runtime(), publishes=True).retry()

@@ -101,9 +101,12 @@ def test_a_pull_request_that_loses_its_code_needs_acceptance(
 def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     project: Project, swarm: ForgeSwarm, lossy: LossyProxy, cli: InProcess
 ) -> None:
-    team, store = swarm.team, project.store
-    swarm.rules, swarm.landing["check"] = {"merge": True}, "test ! -e broken"
-    issue, other = team.open_issue("Add a"), team.open_issue("Unrelated")
+    team = swarm.team
+    store = project.store
+    swarm.rules = {"merge": True}
+    swarm.landing["check"] = "test ! -e broken"
+    issue = team.open_issue("Add a")
+    other = team.open_issue("Unrelated")
     project.commit("unpushed", "private")
     swarm.task(
         "a",
@@ -115,7 +118,8 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     store.edit_tasks(["a"], brief={ORIGIN: origin})
     lossy.drop_next("POST .*/pulls$")
     pull = swarm.reach("a", "CI")
-    number, branch = pull["number"], pull["head"]["ref"]
+    number = pull["number"]
+    branch = pull["head"]["ref"]
     assert f"Closes #{issue}" in pull["body"]
     assert f"Added a. Fixes issue #{other}, says @\N{WORD JOINER}maintainer." in pull["body"]
     unfinished = f"the job `{team.ci_name}` has not finished"
@@ -145,7 +149,8 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     )
     team.push(branch, {"meanwhile": "text"})
     swarm.reach("a", "CI", rounds=3)
-    checkout, tasks = Repository(project.path, real_runtime()).checkout, reported.of_queue(store, QUEUE)
+    checkout = Repository(project.path, real_runtime()).checkout
+    tasks = reported.of_queue(store, QUEUE)
     assert [line for line in leftovers.report(checkout, "main", tasks) if "not merged" in line] == [
         f"not merged: the pull request {pull['html_url']}"
     ]
@@ -162,11 +167,13 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     team.review(number, "approved", "Well done.")
     lossy.drop_next("(PUT|POST) .*/merge(-async)?$")
     pull = swarm.reach("a", "landed", rounds=3)
-    files, outcome = team.files(), swarm.outcome("a")
+    files = team.files()
+    outcome = swarm.outcome("a")
     assert (files["a"], {"by-person", "meanwhile", "later", "unpushed"} - set(files)) == ("3\n", {"unpushed"})
     assert (outcome["landed"], outcome["approvers"]) == (pull["merge_commit_sha"], ["maintainer"])
     assert outcome["checked"][0]["tree"] == team.git("rev-parse", "origin/main^{tree}")
-    (facts,), approved = predicates(project, outcome["landed"]), pull["head"]["sha"]
+    (facts,) = predicates(project, outcome["landed"])
+    approved = pull["head"]["sha"]
     assert (facts["pullRequest"], facts["receipt"]["taskId"]) == (pull["html_url"], "again2:a")
     assert facts["approvals"] == [{"by": "maintainer", "via": "forge", "commit": approved}]
     assert facts["ci"] == [{"name": mock.ANY, "result": "passed", "commit": approved}]
@@ -225,7 +232,8 @@ def merge_with_own_message(team: Team, number: int) -> None:
 def test_a_person_takes_over_and_can_cancel_retry_and_close(
     project: Project, swarm: ForgeSwarm, lossy: LossyProxy, cli: InProcess
 ) -> None:
-    team, store = swarm.team, project.store
+    team = swarm.team
+    store = project.store
     swarm.rules = {"merge": True, "rounds": 1}
     swarm.task("a", "echo 1 > a", f"echo 'The test is flaky.' {team.tokens['bot']}", "echo 2 > a")
     pull = swarm.reach("a", "CI")
@@ -233,7 +241,8 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     team.finish_ci(pull["head"]["sha"], passed=False, log="timeout")
     lossy.drop_next("POST .*/comments$")
     swarm.reach("a", "an answer", rounds=2)
-    (comment, _), (question,) = team.comments(number), store.questions(open=True).questions
+    (comment, _) = team.comments(number)
+    (question,) = store.questions(open=True).questions
     assert "the agent has changed nothing" in question.question
     assert "The test is flaky." in comment["body"]
     assert team.tokens["bot"] not in comment["body"]
@@ -263,14 +272,17 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
 def test_idle_pull_requests_cost_few_requests_and_no_writes(
     project: Project, swarm: ForgeSwarm, lossy: LossyProxy
 ) -> None:
-    team, store, size = swarm.team, project.store, 20 if LONG else 1
+    team = swarm.team
+    store = project.store
+    size = 20 if LONG else 1
     for index in range(size):
         swarm.task(f"t{index}", f"echo 1 > t{index}")
     pulls = [swarm.reach(f"t{index}", "CI") for index in range(size)]
     swarm.step()
     clock = mock.Mock(wraps=real_runtime())
     clock.now_us.return_value = real_runtime().now_us() + 86_400 * SECOND_US
-    before, polls = store.tasks(QUEUES[1]).tasks, 120 if LONG else 4
+    before = store.tasks(QUEUES[1]).tasks
+    polls = 120 if LONG else 4
     with swarm.watcher(clock, poll_seconds=30) as watcher:
         lossy.requests.clear()
         used = team.server.used["bot"] if isinstance(team, GitHubTeam) else 0
@@ -341,7 +353,8 @@ def test_a_merge_before_the_next_round_saves_that_round(project: Project, swarm:
 
 def test_only_checked_commits_are_pushed_and_merged(swarm: ForgeSwarm) -> None:
     team = swarm.team
-    swarm.rules, swarm.landing["check"] = {"merge": True}, "! ls a b && ! ls broken"
+    swarm.rules = {"merge": True}
+    swarm.landing["check"] = "! ls a b && ! ls broken"
     swarm.task("a", "touch a broken", "rm broken", "mv a c")
     pull = swarm.reach("a", "CI", rounds=2)
     assert team.git("log", "--format=", "--name-only", f"origin/main..{head(swarm, pull)}") == "a"
@@ -356,7 +369,8 @@ def test_only_checked_commits_are_pushed_and_merged(swarm: ForgeSwarm) -> None:
 @pytest.mark.parametrize("strategy", [None, "rebase"])
 def test_the_branch_is_updated_if_the_forge_requires_it(swarm: ForgeSwarm, strategy: str | None) -> None:
     team = swarm.team
-    swarm.rules, swarm.landing["strategy"] = {"merge": True}, strategy
+    swarm.rules = {"merge": True}
+    swarm.landing["strategy"] = strategy
     if team.kind == "github":
         team.protect(approvals=0, up_to_date=True)
     else:
@@ -417,7 +431,8 @@ def test_a_rejected_token_blocks_without_a_failure(project: Project, swarm: Forg
 
 
 def test_a_parent_waits_for_the_pull_request_of_its_subtask(project: Project, swarm: ForgeSwarm) -> None:
-    team, store = swarm.team, project.store
+    team = swarm.team
+    store = project.store
     swarm.task("parent", "cat child > parent")
     lease = store.claim(QUEUE, "agent")
     (child,) = store.split("parent", lease.fencing_token, [{"kind": "code", "brief": {}}])
@@ -445,7 +460,8 @@ def test_a_parent_learns_that_the_pull_request_of_its_subtask_was_closed(
 
 def test_a_workers_key_suffices(project: Project, swarm: ForgeSwarm) -> None:
     key = project.store.issue_key(name="lander", queues=list(QUEUES), effect_classes=["read"]).key
-    swarm.lander_store, swarm.rules = project.store.as_key(key), {"merge": True}
+    swarm.lander_store = project.store.as_key(key)
+    swarm.rules = {"merge": True}
     swarm.task("a", "echo 1 > a", "echo 2 > a")
     pull = swarm.reach("a", "CI")
     swarm.team.finish_ci(pull["head"]["sha"], passed=False)
@@ -457,7 +473,8 @@ def test_a_workers_key_suffices(project: Project, swarm: ForgeSwarm) -> None:
 def test_commits_are_signed_and_a_rewritten_branch_is_respected(
     project: Project, swarm: ForgeSwarm, tmp_path: Path
 ) -> None:
-    team, key = swarm.team, tmp_path / "key"
+    team = swarm.team
+    key = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     project.git("config", "gpg.format", "ssh")
     project.git("config", "user.signingKey", str(key))
@@ -472,7 +489,8 @@ def test_commits_are_signed_and_a_rewritten_branch_is_respected(
     team.git("rm", "--quiet", "b")
     team.git("commit", "--quiet", "--amend", "--message", "Only a")
     team.git("push", "--quiet", "--force", team.git_url("maintainer"), f"HEAD:{branch}")
-    rewritten, tip = team.git("rev-parse", "HEAD"), team.push("main", {"later": "text"})
+    rewritten = team.git("rev-parse", "HEAD")
+    tip = team.push("main", {"later": "text"})
     swarm.reach("a", "CI", rounds=2)
     added = team.git("rev-list", head(swarm, pull), f"^{rewritten}", f"^{tip}").split()
     assert ["gpgsig" in team.git("cat-file", "commit", commit) for commit in added] == [True, True]
@@ -525,7 +543,8 @@ def test_work_on_unpushed_commits_is_not_pushed_without_approval(project: Projec
 
 def test_a_crash_after_a_step_repeats_nothing(swarm: ForgeSwarm) -> None:
     def crashing(step: str) -> Callable[..., object]:
-        real, calls = getattr(Branches, step), count()
+        real = getattr(Branches, step)
+        calls = count()
 
         def crash(*arguments: object) -> object:
             result = real(*arguments)
@@ -536,7 +555,8 @@ def test_a_crash_after_a_step_repeats_nothing(swarm: ForgeSwarm) -> None:
 
         return crash
 
-    steps, crashed = {"push", "share", "clean_up"}, set()
+    steps = {"push", "share", "clean_up"}
+    crashed = set()
     swarm.rules = {"merge": True}
     swarm.task("a", "echo 1 > a", "echo 2 > a")
     with mock.patch.multiple(Branches, **{step: crashing(step) for step in steps}):
@@ -595,12 +615,14 @@ def test_each_round_is_reviewed_first_and_a_rejection_closes_the_pull_request(
 def test_an_open_pull_request_needs_the_review_that_was_configured_later(
     project: Project, swarm: ForgeSwarm, cli: InProcess, tmp_path: Path, ending: str
 ) -> None:
-    team, store = swarm.team, project.store
+    team = swarm.team
+    store = project.store
     swarm.task("a", "echo 1 > a")
     pull = swarm.reach("a", "CI")
     accept(swarm, pull)
     store.cancel("land:a", "Not now.")
-    reviewer, swarm.rules = Reviewer(swarm, tmp_path, APPROVE, person=True), {"merge": True}
+    reviewer = Reviewer(swarm, tmp_path, APPROVE, person=True)
+    swarm.rules = {"merge": True}
     cli.run("retry", "land:a")
     swarm.step()
     assert (swarm.status("a"), team.pull(pull["number"])["state"]) == ("an answer", "open")
@@ -622,7 +644,8 @@ def test_an_open_pull_request_needs_the_review_that_was_configured_later(
 def test_a_reviewer_that_was_added_later_sends_work_back_to_the_same_pull_request(
     swarm: ForgeSwarm, cli: InProcess, tmp_path: Path
 ) -> None:
-    swarm.sections["review"], swarm.rules = {"person": True}, {"merge": True}
+    swarm.sections["review"] = {"person": True}
+    swarm.rules = {"merge": True}
     swarm.task("a", "echo 1 > a", "echo 2 > a")
     swarm.run_until(lambda: "Do a" in cli.run("review", "list"))
     cli.run("review", "approve", "a")

@@ -71,7 +71,8 @@ def test_only_jobs_that_no_rule_requires_can_be_ignored_or_accepted():
     assert decide(red, TEST, accepted={"the optional job `codecov/patch` failed"}) == "MERGE"
     assert decide(red, TEST, merge=False) == "WAIT | review | the optional job `codecov/patch` failed"
     assert decide(red, TEST, wants_retry=True).startswith("SEND_BACK")
-    failed, tried = {"test": "failed"}, {"sent": {FAILED}, "accepted": {"the job `test` failed"}}
+    failed = {"test": "failed"}
+    tried = {"sent": {FAILED}, "accepted": {"the job `test` failed"}}
     assert decide(failed, TEST, ignored=["*"]).startswith("SEND_BACK")
     assert decide(failed, TEST, sent={FAILED}) == "ASK | the job `test` failed"
     assert decide(failed, TEST, **tried) == "WAIT | CI | the job `test` failed"

@@ -43,7 +43,8 @@ def stored(buffer: TextBuffer, *chunks: str) -> str:
 
 @pytest.mark.parametrize("secret", SECRETS, ids=lambda secret: ascii(secret[:12]))
 def test_a_secret_is_removed_wherever_it_is_split_or_cut(secret: str) -> None:
-    redactor, text = Redactor([KNOWN]), f"before\nuse {secret} now\nafter"
+    redactor = Redactor([KNOWN])
+    text = f"before\nuse {secret} now\nafter"
     whole = stored(TextBuffer(redactor), text)
     assert (whole.count(MARK), whole[:11], whole[-10:]) == (1, "before\nuse ", " now\nafter")
     assert "q" not in whole.replace("postgres", "")

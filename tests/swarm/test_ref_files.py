@@ -54,7 +54,8 @@ def assert_agreement(git: Git) -> None:
 
 def test_loose_packed_and_symbolic_branches(project: Project) -> None:
     git_dir = project.path / ".git"
-    git, linked = Git(git_dir, project.path), Git(git_dir / "worktrees" / "present")
+    git = Git(git_dir, project.path)
+    linked = Git(git_dir / "worktrees" / "present")
     for name in ("topic/1.0", "topic/10", "gone/1"):
         project.git("branch", name)
     project.git("symbolic-ref", "refs/heads/alias", "refs/heads/main")

@@ -91,7 +91,8 @@ def test_a_diverged_local_branch_keeps_its_commits(project: Project, remote: Sha
 def test_a_local_commit_that_conflicts_with_the_remote(project: Project, remote: SharedRemote) -> None:
     finish(project, BRANCH)
     project.commit("both.txt", "mine")
-    mine, theirs = project.git("rev-parse", "main"), remote.push("both.txt")
+    mine = project.git("rev-parse", "main")
+    theirs = remote.push("both.txt")
 
     land(project, push="origin")
 
@@ -219,7 +220,8 @@ def test_an_unreachable_remote_blocks_until_it_returns(project: Project, remote:
 
 def test_a_protected_branch(project: Project, remote: SharedRemote, tmp_path: Path) -> None:
     """The user sees the remote's reason. Retries do not repeat the check, and the advice works."""
-    start, check = remote.head(), RecordedCheck(tmp_path)
+    start = remote.head()
+    check = RecordedCheck(tmp_path)
     reason = "Changes to main need a pull request with two approvals. " * 5
     remote.hook("update", f"test $1 != refs/heads/main || {{ echo '{reason}'; exit 1; }}")
     project.store.define_queue(LANDINGS, max_attempts=2, backoff_base_seconds=0)
@@ -233,7 +235,8 @@ def test_a_protected_branch(project: Project, remote: SharedRemote, tmp_path: Pa
     assert project.holds("tessera/a/1")
     assert check.runs == 1
 
-    (branch,), (command,) = re.findall(r'into = "(.*?)"', error), re.findall(r"`tessera (.*?)`", error)
+    (branch,) = re.findall(r'into = "(.*?)"', error)
+    (command,) = re.findall(r"`tessera (.*?)`", error)
     project.run(*command.split(), "--yes")
     land(project, push="origin", into=branch)
     assert remote.git("show", f"{branch}:a.txt") == "agent"

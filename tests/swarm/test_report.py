@@ -103,7 +103,8 @@ def night(project: Project) -> Night:
 
 
 def test_the_report_survives_a_crash(night: Night, cli: InProcess) -> None:
-    expected, status = EXPECTED.format(**night.commits), cli.run("status")
+    expected = EXPECTED.format(**night.commits)
+    status = cli.run("status")
     assert expected in status
     assert status.count("Which currency?") == 1
     assert "work.landing" not in status

@@ -146,7 +146,8 @@ def test_an_earlier_release_left_no_record_of_retries(tmp_path: Path) -> None:
     "text", [FIRST, "## Task 1: Add the table\n- [ ] Write it\n- [ ] Test it\n## Task 2: Old\n- [x] Do it\n"]
 )
 def test_the_rerun_of_a_ticked_item_survives_a_restart(project: Project, text: str) -> None:
-    scenario, ticked = Planned(project.store), text.replace("[ ]", "[x]")
+    scenario = Planned(project.store)
+    ticked = text.replace("[ ]", "[x]")
     scenario.target = Target(Checkout(project.path), "main")
     scenario.up(text)
     scenario.end_first("landed")

@@ -244,7 +244,8 @@ def test_a_person_decides_on_each_commit_after_the_agent(
 
     assert "landed: Do one" in swarm.land()
     agent, person = review_of(project, "again2:one").approvers
-    (facts,), commit = predicates(project), review_of(project, "again2:one").commit
+    (facts,) = predicates(project)
+    commit = review_of(project, "again2:one").commit
     assert facts["approvals"] == [
         {"by": name, "via": "tessera", "commit": commit} for name in (agent, person)
     ]
@@ -256,7 +257,8 @@ def test_a_person_decides_on_each_commit_after_the_agent(
 def test_a_later_review_shows_the_changes_since_the_last_verdict(
     project: Project, swarm: Swarm, cli: InProcess
 ) -> None:
-    swarm.sections["review"], store = {"person": True}, project.store
+    swarm.sections["review"] = {"person": True}
+    store = project.store
     project.commit("a.py", "\n".join(map(str, range(1, 21))))
     swarm.scripts(
         "one",
@@ -334,7 +336,8 @@ def test_the_diff_is_what_would_land(project: Project, swarm: Swarm, cli: InProc
     swarm.sections["review"] = {"person": True}
     project.store.release("land:last", held.fencing_token)
     swarm.land(strategy="squash")
-    review, shown = review_of(project, "last"), cli.run("review", "show", "last")
+    review = review_of(project, "last")
+    shown = cli.run("review", "show", "last")
     assert {file.path: (file.added, file.removed, file.remarks) for file in review.diff.files} == {
         "README": (0, 1, ["deleted file"]),
         "image": (0, 0, ["new file", "binary, content not shown"]),
@@ -373,7 +376,8 @@ def test_work_that_lands_with_another_branch_needs_no_second_review(
 def test_the_author_cannot_approve(
     project: Project, swarm: Swarm, cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    owner, url = project.store, project.env["TESSERA_STORE"]
+    owner = project.store
+    url = project.env["TESSERA_STORE"]
     owner.define_queue(LANDINGS)
     author, maintainer = (owner.issue_key(name=name, scopes=["admin"]).key for name in ("bot", "maintainer"))
     with tessera.open(url, key=author) as store, monkeypatch.context() as patch:

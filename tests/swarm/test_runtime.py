@@ -21,7 +21,8 @@ from tessera.swarm.workspace.workspaces import Workspaces
 
 
 def test_a_task_lands_without_a_second_runtime(project, swarm, monkeypatch):
-    creators, create = set(), runtime.Runtime
+    creators = set()
+    create = runtime.Runtime
 
     def record(**fields):
         creators.add(sys._getframe(2).f_globals["__name__"])

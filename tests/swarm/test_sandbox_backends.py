@@ -105,7 +105,8 @@ def test_landlock_ends_a_hidden_daemon_when_another_process_cleans_up(tmp_path, 
 
 
 def test_landlock_passes_on_signals_and_exit_codes(tmp_path):
-    landlock, allowed = backend(backend="landlock"), policy_for(tmp_path)
+    landlock = backend(backend="landlock")
+    allowed = policy_for(tmp_path)
     with start(landlock, allowed, "kill -s USR1 $$") as process:
         assert process.exit_code() == -signal.SIGUSR1
 
@@ -125,7 +126,9 @@ def test_landlock_denies_shared_memory_that_holds_a_secret(tmp_path, monkeypatch
 
 
 def test_a_wrapper_gets_the_paths_and_the_command_gets_only_its_variables(tmp_path, monkeypatch):
-    work, shared, wrapper = tmp_path / "work", tmp_path / "shared", tmp_path / "wrapper"
+    work = tmp_path / "work"
+    shared = tmp_path / "shared"
+    wrapper = tmp_path / "wrapper"
     for directory in (work / "tmp", shared / "public", shared / "secret"):
         directory.mkdir(parents=True)
     (shared / "link").symlink_to("secret")

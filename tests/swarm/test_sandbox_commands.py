@@ -67,7 +67,9 @@ def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess,
 def test_the_named_program_is_readable(project: Project, swarm, tmp_path: Path) -> None:
     """Its neighbors are not, and the first failure names the settings that would help."""
     swarm.sandbox = {}
-    outside, untracked, data = tmp_path / "my agent", project.path / "agent.sh", tmp_path / "data"
+    outside = tmp_path / "my agent"
+    untracked = project.path / "agent.sh"
+    data = tmp_path / "data"
     data.touch()
     for script in (outside, untracked):
         script.write_text(f"#!/bin/sh\ntest ! -e {data} && echo $1\n")
@@ -85,8 +87,10 @@ def test_a_command_that_cannot_start_blocks_its_task(
     project: Project, cli: InProcess, tmp_path: Path
 ) -> None:
     """The task keeps one question until the command runs."""
-    script, messages = tmp_path / "agent", []
-    agents, breaker = config.Agents(command=str(script)), ImmediateBreaker()
+    script = tmp_path / "agent"
+    messages = []
+    agents = config.Agents(command=str(script))
+    breaker = ImmediateBreaker()
     project.write_config(COMMAND | {"queue": "fixes"})
     project.task("a")
     settings = {"sandbox": config.Sandbox(), "is_supervised": True, "breaker": breaker}

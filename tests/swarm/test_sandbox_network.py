@@ -91,7 +91,8 @@ def stack():
 def listen(stack):
     def start(handler, tls=None):
         server = stack.enter_context(Listener(("127.0.0.1", 0), handler))
-        server.requests, server.port = [], server.server_address[1]
+        server.requests = []
+        server.port = server.server_address[1]
         if tls is not None:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
@@ -105,7 +106,9 @@ class ProxyClient:
     """A proxy on loopback, for which every name resolves to 127.0.0.1."""
 
     def __init__(self, stack, entries, env=None, connections_max=relay.CONNECTIONS_MAX):
-        self.stack, self.blocked, self.lookups = stack, [], []
+        self.stack = stack
+        self.blocked = []
+        self.lookups = []
         self.proxy = proxy.Proxy(self.blocked.append, env or {}, self.resolve)
         self.password = self.proxy.grant(AllowList.of(entries))
         listener = socket.create_server(("127.0.0.1", 0))
@@ -281,11 +284,13 @@ def test_connections_beyond_the_limit_wait(stack, listen):
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
 def test_the_users_own_proxy_carries_allowed_requests(stack, listen, scheme, tmp_path, monkeypatch):
-    authority, tls = trustme.CA(), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    authority = trustme.CA()
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     authority.issue_cert("127.0.0.1").configure_cert(tls)
     authority.cert_pem.write_to_path(tmp_path / "authority.pem")
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "authority.pem"))
-    upstream, web = listen(Web, tls if scheme == "https" else None), listen(Web)
+    upstream = listen(Web, tls if scheme == "https" else None)
+    web = listen(Web)
     url = f"{scheme}://me:dummy%40secret@127.0.0.1:{upstream.port}"
     env = {"HTTPS_PROXY": url, "http_proxy": url, "NO_PROXY": "192.0.2.0/24, *.near.test"}
     client = ProxyClient(stack, ["*.far.test", f"a.near.test:{web.port}", f"127.0.0.1:{web.port}"], env)

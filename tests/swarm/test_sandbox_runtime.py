@@ -114,7 +114,8 @@ def test_a_path_that_it_cannot_express_is_refused(work):
 
 
 def test_servers_signals_and_unusual_paths_work(work):
-    runtime, directory = backend(backend=library.NAME), work / """it's "$é" \\ !"""
+    runtime = backend(backend=library.NAME)
+    directory = work / """it's "$é" \\ !"""
     directory.mkdir()
     allowed = policy_for(directory, [(work, Mode.READ)])
     reader, writer = os.pipe()
@@ -155,7 +156,8 @@ def test_the_macos_profile_leads_only_to_listed_ports_and_the_proxy(work):
     reports = []
     runtime = macos.MacRuntime(config.Sandbox(network="none"), reports.append)
     with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
-        listed, unlisted = first.getsockname()[1], second.getsockname()[1]
+        listed = first.getsockname()[1]
+        unlisted = second.getsockname()[1]
         argv, env = runtime.confine(replace(policy_for(work), hosts=(f"localhost:{listed}",)), ["true"], {})
         proxy = urlsplit(env["HTTPS_PROXY"])
         request = b"CONNECT 127.0.0.1:%d HTTP/1.1\r\nHost: x\r\nProxy-Authorization: %s\r\n\r\n"
@@ -192,10 +194,8 @@ def test_mktemp_always_gets_a_template_on_macos(sandbox_exec, work, monkeypatch)
         "--directory -qt 'a b'": "-d -q /own/a b.XXXXXXXXXX",
         **{explicit: explicit for explicit in ("-d here.XXX", "-p /there", "--tmpdir=/there")},
     }
-    runtime, script = (
-        macos.MacRuntime(config.Sandbox(), print),
-        "; ".join(f"mktemp {each}" for each in passed),
-    )
+    runtime = macos.MacRuntime(config.Sandbox(), print)
+    script = "; ".join(f"mktemp {each}" for each in passed)
     argv, env = runtime.confine(
         policy_for(work), ["sh", "-c", script], {"PATH": "/usr/bin", "TMPDIR": "/own"}
     )

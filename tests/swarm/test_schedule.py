@@ -18,8 +18,13 @@ class Simulation:
     """Runs a schedule. `passes(branches, simulation)` is the check, and takes `seconds`."""
 
     def __init__(self, arrive_at, seconds, passes, steps=3_000):
-        self.landed, self.sent_back, self.blocked, self.checks, self.now = set(), set(), set(), 0, 0
-        schedule, due = Schedule(), dict(arrive_at)
+        self.landed = set()
+        self.sent_back = set()
+        self.blocked = set()
+        self.checks = 0
+        self.now = 0
+        schedule = Schedule()
+        due = dict(arrive_at)
         while due and (steps := steps - 1):
             started = self.now = max(self.now, min(due.values()))
             waiting = sorted((name for name in due if due[name] <= self.now), key=due.get)
@@ -98,8 +103,11 @@ def repairs_of(branches, stalled=()):
     Any two changes of a file conflict. The repairs of the `stalled` branches never end.
     """
     due = {str(number): branch[0] for number, branch in enumerate(branches)}
-    started, based_at, repairs = dict(due), dict.fromkeys(due, 0), {name: [] for name in due}
-    landed, line = [], {}
+    started = dict(due)
+    based_at = dict.fromkeys(due, 0)
+    repairs = {name: [] for name in due}
+    landed = []
+    line = {}
     while due:
         now, name = min((at, name) for name, at in due.items())
         _, seconds, files = branches[int(name)]
@@ -114,7 +122,8 @@ def repairs_of(branches, stalled=()):
             due[name] += 1
         elif conflicts and name not in stalled:
             repairs[name].append(now)
-            due[name], based_at[name] = now + seconds, len(landed)
+            due[name] = now + seconds
+            based_at[name] = len(landed)
         else:
             landed += [] if conflicts else [files]
             del due[name]

@@ -24,7 +24,8 @@ done
 @pytest.fixture(autouse=True)
 def key(project: Project, tmp_path: Path) -> Path:
     """A new SSH key with which the project signs commits."""
-    key, signers = tmp_path / "key", tmp_path / "allowed_signers"
+    key = tmp_path / "key"
+    signers = tmp_path / "allowed_signers"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     signers.write_text(f"ann@example.org {key.with_suffix('.pub').read_text()}")
     project.git("config", "gpg.format", "ssh")

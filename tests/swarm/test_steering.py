@@ -66,7 +66,8 @@ def test_messages_notes_and_instructions_interrupt_the_turn_and_survive_a_stop(p
 
 
 def test_a_last_moment_message_is_read_or_refused_and_follows_rework(project, swarm, monkeypatch):
-    finish, output = results.finish, results.output
+    finish = results.finish
+    output = results.output
 
     def finish_after_a_message(*args, **options):
         monkeypatch.setattr(results, "finish", finish)

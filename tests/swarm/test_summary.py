@@ -78,7 +78,8 @@ def test_the_views_of_a_dead_task_suggest_redo(project: Project, cli: InProcess)
 
 def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     """Requeues, send-backs and landings belong to their task. Every suggested command works."""
-    store, scenario = project.store, Scenario(project.store)
+    store = project.store
+    scenario = Scenario(project.store)
     scenario.add("requeued")
     scenario.fail("requeued")
     successor = store.requeue("requeued")
@@ -149,7 +150,8 @@ def test_many_tasks(store: tessera.Tessera) -> None:
 
 
 def test_a_branch_that_another_machine_squashed_is_deleted(project: Project) -> None:
-    scenario, repository = Scenario(project.store), Repository(project.path, real_runtime())
+    scenario = Scenario(project.store)
+    repository = Repository(project.path, real_runtime())
     for attempt in (1, 2):
         commit = project.git("commit-tree", "-p", "main", "-m", f"Attempt {attempt}", "main^{tree}")
         project.git("branch", f"tessera/a/{attempt}", commit)
@@ -177,7 +179,8 @@ def test_merging_failed_work_is_not_advised(project: Project, cli: InProcess) ->
 def test_questions_and_failed_landings_are_reported_by_title(
     store: tessera.Tessera, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    scenario, messages = Scenario(store), []
+    scenario = Scenario(store)
+    messages = []
     scenario.add("blocked")
     scenario.block("blocked")
     store.enqueue(queue="work", kind="task", brief={"do": "Fix the parser\n  with details"}, task_id="a")
@@ -190,7 +193,8 @@ def test_questions_and_failed_landings_are_reported_by_title(
 
     landing_tasks.enqueue_landing(store, "work", "a", "Fix the parser", [])
     store.submit(*lease, {}, "done")
-    landing, progress = store.claim("work.landing", "w"), TaskProgress(store, WorkerSpec("w", ".", ("work",)))
+    landing = store.claim("work.landing", "w")
+    progress = TaskProgress(store, WorkerSpec("w", ".", ("work",)))
     receipt = store.submit("land:a", landing.fencing_token, None, "failed", ok=False, error="rejected")
     progress.settled(Report(landing, reports.DONE, 1))
     why = f"the task is now dead; rejected: {'noise ' * 500}the branch is protected"

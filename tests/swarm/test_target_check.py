@@ -19,7 +19,8 @@ class History:
 
     def __init__(self, project: Project, strategy: str = "squash") -> None:
         project.git("reset", "--hard")
-        self.project, self.strategy = project, strategy
+        self.project = project
+        self.strategy = strategy
         self.checkout = Checkout(project.path)
         self.git = project.git
         self.start = self.tip()
@@ -153,10 +154,8 @@ def test_pushed_work_is_in_the_remote_branch(project: Project) -> None:
 @pytest.mark.parametrize("count", [300, pytest.param(10_000, marks=pytest.mark.slow)])
 def test_many_squashed_tasks_need_four_git_processes(project: Project, count: int) -> None:
     history = History(project)
-    git, header = (
-        history.checkout.git,
-        "commit refs/tessera/night\ncommitter A <a@b> 1700000000 +0000\ndata 0\n",
-    )
+    git = history.checkout.git
+    header = "commit refs/tessera/night\ncommitter A <a@b> 1700000000 +0000\ndata 0\n"
     commits = (f"{header}M 644 inline {n % 10}\ndata 5\n{n:04}\n\n" for n in range(count))
     stream = f"reset refs/tessera/night\nfrom {history.start}\n\n{''.join(commits)}"
     git.run("fast-import", "--quiet", stdin=stream.encode())

@@ -33,7 +33,8 @@ def test_a_batch_lands_with_a_checked_tick_in_each_commit(
     project.commit("PLAN.md", PLAN)
     finish(project, project.path / "PLAN.md", "Alpha", "Beta")
     project.commit("PLAN.md", "- [ ] Gamma\n- [ ] Beta\n- [ ] Alpha")
-    start, check = project.git("rev-parse", "main"), landings.RecordedCheck(tmp_path)
+    start = project.git("rev-parse", "main")
+    check = landings.RecordedCheck(tmp_path)
 
     landings.land(project, tick=True, strategy=strategy, check=check.command)
 
@@ -56,7 +57,8 @@ def test_the_right_one_of_two_items_with_the_same_title_is_ticked(project: Proje
 
 def test_files_that_a_commit_cannot_update_are_ticked_in_place(project: Project, tmp_path: Path) -> None:
     project.commit("PLAN.md", PLAN)
-    edited, outside = project.write("PLAN.md", f"- [ ] My own\n{PLAN}"), tmp_path / "outside.md"
+    edited = project.write("PLAN.md", f"- [ ] My own\n{PLAN}")
+    outside = tmp_path / "outside.md"
     outside.write_text(PLAN)
     deleted = project.write("deleted.md", PLAN)
     for file, title in ((edited, "Alpha"), (outside, "Beta"), (deleted, "Gamma")):

@@ -10,7 +10,8 @@ from tests.swarm.in_process import invoke
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
-VARIABLE, IN_FILE = "Qq7-from-a-variable", "Qq7-from-a-file"
+VARIABLE = "Qq7-from-a-variable"
+IN_FILE = "Qq7-from-a-file"
 
 
 def lines(project: Project, task_id: str) -> list[str]:

@@ -62,10 +62,8 @@ def test_structured_signals_pause_the_account(meta: dict[str, Any], data: Any, s
 
 
 def test_final_usage_is_read_without_the_sdks_model() -> None:
-    usage, counts = (
-        new_usage(),
-        {"totalTokens": 3, "inputTokens": 2, "outputTokens": 1, "thoughtTokens": None},
-    )
+    usage = new_usage()
+    counts = {"totalTokens": 3, "inputTokens": 2, "outputTokens": 1, "thoughtTokens": None}
     for reported in (counts, None, "text", counts | {"totalTokens": -1}, counts):
         usage.read_response({"id": 1, "result": {"stopReason": "end_turn", "usage": reported}})
         usage.read_response({"id": 2, "result": None})

@@ -170,7 +170,8 @@ def test_down_finish_does_not_wait_for_a_person(project: Project, cli: InProcess
 
 def test_restart_backoff() -> None:
     """The delay grows while a process keeps exiting."""
-    world, messages = World(), []
+    world = World()
+    messages = []
     part = Part("one", ["true"], os.environ, world.runtime())
     for delay in (1, 2, 4):
         part.start_if_due()
@@ -286,7 +287,8 @@ def test_another_clone_without_a_remote(project: Project, cli: InProcess) -> Non
 
 def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: World) -> None:
     """It is renewed a week before it expires, and after it is revoked. The previous key stays valid."""
-    checkout, file = Checkout(project.path), project.path / ".tessera" / "key"
+    checkout = Checkout(project.path)
+    file = project.path / ".tessera" / "key"
     keys = []
     for days in (0, 6, 2):
         world.pass_seconds(days * DAY_SECONDS)
@@ -337,7 +339,8 @@ def test_units(project: Project, cli: InProcess, tmp_path: Path) -> None:
     plist = cli.run("up", "--launchd").partition(note)[0]
     unit = ConfigParser(strict=False, interpolation=None)
     unit.read_string(text)
-    service, job = unit["Service"], plistlib.loads(plist.encode())
+    service = unit["Service"]
+    job = plistlib.loads(plist.encode())
     argv = shlex.split(service["ExecStart"])
     env = job["EnvironmentVariables"]
     assert (
@@ -372,7 +375,8 @@ def test_undo(project: Project, cli: InProcess, tmp_path: Path) -> None:
     project.write_config(workspace=workspace, landing={"push": str(tmp_path / "remote.git")})
     cli.run("up", "--drain")
     assert before != snapshot()
-    repository, state = Repository(project.path, real_runtime()), project.state
+    repository = Repository(project.path, real_runtime())
+    state = project.state
     worktree, _ = repository.worktrees.begin("half", 1, repository.local_target())
     Workspaces(repository, config.Workspace(**workspace), print).prepare(worktree)
     (worktree.path / "half.txt").write_text("Half of it\n")

@@ -180,7 +180,8 @@ def test_an_interrupted_setup_runs_again_and_is_never_committed(trees: WorktreeF
         setup='touch partial$$; echo setup >> "$LOG"; test -f "$LOG.ok" || kill -9 $PPID',
         teardown='echo teardown >> "$LOG"',
     )
-    resumed, abandoned = trees.add("a"), trees.add("b")
+    resumed = trees.add("a")
+    abandoned = trees.add("b")
     for worktree in (resumed, abandoned):
         assert trees.prepare_in_another_process(worktree) == -signal.SIGKILL
     trees.log.with_suffix(".ok").touch()
@@ -207,7 +208,8 @@ def test_servers_run_until_teardown_and_other_processes_do_not(trees: WorktreeFa
         teardown='kill -0 $(cat "$LOG") && echo servers were up; exit 5',
     )
     worktree = trees.prepared()
-    launcher, servers = trees.workspaces.launcher(worktree), trees.logged()
+    launcher = trees.workspaces.launcher(worktree)
+    servers = trees.logged()
     with launcher.start(["sleep", "600"]) as agent:
         left_by_hook = trees.run(worktree, f"{DAEMON}; sleep 600 & echo $!").split()
         until(lambda: not any(map(is_running, left_by_hook)))
@@ -227,7 +229,8 @@ def test_setup_runs_again_when_its_servers_have_stopped(trees: WorktreeFactory) 
     trees.configure(setup=f'{DAEMON} > "$LOG"; sleep 600 & echo $! >> "$LOG"')
     worktree = trees.add()
     assert trees.prepare_in_another_process(worktree) == 0
-    (daemon, background), block = trees.logged(), ports_of(trees, worktree)
+    (daemon, background) = trees.logged()
+    block = ports_of(trees, worktree)
     until(lambda: not is_running(background))
     assert strays.end_of_dead_owners(trees.repository.clone.state, real_runtime()) == 1
     assert not is_running(daemon)
@@ -321,7 +324,8 @@ def test_only_selected_ignored_files_are_copied(
 def test_links_never_lead_into_the_checkout_or_out_of_the_worktree(
     trees: WorktreeFactory, tmp_path: Path
 ) -> None:
-    project, outside = trees.project, tmp_path / "outside"
+    project = trees.project
+    outside = tmp_path / "outside"
     outside.mkdir()
     project.commit("packages/lib/index", "lib")
     project.commit(".gitignore", ".env*\nmodules/\nconfig/")
@@ -441,7 +445,8 @@ def test_invalid_settings_are_refused(settings: dict[str, object]) -> None:
 
 def test_up_prepares_the_worktrees_of_agents_and_of_the_check(project: Project, tmp_path: Path) -> None:
     """Teardown follows each setup, also after a cancellation. A broken setup fails no task."""
-    log, outage = tmp_path / "log", tmp_path / "outage"
+    log = tmp_path / "log"
+    outage = tmp_path / "outage"
     project.commit(".gitignore", ".env")
     project.write(".env", "secret")
     project.write(".worktreeinclude", ".env")

@@ -18,7 +18,8 @@ _outputs: dict[object, str] = {}
 
 def create(root: Path, git: Callable[..., str]) -> None:
     """Create the first commit in the empty repository at `root`, and add work in progress."""
-    directory, worktrees = root / DIRECTORY, root.parent / WORKTREES
+    directory = root / DIRECTORY
+    worktrees = root.parent / WORKTREES
     directory.mkdir()
     for name in ("edited", "staged"):
         (directory / name).write_text("committed\n")
@@ -43,7 +44,8 @@ class UserState:
 
     def __init__(self, root: Path, git: Callable[..., str]) -> None:
         """Record the state of a repository that `create` has prepared."""
-        self._root, self._git = root, git
+        self._root = root
+        self._git = git
         self._worktrees = root.parent / WORKTREES
         self.record()
 
@@ -56,7 +58,8 @@ class UserState:
         assert self._snapshot() == self._expected, "the user's repository was changed"
         refs = self._read_refs()
         for ref in refs.keys() | self._refs.keys():
-            before, after = self._refs.get(ref), refs.get(ref)
+            before = self._refs.get(ref)
+            after = refs.get(ref)
             if before != after:
                 can_be_target = ref.startswith("refs/heads/") and ref.split("/", 2)[2] not in BRANCHES
                 assert can_be_target, f"{ref} was changed"

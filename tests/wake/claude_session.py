@@ -17,7 +17,9 @@ from pathlib import Path
 
 def main() -> None:
     """Serve until killed."""
-    home, session_id, options = Path(sys.argv[1]), sys.argv[2], sys.argv[3:]
+    home = Path(sys.argv[1])
+    session_id = sys.argv[2]
+    options = sys.argv[3:]
     path = home / f"{os.getpid()}.sock"
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listening:
         listening.bind(str(path))

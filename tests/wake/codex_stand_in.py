@@ -131,7 +131,8 @@ class Codex:
             if "id" not in request:
                 connection.send(json.dumps({"method": "configWarning", "params": {"summary": "a notice"}}))
                 continue
-            method, params = request["method"], request["params"]
+            method = request["method"]
+            params = request["params"]
             if method in self.unknown or params.get("threadId", "") not in {"", *self.threads}:
                 response: dict[str, Any] = {"error": {"code": -32600, "message": "refused"}}
             else:

@@ -17,7 +17,8 @@ import termios
 import time
 import tty
 
-PASTE_BEGIN, PASTE_END = b"\x1b[200~", b"\x1b[201~"
+PASTE_BEGIN = b"\x1b[200~"
+PASTE_END = b"\x1b[201~"
 
 
 class Composer:
@@ -87,7 +88,8 @@ class Composer:
         if PASTE_BEGIN.startswith(self.waiting[:6]) and len(self.waiting) < 6 and self.waiting[:1] == b"\x1b":
             return False
         if self.waiting.startswith(PASTE_BEGIN):
-            self.waiting, self.pasting = self.waiting[6:], True
+            self.waiting = self.waiting[6:]
+            self.pasting = True
             return True
         return self.key()
 

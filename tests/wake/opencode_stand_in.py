@@ -23,7 +23,8 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         """Serve the current state, listing the most recently used conversation first."""
-        state, url = json.loads(STATE.read_text()), urlsplit(self.path)
+        state = json.loads(STATE.read_text())
+        url = urlsplit(self.path)
         conversations: dict[str, Any] = state["conversations"]
         if url.path == "/path":
             self._respond({"directory": os.getcwd()})

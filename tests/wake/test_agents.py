@@ -201,7 +201,8 @@ esac
 def test_codex_is_called_with_the_session_environment(daemon: Daemon) -> None:
     """Wakes use the session's PATH and CODEX_HOME. A `codex exec` run does not become an endpoint."""
     daemon.start(PATH="/usr/bin:/bin")
-    codex, log = daemon.directory / "bin" / "codex", daemon.directory / "queued"
+    codex = daemon.directory / "bin" / "codex"
+    log = daemon.directory / "queued"
     start = {
         "hook_event_name": "SessionStart",
         "session_id": "t1",
@@ -318,7 +319,8 @@ def test_file_in_the_workspace_acknowledges(daemon: Daemon) -> None:
     daemon.start()
     daemon.register("file", {"path": str(daemon.directory / "out.txt")})
     daemon.register("file", {"path": str(daemon.directory / "web.txt")}, name="w", repos=["web"])
-    sent, other = daemon.send("k"), daemon.send("k2", target_repo="web")
+    sent = daemon.send("k")
+    other = daemon.send("k2", target_repo="web")
     api = daemon.directory / "repos" / "api"
     unrelated = ack_files.leave(api, other["message_id"])
     (api / ".tessera" / "acks" / "m_ffffffffffffffff").symlink_to("/etc/passwd")

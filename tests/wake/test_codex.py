@@ -21,7 +21,8 @@ from tessera.wake.states import Result
 from tests.wake.codex_stand_in import Codex
 from tests.wake.conftest import Daemon
 
-ONE, TWO = "m_0000000000000001", "m_0000000000000002"
+ONE = "m_0000000000000001"
+TWO = "m_0000000000000002"
 
 
 @pytest.fixture
@@ -161,7 +162,8 @@ def test_wake_held_in_the_queue_is_started(program: Codex, directory: Path) -> N
     _, port = program.open(directory=directory)
     program.loads("t", directory, port)
     [session] = found(program)
-    first, second = frame(ONE, "web", "Look"), frame(TWO, "web", "Look again")
+    first = frame(ONE, "web", "Look")
+    second = frame(TWO, "web", "Look again")
     program.queues["t"] = [first, "my own words"]
     assert taken(session, ONE) == set()
     assert program.started == []

@@ -73,7 +73,8 @@ def registry_of(directory: Path, *paths: Path) -> Registry:
 
 @pytest.mark.parametrize("place", ["api-feature", "api/.claude/worktrees/x", "web/borrowed"])
 def test_a_linked_worktree_belongs_to_its_repository(directory: Path, place: str) -> None:
-    api, web = new_repository(directory / "api"), new_repository(directory / "web")
+    api = new_repository(directory / "api")
+    web = new_repository(directory / "web")
     worktree = new_worktree(api, directory / place)
     registry = registry_of(directory, api, web)
     assert registry.name_of(worktree) == registry.name_of(worktree / "src") == "api"
@@ -81,7 +82,8 @@ def test_a_linked_worktree_belongs_to_its_repository(directory: Path, place: str
 
 def test_a_registered_worktree_keeps_its_own_name(directory: Path) -> None:
     api = new_repository(directory / "api")
-    registered, other = new_worktree(api, directory / "feature"), new_worktree(api, directory / "fix")
+    registered = new_worktree(api, directory / "feature")
+    other = new_worktree(api, directory / "fix")
     registry = registry_of(directory, api, registered)
     assert registry.name_of(registered / "src") == "feature"
     assert registry.name_of(other) == "api"

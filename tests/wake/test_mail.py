@@ -53,7 +53,8 @@ def test_message_wakes_the_recipient_once(mail: Daemon) -> None:
         "--idempotency-key",
         "k",
     )
-    first, again = message(mail, *words), message(mail, *words)
+    first = message(mail, *words)
+    again = message(mail, *words)
 
     assert (first.returncode, first.stderr) == (0, "")
     assert again.stdout == first.stdout

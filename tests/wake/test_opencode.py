@@ -21,7 +21,8 @@ from tessera.wake.sessions.session import Session
 from tessera.wake.states import Result
 from tests.wake.conftest import Daemon
 
-ONE, TWO = "m_0000000000000001", "m_0000000000000002"
+ONE = "m_0000000000000001"
+TWO = "m_0000000000000002"
 TEXT = frame(ONE, "web", "Look at pr-7")
 Open = Callable[..., int]
 

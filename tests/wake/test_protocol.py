@@ -140,7 +140,8 @@ def test_the_largest_send_fits(wake_harness: WakeHarness) -> None:
 
 def test_several_live_endpoints_are_ambiguous(wake_harness: WakeHarness) -> None:
     """The request must name an endpoint if the repository has two live ones."""
-    first, second = wake_harness.file_endpoint("f"), wake_harness.file_endpoint("g")
+    first = wake_harness.file_endpoint("f")
+    second = wake_harness.file_endpoint("g")
     with pytest.raises(WakeError) as raised:
         wake_harness.send()
     assert raised.value.code == "ambiguous_endpoint"
@@ -156,7 +157,8 @@ def test_history_is_paginated(wake_harness: WakeHarness) -> None:
         wake_harness.send(f"k{n}", "\x02" * 8_000, correlation_id=f"t{n % 2}")["message_id"]
         for n in range(12)
     ]
-    found, after = [], 0
+    found = []
+    after = 0
     while after is not None:
         page = wake_harness.call("history", after=after, limit=5, include_body=True)
         assert len(protocol.response_line({}, page)) <= 131_072

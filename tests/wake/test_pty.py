@@ -109,7 +109,9 @@ def test_wakes_arrive_intact(daemon: Daemon, terminal: Any, options: tuple[str, 
 
 def test_enter_treated_as_text_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     """Enter is sent again within the same attempt."""
-    agent, text, enters = Agent(), frame(ID, "api", "hello"), [b"\r", b"\n"]
+    agent = Agent()
+    text = frame(ID, "api", "hello")
+    enters = [b"\r", b"\n"]
     take = agent.take
     monkeypatch.setattr(agent, "take", lambda data: take(enters.pop() if data == b"\r" else data))
 

@@ -64,7 +64,8 @@ def test_resend_returns_the_original_message(wake_harness: WakeHarness) -> None:
 
     assert wake_harness.send("k2")["state"] == "acknowledged"
     assert wake_harness.send()["message_id"] == sent["message_id"]
-    first, second = wake_harness.file_endpoint("one"), wake_harness.file_endpoint("two")
+    first = wake_harness.file_endpoint("one")
+    second = wake_harness.file_endpoint("two")
     assert (wake_harness.send()["rebound"], wake_harness.send("k2")["rebound"]) == (False, False)
     assert wake_harness.send(endpoint_id=second["endpoint_id"])["endpoint_id"] == second["endpoint_id"]
     assert wake_harness.send(endpoint_id=old["endpoint_id"])["endpoint_id"] == second["endpoint_id"]
@@ -107,7 +108,8 @@ def test_retry_moves_a_wake_to_another_endpoint(wake_harness: WakeHarness, has_f
     if not has_failed:
         with pytest.raises(Unavailable):
             wake_harness.call("retry", message_id=sent["message_id"])
-    first, second = wake_harness.file_endpoint("one"), wake_harness.file_endpoint("two")
+    first = wake_harness.file_endpoint("one")
+    second = wake_harness.file_endpoint("two")
     with pytest.raises(AmbiguousEndpoint) as raised:
         wake_harness.call("retry", message_id=sent["message_id"])
     assert set(raised.value.extra["endpoints"]) == {first["endpoint_id"], second["endpoint_id"]}

@@ -24,7 +24,8 @@ from tests.wake.conftest import until
 from tests.wake.process_stand_ins import command
 
 Start = Callable[..., "subprocess.Popen[str]"]
-AGENT, SERVICE = command("agent"), command("service")
+AGENT = command("agent")
+SERVICE = command("service")
 ARE_TESTS_RESTRICTED = "NoNewPrivs:\t1" in Path("/proc/self/status").read_text()  # as in some containers
 
 

@@ -117,7 +117,9 @@ def test_codex_dialog() -> None:
 
 def test_optional_prompt_styles() -> None:
     """Promptless, line-mode and shell prompts accept wakes when the user has opted in."""
-    promptless, lines, shell = PromptStyle(promptless=True), PromptStyle(lines=True), PromptStyle(shell=True)
+    promptless = PromptStyle(promptless=True)
+    lines = PromptStyle(lines=True)
+    shell = PromptStyle(shell=True)
 
     assert why_not(screen("said before\n", (0, 1)), promptless) is None
     assert why_not(screen("half a li", (9, 0)), promptless) == "not_at_prompt"

@@ -25,7 +25,8 @@ class ClaudeSession:
     """A running fake Claude Code session."""
 
     def __init__(self, home: Path, directory: Path, session_id: str, *options: str) -> None:
-        self.home, self.session_id = home, session_id
+        self.home = home
+        self.session_id = session_id
         home.mkdir(exist_ok=True)
         self.process = subprocess.Popen(self.command(home, session_id, *options), cwd=directory)
         self.file = home / "sessions" / f"{self.process.pid}.json"

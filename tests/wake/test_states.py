@@ -225,7 +225,8 @@ def test_wall_clock_changes_do_not_move_deadlines(wake_harness: WakeHarness, sec
 def test_a_restart_keeps_everything(wake_harness: WakeHarness) -> None:
     """Messages, idempotency keys and due attempts survive a restart of the service."""
     wake_harness.file_endpoint()
-    first, second = wake_harness.send("k1"), wake_harness.send("k2")
+    first = wake_harness.send("k1")
+    second = wake_harness.send("k2")
     wake_harness.step()
     wake_harness.reopen()
     assert wake_harness.send("k1")["message_id"] == first["message_id"]

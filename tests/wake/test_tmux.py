@@ -164,7 +164,8 @@ def test_plain_reader_gets_one_line(daemon: Daemon, tmux: Tmux) -> None:
 def test_prompt_toolkit(daemon: Daemon, tmux: Tmux, directory: Path) -> None:
     """A prompt_toolkit input box receives a multi-line wake and an 8 KiB wake intact."""
     daemon.start()
-    app, log = directory / "app.py", Log(directory / "ptk")
+    app = directory / "app.py"
+    log = Log(directory / "ptk")
     app.write_text(f"""
 import json
 from prompt_toolkit import PromptSession

@@ -7,7 +7,8 @@ from pathlib import Path
 
 from tessera.worker import Worker
 
-url, directory = sys.argv[1], Path(sys.argv[2])
+url = sys.argv[1]
+directory = Path(sys.argv[2])
 worker = Worker("q", url, name="program", grace_seconds=0.2, poll_seconds=600)
 
 

@@ -68,7 +68,8 @@ async def echo(lease, context) -> int:
 
 def test_a_batch_has_at_most_half_of_the_slots(store, tap) -> None:
     enqueue(store, 40)
-    worker, together = tap.worker(40), asyncio.Barrier(40)
+    worker = tap.worker(40)
+    together = asyncio.Barrier(40)
 
     @worker.handles()
     async def finish_together(lease, context):
@@ -81,7 +82,8 @@ def test_a_batch_has_at_most_half_of_the_slots(store, tap) -> None:
 def test_overlapping_batches_on_postgres_run_each_task_once(store_dsn) -> None:
     with tessera.open(store_dsn) as store:
         store.define_queue("q")
-        task_ids, seen = enqueue(store, 400), []
+        task_ids = enqueue(store, 400)
+        seen = []
         worker = Worker("q", store, parallel=64)
 
         @worker.handles()
@@ -96,7 +98,10 @@ def test_overlapping_batches_on_postgres_run_each_task_once(store_dsn) -> None:
 def test_tasks_share_requests_within_the_limits(store, tap) -> None:
     """Claims start small, batches have at most 100 entries, and no more is leased than can run."""
     enqueue(store, 600)
-    worker, leased, started, full = tap.worker(250), [], [], asyncio.Event()
+    worker = tap.worker(250)
+    leased = []
+    started = []
+    full = asyncio.Event()
     inherited: ContextVar[int | None] = ContextVar("inherited", default=None)
 
     def count_leases(verb: str, send: Callable[[], Any]) -> Any:
@@ -129,7 +134,8 @@ def test_a_bad_result_affects_only_its_task(backend) -> None:
     backend.owner.define_queue("q", heartbeat_seconds=600)
     outputs = [object(), 2**60, "x" * (5 << 20), "cancelled", *["y" * 200_000] * 22, 1, 2]
     ids = enqueue(backend.owner, len(outputs))
-    worker, together = backend.worker(parallel=len(outputs)), asyncio.Barrier(len(outputs))
+    worker = backend.worker(parallel=len(outputs))
+    together = asyncio.Barrier(len(outputs))
 
     @worker.handles()
     async def work(lease, context):
@@ -149,7 +155,8 @@ def test_a_bad_result_affects_only_its_task(backend) -> None:
 
 def test_lost_responses_lose_no_lease_and_no_result(store, tap) -> None:
     """Every task runs once although every other claim and submit goes unanswered."""
-    ids, calls = enqueue(store, 30), Counter[str]()
+    ids = enqueue(store, 30)
+    calls = Counter[str]()
 
     def lose(verb: str, send: Callable[[], Any]) -> Any:
         response = send()
@@ -169,7 +176,8 @@ def test_lost_responses_lose_no_lease_and_no_result(store, tap) -> None:
 
 def test_an_unserved_claim_is_repeated_with_its_key(store, tap) -> None:
     """A response that asks for a separate claim may belong to a retry whose first request leased tasks."""
-    ids, worker = enqueue(store, 3), tap.worker(1)
+    ids = enqueue(store, 3)
+    worker = tap.worker(1)
     tap.around = lambda verb, send: (
         replace(send(), leases=[], retry_after_seconds=0) if verb == "submit_and_claim" else send()
     )
@@ -182,7 +190,8 @@ def test_an_unserved_claim_is_repeated_with_its_key(store, tap) -> None:
 
 def test_stopping_worker_releases_the_leases_of_a_lost_response(store, tap) -> None:
     """A task claimed along with a result is released, although the worker never received its lease."""
-    ids, worker = enqueue(store, 2), tap.worker(1)
+    ids = enqueue(store, 2)
+    worker = tap.worker(1)
 
     def lose(verb: str, send: Callable[[], Any]) -> Any:
         response = send()
@@ -200,7 +209,9 @@ def test_stopping_worker_releases_the_leases_of_a_lost_response(store, tap) -> N
 
 def test_listener_can_stop_the_worker_before_the_next_task(store, tap) -> None:
     """The task that was claimed along with a result does not start if the report stops the worker."""
-    ids, worker, started = enqueue(store, 2), tap.worker(1), []
+    ids = enqueue(store, 2)
+    worker = tap.worker(1)
+    started = []
     tap.listener.settled = lambda report: worker.finish()
     worker.handles()(lambda lease, context: started.append(lease.task_id))
     worker.run()
@@ -212,8 +223,11 @@ def test_listener_can_stop_the_worker_before_the_next_task(store, tap) -> None:
 def test_a_result_overtakes_slow_batches(store, tap) -> None:
     """The third result is accepted while the first two requests are still unanswered."""
     enqueue(store, 3)
-    worker, overtaken, turns = tap.worker(3), threading.Event(), threading.Semaphore(1)
-    submits, together = iter(range(3)), threading.Barrier(3)
+    worker = tap.worker(3)
+    overtaken = threading.Event()
+    turns = threading.Semaphore(1)
+    submits = iter(range(3))
+    together = threading.Barrier(3)
 
     def stall(verb: str, send: Callable[[], Any]) -> Any:
         if verb in SUBMITS and next(submits, 2) < 2:
@@ -237,7 +251,9 @@ def test_a_result_overtakes_slow_batches(store, tap) -> None:
 def test_heartbeats_travel_together(store, tap, is_older, caplog, monkeypatch) -> None:
     """Invalid progress costs no lease. An older service is asked for each new operation once, silently."""
     monkeypatch.setattr("tessera.worker.lease_state.PROGRESS_SECONDS", 0)
-    ids, worker, together = enqueue(store, 10), tap.worker(5), asyncio.Barrier(5)
+    ids = enqueue(store, 10)
+    worker = tap.worker(5)
+    together = asyncio.Barrier(5)
     running: list[Context] = []
 
     def refuse(verb: str, send: Callable[[], Any]) -> Any:
@@ -270,7 +286,8 @@ def test_heartbeats_travel_together(store, tap, is_older, caplog, monkeypatch) -
 def test_a_worker_that_must_ask_claims_nothing_ahead(store, tap) -> None:
     """The callback is awaited before each single claim, and after the slot's previous report."""
     enqueue(store, 3)
-    worker, reported = tap.worker(1), []
+    worker = tap.worker(1)
+    reported = []
 
     async def permit() -> float:
         reported.append((len(tap.listener.reports), store.counts().queues["q"].leased))
@@ -288,7 +305,8 @@ def test_a_worker_that_must_ask_claims_nothing_ahead(store, tap) -> None:
 def test_only_a_recorded_trace_is_submitted_alone(store, tap, flags, verb) -> None:
     """Each handler runs in its task's trace, and the next task does not inherit it."""
     traceparent = f"00-{'1' * 32}-{'2' * 16}-{flags}"
-    ids, worker = enqueue(store, 1, traceparent=traceparent) + enqueue(store, 1), tap.worker(1)
+    ids = enqueue(store, 1, traceparent=traceparent) + enqueue(store, 1)
+    worker = tap.worker(1)
     worker.handles()(lambda lease, context: current())
     worker.run(drain=True)
 

@@ -50,7 +50,9 @@ def test_outputs_beyond_the_lease_reach_the_handler(store) -> None:
 def test_retrying_a_parent_reruns_the_children_that_it_died_of(store, cause) -> None:
     """Finished children are kept. A parent that died of something else keeps its dead children too."""
     root = store.enqueue(queue="q", kind="k", brief={"path": ""})
-    worker, ran, broken = Worker("q", store, poll_seconds=0.01), [], {"ab"}
+    worker = Worker("q", store, poll_seconds=0.01)
+    ran = []
+    broken = {"ab"}
 
     @worker.handles()
     async def node(lease, context):

@@ -34,7 +34,8 @@ def _no_periodic_requests(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_task_takes_one_request(backend) -> None:
     backend.owner.define_queue("q", heartbeat_seconds=600)
     backend.owner.enqueue_batch(TASKS)
-    worker, counts = backend.worker(), []
+    worker = backend.worker()
+    counts = []
     transport = LoopTransport if backend.store is backend.owner else AsyncHttpTransport
     worker.handles()(lambda lease, context: counts.append(call.call_count))
     with patch.object(transport, "call", autospec=True, side_effect=transport.call) as call:
@@ -52,7 +53,9 @@ def test_a_task_takes_one_commit_and_one_sync_before_the_next_starts(
     with tessera.open(tmp_path / "store.db") as store:
         store.define_queue("q", heartbeat_seconds=600)
         store.enqueue_batch(TASKS)
-        worker, syncs, counts = Worker("q", store), [], []
+        worker = Worker("q", store)
+        syncs = []
+        counts = []
         monkeypatch.setattr(wal, "fdatasync", lambda _: syncs.append(threading.current_thread()))
         worker.handles()(lambda lease, context: counts.append((commit.call_count, len(syncs))))
         with patch.object(Writer, "commit", autospec=True, side_effect=Writer.commit) as commit:
@@ -71,7 +74,8 @@ def test_a_task_on_a_file_takes_five_iterations_of_the_loop(tmp_path) -> None:
     with tessera.open(tmp_path / "store.db") as store:
         store.define_queue("q", heartbeat_seconds=600)
         store.enqueue_batch(TASKS)
-        worker, counts = Worker("q", store), []
+        worker = Worker("q", store)
+        counts = []
 
         @worker.handles()
         async def count(lease, context):
@@ -89,7 +93,9 @@ def test_a_sync_does_not_block_the_loop_while_another_handler_runs(tmp_path, mon
     with tessera.open(tmp_path / "store.db") as store:
         store.define_queue("q", heartbeat_seconds=600)
         store.enqueue(queue="q", kind="long", brief={})
-        worker, syncs, finished = Worker("q", store, parallel=2), [], asyncio.Semaphore(0)
+        worker = Worker("q", store, parallel=2)
+        syncs = []
+        finished = asyncio.Semaphore(0)
 
         @worker.handles("long")
         async def long(lease, context):
@@ -134,7 +140,8 @@ def test_garbage_is_collected_less_often_only_while_a_worker_runs(store, request
     original = gc.get_threshold()
     request.addfinalizer(lambda: gc.set_threshold(*original))
     gc.set_threshold(before)
-    task_id, worker = store.enqueue(TASKS[0]), Worker("q", store, parallel=64)
+    task_id = store.enqueue(TASKS[0])
+    worker = Worker("q", store, parallel=64)
     worker.handles()(lambda lease, context: gc.get_threshold()[0])
     worker.run(drain=True)
 

@@ -61,7 +61,8 @@ def test_a_failure_without_retry_stores_its_cause(store, cause) -> None:
 
 def test_a_failure_is_submitted_without_its_traceback(store, outage) -> None:
     task_id = store.enqueue(queue="q", kind="k", brief={})
-    outage.only, outage.times = ("append_transcript",), 1_000_000
+    outage.only = ("append_transcript",)
+    outage.times = 1_000_000
     worker = Worker("q", type(store)(outage))
     worker.handles()(lambda lease, context: 1 / 0)
 
@@ -87,7 +88,8 @@ class Data:
 
 @pytest.mark.parametrize("kind", [Model, Struct, Data, dict])
 def test_briefs_and_outputs_may_be_models(store, kind) -> None:
-    value, plain = kind(day=date(2026, 1, 2)), {"day": "2026-01-02"}
+    value = kind(day=date(2026, 1, 2))
+    plain = {"day": "2026-01-02"}
     task_id = store.enqueue(queue="q", kind="k", brief=value)
     worker = Worker("q", store)
     worker.handles()(lambda lease, context: [lease.brief, value])

@@ -26,7 +26,9 @@ SHARE = 10
 def test_workers_share_a_queue_that_never_empties(served, tmp_path, is_local, at_once) -> None:
     """The second worker starts when the first one is busy. Both obey `finish` although tasks remain."""
     where = str(tmp_path / "store.db") if is_local else served[1]
-    queue, done, is_busy = f"shared-{at_once or 0}", Counter[str](), asyncio.Event()
+    queue = f"shared-{at_once or 0}"
+    done = Counter[str]()
+    is_busy = asyncio.Event()
     task = {"queue": queue, "kind": "k", "brief": {}}
 
     async def work(lease, context) -> None:
@@ -63,7 +65,8 @@ def test_workers_share_a_queue_that_never_empties(served, tmp_path, is_local, at
 def test_a_busy_worker_processes_overdue_work(store, world) -> None:
     """A lease that expires while every result claims the next task is retried in priority order."""
     store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}}] * 4)
-    abandoned, started = store.enqueue(queue="q", kind="k", brief={}, priority=1), []
+    abandoned = store.enqueue(queue="q", kind="k", brief={}, priority=1)
+    started = []
     store.claim("q", "crashed")
     store.define_queue("q", heartbeat_seconds=600, backoff_base_seconds=0)
     worker = Worker("q", store)
@@ -85,7 +88,8 @@ def test_a_local_worker_frees_a_limited_slot_between_tasks(tmp_path) -> None:
         store.define_queue("q")
         store.define_limit("q", at_once=1)
         ids = store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}}] * 2)
-        listener, seen = RecordingListener(), []
+        listener = RecordingListener()
+        seen = []
         worker = Worker("q", store, listener=listener)
         listener.settled = lambda report: seen.append(store.task(ids[1]).state)
         worker.handles()(lambda lease, context: None)
@@ -122,7 +126,8 @@ def test_slots_freed_during_a_long_poll_claim_together(store, monkeypatch) -> No
     store.define_queue("q", heartbeat_seconds=600, max_attempts=1)
     store.define_limit("q", at_once=3)
     store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}}] * 6)
-    transport, started = EndlessPolls(store), []
+    transport = EndlessPolls(store)
+    started = []
     monkeypatch.setattr(
         "tessera.worker.worker.async_view", lambda store, _running: (AsyncTessera(transport), True)
     )

@@ -23,13 +23,15 @@ from tessera.worker.store_access import ThreadedTransport
 @pytest.fixture
 def held(world, store, outage) -> Iterator[HeldLease]:
     store.enqueue(queue="q", kind="k", brief={})
-    clock, sent_us = StoreClock(), world.elapsed_us
+    clock = StoreClock()
+    sent_us = world.elapsed_us
     lease = store.claim("q", "w")
     assert isinstance(lease, models.Lease)
     clock.observe(sent_us, lease.claimed_at)
     with ThreadPoolExecutor(1) as threads:
         view = AsyncTessera(ThreadedTransport(outage, threads))
-        results, heartbeats = ResultBatcher(view, lambda slots: None), HeartbeatBatcher(view)
+        results = ResultBatcher(view, lambda slots: None)
+        heartbeats = HeartbeatBatcher(view)
         yield HeldLease(Link(view, results, heartbeats, world.runtime(), clock, SharedTimer()), lease)
 
 
@@ -93,7 +95,8 @@ def test_unavailable_store_means_lost(held, outage) -> None:
 
 def test_submit_is_retried_through_an_outage(held, outage, store) -> None:
     """A submit whose response was lost is retried while the lease may be live, and is stored once."""
-    outage.times, outage.lose_responses = 30, True
+    outage.times = 30
+    outage.lose_responses = True
 
     receipt = run(LeaseEnding(held).submit(True, {"n": 1}, None))
 
@@ -138,7 +141,9 @@ def test_active_work_gets_a_renewed_lease(world, store, held, outage) -> None:
     assert store.task(held.lease.task_id).fencing_token == 1
 
     held.report_progress({"progress": "page 9"})
-    outage.only, outage.times, outage.lose_responses = ("heartbeat",), 1, True
+    outage.only = ("heartbeat",)
+    outage.times = 1
+    outage.lose_responses = True
     assert run(held.heartbeat())[0] is LeaseStatus.UNKNOWN
     world.pass_seconds(6)
 

@@ -64,8 +64,10 @@ def test_signal_releases_the_task(backend, tmp_path, kind, number) -> None:
 @pytest.mark.parametrize("backend", ["service"], indirect=True)
 def test_stopping_worker_claims_nothing_new(backend, monkeypatch) -> None:
     """The check for a lease obtained by the cancelled claim does not claim a newly enqueued task."""
-    claiming, late = threading.Event(), []
-    claim, clear = WorkerRun._claim, WorkerRun._release_orphans
+    claiming = threading.Event()
+    late = []
+    claim = WorkerRun._claim
+    clear = WorkerRun._release_orphans
 
     async def claims(current_run, queues, key, wait_seconds, limit, **more):
         """Keep long-polling claims from reaching the service, which could give them the late task."""
@@ -97,7 +99,8 @@ def test_cancelled_worker_releases_its_tasks(backend) -> None:
     task_id = backend.enqueue()
 
     async def serve_for_a_while() -> None:
-        worker, started = backend.worker(grace_seconds=600), asyncio.Event()
+        worker = backend.worker(grace_seconds=600)
+        started = asyncio.Event()
 
         @worker.handles()
         async def work(lease, context):

@@ -79,7 +79,8 @@ def test_concurrent_writes_share_one_sync_and_fail_independently(
 def test_a_response_waits_for_a_stalled_disk_but_the_loop_does_not(
     store: Tessera, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stalled, resumed = threading.Event(), threading.Event()
+    stalled = threading.Event()
+    resumed = threading.Event()
 
     def stall(_file: int) -> None:
         stalled.set()
@@ -200,7 +201,8 @@ def test_a_revoked_key_removed_files_and_a_closed_store_reject_writes(
 
 def check_wake_up(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that an idle worker stops claiming, and that an enqueue through any handle wakes it."""
-    claims, started = [], asyncio.Queue[None]()
+    claims = []
+    started = asyncio.Queue[None]()
     call = LoopTransport.call
 
     async def without_polls(transport: LoopTransport, verb: str, *args: Any) -> Any:

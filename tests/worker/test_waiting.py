@@ -18,7 +18,9 @@ TIMEOUT_SECONDS = 120
 
 def test_claim_outage_is_reported_and_retried(store, outage) -> None:
     """An unanswered claim is retried with the same idempotency key and costs no attempt."""
-    outage.only, outage.times, outage.lose_responses = ("claim",), 2, True
+    outage.only = ("claim",)
+    outage.times = 2
+    outage.lose_responses = True
     store.define_queue("q", heartbeat_seconds=600)
     task_id = store.enqueue(queue="q", kind="k", brief={})
     worker = Worker("q", Tessera(outage), listener=CountingListener(), poll_seconds=0.01)
@@ -37,7 +39,8 @@ def test_workers_survive_a_service_restart(tmp_path: Path) -> None:
         owner.define_queue("q", heartbeat_seconds=5, backoff_base_seconds=0)
         key = owner.issue_key(queues=["q"], effect_classes=["read"]).key
         ids = [owner.enqueue(queue="q", kind="k", brief={"n": n}) for n in range(60)]
-    half, settled = threading.Event(), []
+    half = threading.Event()
+    settled = []
     with serving(path) as service:
         port = int(service.url.rpartition(":")[2])
         worker = Worker(

@@ -34,7 +34,8 @@ def test_output_is_submitted(backend) -> None:
 
 def test_a_handler_may_be_a_coroutine(backend) -> None:
     """Async functions and async callables run on the worker's event loop."""
-    first, second = backend.enqueue(kind="a"), backend.enqueue(kind="b")
+    first = backend.enqueue(kind="a")
+    second = backend.enqueue(kind="b")
     worker = backend.worker()
 
     @worker.handles("a")
@@ -54,7 +55,8 @@ def test_a_handler_may_be_a_coroutine(backend) -> None:
 
 def test_only_kinds_with_a_handler_are_claimed(backend) -> None:
     """Kinds without a handler are not claimed until a catch-all handler is registered."""
-    known, other = backend.enqueue(kind="known"), backend.enqueue(kind="other")
+    known = backend.enqueue(kind="known")
+    other = backend.enqueue(kind="other")
     worker = backend.worker()
     worker.handles("known", "known-too")(lambda lease, context: "by kind")
     assert worker.run_once().lease.task_id == known
@@ -193,7 +195,8 @@ def test_a_handler_may_end_its_lease_itself(backend, outcome) -> None:
 
 def test_unfit_stops_the_worker(backend) -> None:
     """`Unfit` releases the task without a failure, stops the worker and is re-raised."""
-    first, second = backend.enqueue(), backend.enqueue()
+    first = backend.enqueue()
+    second = backend.enqueue()
     worker = backend.worker()
 
     @worker.handles()
@@ -235,7 +238,8 @@ def test_claim_error_has_a_short_traceback(served) -> None:
 def test_handlers_run_concurrently(backend) -> None:
     """With `parallel=3`, three handlers run concurrently, and `drain` waits for all of them."""
     ids = [backend.enqueue() for _ in range(3)]
-    worker, barrier = backend.worker(parallel=3), threading.Barrier(3)
+    worker = backend.worker(parallel=3)
+    barrier = threading.Barrier(3)
     worker.handles()(lambda lease, context: barrier.wait(120) >= 0)
 
     worker.run(drain=True)
@@ -245,7 +249,8 @@ def test_handlers_run_concurrently(backend) -> None:
 
 def test_a_lost_lease_interrupts_a_coroutine(backend) -> None:
     """When the lease is lost, an async handler is cancelled and can clean up."""
-    task_id, seen = backend.enqueue(), []
+    task_id = backend.enqueue()
+    seen = []
     worker = backend.worker()
 
     @worker.handles()

@@ -43,7 +43,8 @@ class Conversation(Holder):
 
     def __init__(self, host: Host, thread: str) -> None:
         super().__init__()
-        self._host, self._thread = host, thread
+        self._host = host
+        self._thread = thread
 
     def conversation(self) -> str:
         return self._host.agent.conversation(self._thread)

@@ -70,8 +70,11 @@ class EventWakes:
     def __init__(
         self, store: Tessera, client: Client, rules: Sequence[Rule], directory: Path, from_start: bool
     ) -> None:
-        self._store, self._client, self._rules = store, client, rules
-        self._directory, self._from_start = directory, from_start
+        self._store = store
+        self._client = client
+        self._rules = rules
+        self._directory = directory
+        self._from_start = from_start
 
     def step(self, problems: list[str]) -> bool:
         """Send the wakes for the next page of events, and return True if there were any events.
@@ -82,7 +85,8 @@ class EventWakes:
         after = self._first_position() if before.after is None else before.after
         events = self._store.events(after, PAGE)
         wakes = [*before.waiting, *(wake for event in events for wake in self._wakes(event))]
-        waiting, blocked = [], set[tuple[str, str | None]]()
+        waiting = []
+        blocked = set[tuple[str, str | None]]()
         for wake in wakes:
             if (wake.repo, wake.endpoint) in blocked or not self._try_send(wake, problems):
                 blocked.add((wake.repo, wake.endpoint))

@@ -62,7 +62,8 @@ class JoinedSession(Conversation):
     def __init__(self, host: Host, team: Team, thread: str, session: Session | None) -> None:
         """Take a name. `session` is None for a run that has no terminal, and so cannot be woken."""
         super().__init__(host, thread)
-        self._team, self._session = team, session
+        self._team = team
+        self._session = session
         self._mail_lock = threading.Lock()  # or concurrent calls would read the same message
         self._mail_key: str | None = None
         self._endpoint: Endpoint | None = None
@@ -142,7 +143,8 @@ class JoinedSession(Conversation):
         return text
 
     def _take_name(self, name: str) -> None:
-        host, team = self._host, self._team
+        host = self._host
+        team = self._team
         terminal = None if self._session is None else Process(self._session.pid, self._session.started)
         member = Member(
             name, host.store_id, team.queues, host.agent.program, team.directory, terminal, host.process
@@ -199,7 +201,8 @@ class JoinedSession(Conversation):
 
     def _ready_work(self, queue: str, repo: str) -> ReadyWork:
         if queue not in self._work:
-            store, rule = self._team.open_store(self._thread), queue_rule(queue, repo)
+            store = self._team.open_store(self._thread)
+            rule = queue_rule(queue, repo)
             self._work[queue] = ReadyWork(
                 store, self._team.source, self._host.wakes, rule, self._host.runtime
             )

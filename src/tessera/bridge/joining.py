@@ -20,7 +20,8 @@ class Joining:
     """The joined sessions of one MCP server. Normally there is just one."""
 
     def __init__(self, host: Host, team: Team) -> None:
-        self._host, self._team = host, team
+        self._host = host
+        self._team = team
         self._sessions: dict[str, JoinedSession] = {}  # by thread
         self._lock = threading.Lock()
         self._searched_us: int | None = None

@@ -17,12 +17,14 @@ class KeyReminder:
     """Logs a warning once an hour while the key with which `store` was opened is about to expire."""
 
     def __init__(self, store: Tessera, runtime: Runtime) -> None:
-        self._store, self._runtime = store, runtime
+        self._store = store
+        self._runtime = runtime
         self._next_us = 0
 
     def check(self) -> None:
         """Query the store, if that is due."""
-        if (now_us := self._runtime.elapsed_us()) < self._next_us:
+        now_us = self._runtime.elapsed_us()
+        if now_us < self._next_us:
             return
         self._next_us = now_us + KEY_REMINDER_SECONDS * SECOND_US
         with suppress(TesseraError):  # an older service, or an error that other requests will report

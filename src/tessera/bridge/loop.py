@@ -49,7 +49,8 @@ class Bridge:
         on_problems: Callable[[list[str]], object] = id,
     ) -> None:
         self._on_problems = on_problems
-        self._client, self._runtime = client, runtime
+        self._client = client
+        self._runtime = runtime
         self._work = [
             (rule, ReadyWork(store, source, client, rule, runtime))
             for rule in rules
@@ -102,7 +103,8 @@ class Bridge:
 @contextmanager
 def announced(directory: Path, url: str, rules: Sequence[Rule]) -> Iterator[Callable[[list[str]], None]]:
     """List this process as a bridge for the store `url`. Yield a function that publishes its problems."""
-    entries, process = Presence(directory), this_process()
+    entries = Presence(directory)
+    process = this_process()
     routes = [
         Route(rule.queue, rule.kind, rule.wake, rule.endpoint) for rule in rules if READY in rule.triggers
     ]

@@ -16,7 +16,8 @@ class Mailbox:
     """The mail of the agent with this `address`, which is added to the catalog if necessary."""
 
     def __init__(self, mail: Mail, address: str) -> None:
-        self._mail, self.address = mail, address
+        self._mail = mail
+        self.address = address
         with suppress(InvalidState):  # an earlier session had the address
             mail.add_agent(address)
 
@@ -40,7 +41,8 @@ class Mailbox:
             return "No unread mail."
         row = self._mail.read(self.address, filename).row
         self._mail.archive(self.address, filename)
-        body, end = row.body or "", request.first + CHUNK_CHARS
+        body = row.body or ""
+        end = request.first + CHUNK_CHARS
         lines = [f"From: {row.from_}", *([f"Subject: {row.subject}"] if row.subject else [])]
         lines += ["", body[request.first : end].rstrip("\n")]
         if end < len(body):

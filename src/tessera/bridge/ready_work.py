@@ -37,7 +37,9 @@ class ReadyWork:
     """Applies one rule with `on = "ready"`. `source` identifies the store, for example by its URL."""
 
     def __init__(self, store: Tessera, source: str, client: Client, rule: Rule, runtime: Runtime) -> None:
-        self._store, self._rule, self._runtime = store, rule, runtime
+        self._store = store
+        self._rule = rule
+        self._runtime = runtime
         identity = msgspec.json.encode([source, rule.wake, rule.queue, rule.kind])
         self._wakes = SentWakes(client, rule, f"{hashlib.sha256(identity).hexdigest()[:16]}:{rule.name}")
         self._tasks: dict[Task, int] = {}  # the claimable ones, with the time at which each was found
@@ -138,7 +140,8 @@ class ReadyWork:
             idle: The names of the idle agents, by endpoint id.
             trusted: The endpoints whose recent wakes may still lead to a claim.
         """
-        now_ms, latest = self._now_ms(), self._wakes.latest
+        now_ms = self._now_ms()
+        latest = self._wakes.latest
         promised = [
             w.reason.task for w in latest.values() if w.endpoint_id in trusted and w.is_promising(now_ms)
         ]
@@ -156,7 +159,8 @@ class ReadyWork:
 
     def _idle(self, agents: list[Endpoint]) -> list[str]:
         """Return the ids of the agents that are not known to be busy."""
-        now_ms, before = self._runtime.elapsed_us() // 1_000, self._busy_since_ms
+        now_ms = self._runtime.elapsed_us() // 1_000
+        before = self._busy_since_ms
         self._busy_since_ms = {
             # The status of a session comes from its program, and is always current.
             each["endpoint_id"]: now_ms if each.get("session") else before.get(each["endpoint_id"], now_ms)

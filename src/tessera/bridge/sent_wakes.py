@@ -70,7 +70,8 @@ class Wake(Struct, frozen=True, rename={"reason": "metadata"}):
 
     def allows_another(self, tasks: dict[Task, int], now_ms: int) -> bool:
         """Return True if the wake's agent may be woken again. `tasks` maps each to when it was found."""
-        since_ms, pause_ms = self.updated_at, 0
+        since_ms = self.updated_at
+        pause_ms = 0
         if task := self.undone(tasks):
             pause_ms = min(RESPONSE_MS << self.reason.reminders, REMINDER_MS_MAX)
             if task != self.reason.task:  # it was claimed and released, so other agents go first
@@ -89,22 +90,27 @@ class SentWakes:
     """
 
     def __init__(self, client: Client, rule: Rule, correlation_id: str) -> None:
-        self._client, self._rule, self._id = client, rule, correlation_id
+        self._client = client
+        self._rule = rule
+        self._id = correlation_id
         self.latest: dict[str, Wake] = {}
         self.open: list[Wake] = []
         self._last_seq = 0
 
     def read(self) -> None:
         """Read the wakes that are new, or were still open."""
-        after, wakes = min([self._last_seq, *(wake.seq - 1 for wake in self.open)]), list[Wake]()
+        after = min([self._last_seq, *(wake.seq - 1 for wake in self.open)])
+        wakes = list[Wake]()
         own = {"client_id": SENDER["client_id"], "correlation_id": self._id}
         while True:
             page = self._client.call("history", after=after, limit=PAGE_MAX, **own)
             wakes += msgspec.convert(page["messages"], list[Wake])
-            if (after := page["next"]) is None:
+            after = page["next"]
+            if after is None:
                 break
         self.latest |= {wake.endpoint_id: wake for wake in wakes}
-        self.open, self._last_seq = [wake for wake in wakes if wake.is_open], page["high_water"]
+        self.open = [wake for wake in wakes if wake.is_open]
+        self._last_seq = page["high_water"]
 
     def follow_only(self, endpoint_ids: Container[str]) -> None:
         """Stop rereading the open wakes of other endpoints, which may stay open for ever."""

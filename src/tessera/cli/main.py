@@ -177,7 +177,8 @@ class CommandError(click.ClickException):
     """A `TesseraError` as the command line reports it: code and detail on stderr, exit code 1."""
 
     def __init__(self, error: TesseraError) -> None:
-        advice = f"\n{advice}" if (advice := ADVICE.get(error.code)) else ""
+        advice = ADVICE.get(error.code)
+        advice = f"\n{advice}" if advice else ""
         super().__init__(f"{error.code}: {error}{advice}")
 
     def show(self, file: Any = None) -> None:

@@ -84,7 +84,9 @@ class AsyncDirectHttp(SocketPool):
 
     async def _addresses(self) -> list[Any]:
         """Return the host's socket addresses. A host name needs a DNS lookup, which runs in a thread."""
-        host, port, stream = self._host, self._port, socket.SOCK_STREAM
+        host = self._host
+        port = self._port
+        stream = socket.SOCK_STREAM
         with suppress(socket.gaierror):
             return socket.getaddrinfo(host, port, type=stream, flags=socket.AI_NUMERICHOST)
         async with asyncio.timeout(CONNECT_SECONDS):
@@ -106,7 +108,8 @@ async def _first_connected(addresses: list[Any]) -> socket.socket:
             seconds = _NEXT_ADDRESS_SECONDS if addresses else CONNECT_SECONDS
             if connection := await _first_ready(pending, seconds, to_write=True):
                 pending.remove(connection)
-                if not (code := connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
+                code = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+                if not code:
                     return connection
                 connection.close()
                 failure = OSError(code, os.strerror(code))
@@ -146,7 +149,8 @@ async def _send(connection: socket.socket, request: bytes, timeouts: Timeouts) -
 
 
 async def _receive(connection: socket.socket, timeouts: Timeouts) -> Reply:
-    reply, to_write = Reply(), False
+    reply = Reply()
+    to_write = False
     while not reply.is_complete:
         timeouts.check_total()
         seconds = timeouts.silence_seconds if reply.chunks else timeouts.response_seconds

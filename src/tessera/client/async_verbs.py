@@ -3704,7 +3704,9 @@ class AsyncVerbs:
             requeued task to the id of the new task that replaced it.
         """
         part = await self._call("change", change_id=change_id)
-        requeued, cancelled, dismissed = (part.requeued, part.cancelled, part.dismissed)
+        requeued = part.requeued
+        cancelled = part.cancelled
+        dismissed = part.dismissed
         edited = part.edited
         while part.next is not None:
             part = await self._call("change", change_id=change_id, beyond=part.next)

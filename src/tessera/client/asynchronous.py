@@ -164,7 +164,8 @@ class AsyncHttpTransport:
         sent = self.wire.request(verb, ask, body)
         if self.keeps_briefs and verb in LEASE_KEEPERS:
             sent.headers["Prefer"] = OMIT_BRIEF
-        tried, is_in_doubt = 0, False
+        tried = 0
+        is_in_doubt = False
         while True:
             tried += 1
             http = self._connections.current()

@@ -49,7 +49,8 @@ class Connections(Generic[AnyPool]):
         """
         if os.getpid() != self._process and not self._pool.is_closed:
             self._inherited.append(self._pool)
-            self._pool, self._process = self._make(), os.getpid()
+            self._pool = self._make()
+            self._process = os.getpid()
         return self._pool
 
 

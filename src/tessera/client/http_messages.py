@@ -146,9 +146,11 @@ class Wire:
     def rotate_key(self, sent: Sent, error: TesseraError) -> bool:
         """If `error` rejects a key whose file now has another, put that one into `sent` and return True."""
         file = self._key.file if self._key is not None and isinstance(error, Unauthorized) else ""
-        if not _KEY.fullmatch(secret := key_files.read_again(file)):
+        secret = key_files.read_again(file)
+        if not _KEY.fullmatch(secret):
             return False
-        self._key, rejected = Key(secret), sent.headers["Authorization"]
+        self._key = Key(secret)
+        rejected = sent.headers["Authorization"]
         sent.headers["Authorization"] = self._key.header()
         return sent.headers["Authorization"] != rejected
 
@@ -160,7 +162,8 @@ class Wire:
                 f"{operation} is not available over HTTP; open the store directly on its machine"
             )
         fields = _without_nulls(row, _decode_members(document))
-        if (answer := fields.get(_ANSWERS.get(operation, ""))) and b'"decision"' in bytes(answer):
+        answer = fields.get(_ANSWERS.get(operation, ""))
+        if answer and b'"decision"' in bytes(answer):
             from tessera.features.queue import review_authors  # deferred: only a verdict on a review needs it
 
             review_authors.refuse_in_client(msgspec.json.decode(answer))
@@ -168,11 +171,13 @@ class Wire:
         if row.slow:
             waits += _SLOW_SECONDS
         headers = self._headers(row, document, fields)
-        path, named = row.path, {}
+        path = row.path
+        named = {}
         if "{" in path:
             named = {name: _in_path(row, document, fields.pop(name)) for name in _PATH_FIELD.findall(path)}
             path = path.format_map({name: quote(value, safe=":") for name, value in named.items()})
-        query, content = {}, None
+        query = {}
+        content = None
         if row.method == "GET" or row.body == "bytes":
             query = {name: _in_query(value) for name, value in fields.items()}
         if row.flag is not None:
@@ -187,7 +192,10 @@ class Wire:
 
     def decode(self, sent: Sent, received: Received) -> Any:
         """Decode an HTTP response into the operation's response model, or raise the error that it reports."""
-        row, status, headers, content = sent.row, received.status, received.headers, received.content
+        row = sent.row
+        status = received.status
+        headers = received.headers
+        content = received.content
         if status == 204 and row.waits:
             return models.Empty(retry_after_seconds=self._retry_after(headers) or 1)
         if not 200 <= status < 300:
@@ -212,7 +220,8 @@ class Wire:
             )
         else:
             self.endpoint.has_contact = True
-        if (seconds := self._retry_after(received.headers)) is not None:
+        seconds = self._retry_after(received.headers)
+        if seconds is not None:
             error.extra["retry_after_seconds"] = seconds
         if self._key is None and isinstance(error, Unauthorized):  # the service only mentions the header
             return Unauthorized(NO_KEY, next=SET_KEY, **error.extra)
@@ -225,7 +234,8 @@ class Wire:
         headers = self.endpoint.headers.copy()
         if self._key is not None:
             headers["Authorization"] = self._key.header()
-        if (traceparent := trace_context.current()) is not None:
+        traceparent = trace_context.current()
+        if traceparent is not None:
             headers["Traceparent"] = traceparent
         if row.header is not None and row.header in fields:
             headers[_HEADER_NAMES[row.header]] = _in_header(row, document, fields.pop(row.header))
@@ -274,7 +284,8 @@ def no_response_error(name: str, cause: Exception | None = None) -> Unavailable:
 @cache
 def _required(model: type[models.Model]) -> frozenset[str]:
     # the defaults belong to the last fields
-    fields, defaults = model.__struct_encode_fields__, model.__struct_defaults__
+    fields = model.__struct_encode_fields__
+    defaults = model.__struct_defaults__
     trailing = zip(reversed(fields), reversed(defaults), strict=False)
     return frozenset(fields) - {name for name, default in trailing if default is not msgspec.NODEFAULT}
 
@@ -342,10 +353,12 @@ def _content(sent: Sent, headers: Mapping[str, str], content: bytes, *, partial:
     """Build `Content` from a download. Unless the download is partial, check the bytes against their hash."""
     # A proxy may weaken or remove the ETag. Older services send nothing else.
     sha256 = headers.get("x-sha256") or headers["etag"].removeprefix("W/").strip('"')
-    first, size = 0, len(content)
+    first = 0
+    size = len(content)
     if partial:
         span, _, whole = headers["content-range"].removeprefix("bytes ").partition("/")
-        first, size = int(span.partition("-")[0]), int(whole)
+        first = int(span.partition("-")[0])
+        size = int(whole)
     elif _hash_of(content) != sha256:
         raise Unavailable(
             "the download is corrupt (its bytes do not match their hash); try again", definite=True
@@ -420,7 +433,8 @@ def _with_other_briefs(response: Any, headers: Mapping[str, str]) -> Any:
     The service reports such tasks in a response header. The response is then converted to `EnqueuedElsewise`
     or `EnqueuedBatchElsewise`. Without that header, `response` is returned unchanged.
     """
-    if not (indexes := headers.get(OTHER_BRIEFS)):
+    indexes = headers.get(OTHER_BRIEFS)
+    if not indexes:
         return response
     if isinstance(response, models.EnqueuedBatch):
         return models.EnqueuedBatchElsewise(response.task_ids, [int(index) for index in indexes.split(",")])

@@ -43,7 +43,8 @@ class HttpTransport:
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Send an operation, retrying when that is safe. Return its response or raise its error."""
         sent = self.wire.request(verb, ask, body)
-        tried, is_in_doubt = 0, False
+        tried = 0
+        is_in_doubt = False
         while True:
             tried += 1
             try:

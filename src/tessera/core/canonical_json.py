@@ -176,7 +176,8 @@ def ordered_json(value: object) -> bytes:
     Raises `InvalidRequest` if the value is not plain JSON data.
     """
     try:
-        if _decode_as_python(text := msgspec.json.encode(value)) == value:
+        text = msgspec.json.encode(value)
+        if _decode_as_python(text) == value:
             return text
     except (msgspec.MsgspecError, TypeError, ValueError, RecursionError):
         pass  # `strict_json` finds the offending item

@@ -75,7 +75,8 @@ def reject_oversized_steps(cron: str) -> None:
     running.
     """
     for field, (name, size, unit) in zip(normalized(cron).split(), _FIELDS, strict=True):
-        if (step := _largest_step(field)) > size:
+        step = _largest_step(field)
+        if step > size:
             interval = f" For a fixed interval, use --every {step}{unit} (every_seconds)." if unit else ""
             raise InvalidRequest(
                 f"cron: a step (*/N) in the {name} field can be at most {size}, not {step}.{interval}"

@@ -73,7 +73,10 @@ class InvalidRequest(TesseraError):
     `detail` names the field and what was expected. Correct the request before sending it again.
     """
 
-    code, status, title, definite = "invalid_request", 400, "Invalid request", True
+    code = "invalid_request"
+    status = 400
+    title = "Invalid request"
+    definite = True
 
 
 class UnsupportedMedia(InvalidRequest):
@@ -100,7 +103,10 @@ class Unauthorized(TesseraError):
     Retrying will not help. Set `TESSERA_KEY` to a valid key, or ask an administrator for a new one.
     """
 
-    code, status, title, definite = "unauthorized", 401, "Unauthorized", True
+    code = "unauthorized"
+    status = 401
+    title = "Unauthorized"
+    definite = True
 
 
 class Forbidden(TesseraError):
@@ -109,7 +115,10 @@ class Forbidden(TesseraError):
     Retrying will not help. Use a key that grants the access named in `detail`.
     """
 
-    code, status, title, definite = "forbidden", 403, "Forbidden", True
+    code = "forbidden"
+    status = 403
+    title = "Forbidden"
+    definite = True
 
 
 class ScopeDenied(TesseraError):
@@ -120,7 +129,10 @@ class ScopeDenied(TesseraError):
     To act on a lease, use the key that claimed the task.
     """
 
-    code, status, title, definite = "scope_denied", 403, "Scope denied", True
+    code = "scope_denied"
+    status = 403
+    title = "Scope denied"
+    definite = True
 
 
 class NotFound(TesseraError):
@@ -131,13 +143,19 @@ class NotFound(TesseraError):
     `follow` also gets `ending`, with the id and final state of its last known replacement.
     """
 
-    code, status, title, definite = "not_found", 404, "Not found", True
+    code = "not_found"
+    status = 404
+    title = "Not found"
+    definite = True
 
 
 class MethodNotAllowed(TesseraError):
     """This path does not support the HTTP method. Use one of the methods in the Allow header."""
 
-    code, status, title, definite = "method_not_allowed", 405, "Method not allowed", True
+    code = "method_not_allowed"
+    status = 405
+    title = "Method not allowed"
+    definite = True
 
 
 class StaleLease(TesseraError):
@@ -148,7 +166,10 @@ class StaleLease(TesseraError):
     lease.
     """
 
-    code, status, title, definite = "stale_lease", 409, "Stale lease", True
+    code = "stale_lease"
+    status = 409
+    title = "Stale lease"
+    definite = True
 
 
 class VersionConflict(TesseraError):
@@ -158,7 +179,10 @@ class VersionConflict(TesseraError):
     again, reapply your change and retry with that version.
     """
 
-    code, status, title, definite = "version_conflict", 409, "Version conflict", True
+    code = "version_conflict"
+    status = 409
+    title = "Version conflict"
+    definite = True
 
 
 class IdempotencyConflict(TesseraError):
@@ -167,7 +191,10 @@ class IdempotencyConflict(TesseraError):
     To retry a request, send it unchanged. For a new request, use a new key or id.
     """
 
-    code, status, title, definite = "idempotency_conflict", 409, "Idempotency conflict", True
+    code = "idempotency_conflict"
+    status = 409
+    title = "Idempotency conflict"
+    definite = True
 
 
 class InvalidState(TesseraError):
@@ -176,7 +203,10 @@ class InvalidState(TesseraError):
     For example, only a parked task can be resumed. Fetch the task to check its state.
     """
 
-    code, status, title, definite = "invalid_state", 409, "Invalid state", True
+    code = "invalid_state"
+    status = 409
+    title = "Invalid state"
+    definite = True
 
 
 class RangeNotSatisfiable(TesseraError):
@@ -185,7 +215,10 @@ class RangeNotSatisfiable(TesseraError):
     `extra["size"]` is the content's size in bytes. Request a range within it.
     """
 
-    code, status, title, definite = "range_not_satisfiable", 416, "Range not satisfiable", True
+    code = "range_not_satisfiable"
+    status = 416
+    title = "Range not satisfiable"
+    definite = True
 
 
 class RateLimited(TesseraError):
@@ -195,7 +228,10 @@ class RateLimited(TesseraError):
     when an API key claims too often, or after too many invalid keys. Wait `retry_after` seconds, then retry.
     """
 
-    code, status, title, definite = "rate_limited", 429, "Rate limited", True
+    code = "rate_limited"
+    status = 429
+    title = "Rate limited"
+    definite = True
 
 
 class Unavailable(TesseraError):
@@ -205,7 +241,9 @@ class Unavailable(TesseraError):
     `definite` is True, the request may have taken effect, so retry it with the same idempotency key.
     """
 
-    code, status, title = "unavailable", 503, "Unavailable"
+    code = "unavailable"
+    status = 503
+    title = "Unavailable"
 
     def __init__(
         self,

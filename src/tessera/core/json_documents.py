@@ -95,5 +95,6 @@ class _Documents:
             pieces.append(piece)
             if sum(map(len, pieces)) >= wanted:
                 break
-        self._buffer, self._at = "".join(pieces), 0
+        self._buffer = "".join(pieces)
+        self._at = 0
         return len(pieces) > 1

@@ -46,7 +46,8 @@ def _edit_once(text: str, at: int, before: Any, after: Any) -> str:
     if not isinstance(before, dict | list) or type(before) is not type(after):
         return text[:at] + json.dumps(after, ensure_ascii=False) + text[_decode(text, at)[1] :]
     parts = _parts(text, at)
-    old, new = _by_name(before), _by_name(after)
+    old = _by_name(before)
+    new = _by_name(after)
     if isinstance(before, dict):
         removed = [index for index, part in enumerate(parts) if part.name not in new]
     else:
@@ -102,11 +103,13 @@ def _parts(text: str, at: int) -> list[_Part]:
     is_object = text[at] == "{"
     at = _skip_space(text, at + 1)
     while text[at] not in "}]":
-        start, name = at, len(parts)
+        start = at
+        name = len(parts)
         if is_object:
             name, at = _decode(text, at)
             at = _skip_space(text, _skip_space(text, at) + 1)
-        value, (_, end) = at, _decode(text, at)
+        value = at
+        (_, end) = _decode(text, at)
         parts.append(_Part(name, start, value, end))
         at = _skip_space(text, end)
         if text[at] == ",":

@@ -42,7 +42,8 @@ def redact_record(record: LogRecord) -> bool:
         text = logging.Formatter().format(record)
     except Exception:  # the handler reports it, whereas a filter would raise it to the caller
         return True
-    if (redacted := redaction.for_process().redact(text)) != text:
+    redacted = redaction.for_process().redact(text)
+    if redacted != text:
         record.msg = record.message = redacted
         record.args = record.exc_info = record.exc_text = record.stack_info = None
     return True

@@ -109,7 +109,8 @@ def convert(fields: dict[str, Any], model: type[AnyModel]) -> AnyModel:
     if fields.get("after") == "":
         fields = {name: value for name, value in fields.items() if name != "after"}
     try:
-        if (text := fields.get("labels")) is not None:
+        text = fields.get("labels")
+        if text is not None:
             parse = msgspec.json.decode if text.startswith("{") else label_text.decode
             fields = fields | {"labels": parse(text)}
         return _sanitize(msgspec.convert(fields, type=model, strict=False))

@@ -47,7 +47,8 @@ def in_json(document: str) -> Iterator[str]:
 def _after(labels: re.Pattern[str], text: str, *, is_nested: bool = False) -> Iterator[Span]:
     position = 0
     while label := labels.search(text, position):
-        name, position = label["name"].lstrip("-"), label.end()
+        name = label["name"].lstrip("-")
+        position = label.end()
         if classify(name) is False:
             continue
         if text.startswith(("[", "(", "{"), position):
@@ -79,7 +80,8 @@ def _is_value(content: str, label: re.Match[str], is_quoted: bool) -> bool:
 
 def _strings_in_brackets(text: str, start: int) -> tuple[list[Span], int]:
     """Return the strings in the list or object at `start`, except its keys, and the offset of its end."""
-    strings, depth = [], 0
+    strings = []
+    depth = 0
     for part in _PART.finditer(text, start):
         if part.lastindex is None:
             depth += 1 if part[0] in "[({" else -1

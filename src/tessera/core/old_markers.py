@@ -150,7 +150,8 @@ def declared(operation: str, fields: dict[str, Any]) -> dict[str, Any]:
     An ordinary request declares that it is ordinary only if it resembles a marker, because older services
     reject the fields that they do not know.
     """
-    if not (reserved := RESERVED_FIELDS.get(operation)):
+    reserved = RESERVED_FIELDS.get(operation)
+    if not reserved:
         return fields
     fields = {name: value for name, value in fields.items() if value or name not in reserved}
     author = str(fields.get("worker"))

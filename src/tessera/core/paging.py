@@ -25,4 +25,5 @@ def all_pages(read: Callable[..., Page], *args: Any, **options: Any) -> Iterator
     page: Any = read(*args, **options)
     yield page
     while page.next is not None:
-        yield (page := read(*args, **options, after=page.next))
+        page = read(*args, **options, after=page.next)
+        yield page

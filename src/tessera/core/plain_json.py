@@ -89,7 +89,8 @@ def fields_of(value: Any) -> dict[str, Any] | None:
     if isinstance(value, msgspec.Struct):
         return msgspec.structs.asdict(value)
     kind: Any = type(value)
-    if (names := _field_names(kind)) is None:
+    names = _field_names(kind)
+    if names is None:
         return None
     fields = {name: getattr(value, name) for name in names if hasattr(value, name)}
     return fields | (getattr(value, "__pydantic_extra__", None) or {})
@@ -174,7 +175,8 @@ def _object(items: Iterable[tuple[object, object]], aliases: bool) -> dict[str, 
 
 
 def _struct(value: msgspec.Struct, aliases: bool) -> Any:
-    config, items = value.__struct_config__, msgspec.structs.astuple(value)
+    config = value.__struct_config__
+    items = msgspec.structs.astuple(value)
     if config.array_like:
         return _array(items if config.tag is None else (config.tag, *items), aliases)
     tag = [] if config.tag is None else [(config.tag_field, config.tag)]

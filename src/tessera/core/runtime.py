@@ -81,17 +81,21 @@ def _id_generator() -> Callable[[str], str]:
     """
     generator = random.Random(os.urandom(32))  # noqa: S311 - ids are not secrets
     _generators.add(generator)
-    last_ms, count = 0, 0
+    last_ms = 0
+    count = 0
 
     def new_id(prefix: str) -> str:
         nonlocal last_ms, count
         notice_fork()
         now_ms = time.time_ns() // 1_000_000
         if now_ms > last_ms:
-            last_ms, count = now_ms, 0
+            last_ms = now_ms
+            count = 0
         elif (count := count + 1) > 0xFFF:
-            last_ms, count = last_ms + 1, 0
-        head, tail = last_ms << 16 | 0x7000 | count, 1 << 63 | generator.getrandbits(62)
+            last_ms = last_ms + 1
+            count = 0
+        head = last_ms << 16 | 0x7000 | count
+        tail = 1 << 63 | generator.getrandbits(62)
         return prefix + (head << 64 | tail).to_bytes(16).hex()
 
     return new_id

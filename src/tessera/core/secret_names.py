@@ -36,7 +36,8 @@ def holds_secret(name: str, value: object) -> bool:
     """
     if value is None or isinstance(value, bool) or len(name) > NAME_CHARS_MAX:
         return False
-    if (is_secret := classify(name)) is not None:
+    is_secret = classify(name)
+    if is_secret is not None:
         return is_secret
     return isinstance(value, str) and re.fullmatch(_OPAQUE, value.strip()) is not None
 

@@ -82,7 +82,8 @@ class Part:
         """
         if self._process is None or not self._process.has_exited():
             return False
-        self.code, self._process = self._process.reap(), None
+        self.code = self._process.reap()
+        self._process = None
         self._is_finishing |= self.code in final_codes
         now_us = self._runtime.elapsed_us()
         if now_us - self._started_us > self._backoff_seconds_max * SECOND_US:

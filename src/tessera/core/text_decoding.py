@@ -130,16 +130,20 @@ class TextReader:
 
     def lines(self) -> Iterator[str]:
         """Yield each line with its original line ending."""
-        rest, length = "", 0
+        rest = ""
+        length = 0
         partial: list[str] = []  # the pieces of a long line, joined once so that the cost stays linear
         while piece := self.read():
             *whole, rest = io.StringIO(rest + piece, newline="").readlines()  # the last may be incomplete
             if whole:
-                whole[0], partial, length = "".join([*partial, whole[0]]), [], 0
+                whole[0] = "".join([*partial, whole[0]])
+                partial = []
+                length = 0
                 yield from whole
             if not rest.endswith(("\r", "\n")):
                 partial.append(rest)
-                rest, length = "", length + len(rest)
+                rest = ""
+                length = length + len(rest)
             if length > _LINE_CHARS_MAX:
                 raise TooLong(f"line {self._line} is too long: more than {_LINE_CHARS_MAX:,} characters")
         if last := "".join([*partial, rest]):

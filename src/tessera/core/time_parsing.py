@@ -41,12 +41,16 @@ def seconds(text: str) -> float:
     text = text.strip().lower()
     if _NUMBER.fullmatch(text):
         return float(text)
-    total, end, smallest = 0.0, 0, float("inf")
+    total = 0.0
+    end = 0
+    smallest = float("inf")
     while part := _PART.match(text, end):
         unit = _UNITS.get(_WORDS.get(part[2], part[2]))
         if unit is None or unit >= smallest:  # units must descend: 5m1h and 5m5m are probably typos
             break
-        total, end, smallest = total + float(part[1]) * unit, part.end(), unit
+        total = total + float(part[1]) * unit
+        end = part.end()
+        smallest = unit
     if not end or end < len(text):
         raise ValueError(f"not a duration: expected {DURATIONS}")
     return total
@@ -64,7 +68,8 @@ def milliseconds_since_1970(text: str, now_ms: int, *, any_integer: bool = False
     text = text.strip()
     if _NUMBER.fullmatch(text) and not _COMPACT_DATE.fullmatch(text):
         return _unix_time(text, now_ms, any_integer=any_integer)
-    if (days := _DAYS_AGO.get(text.lower())) is not None:
+    days = _DAYS_AGO.get(text.lower())
+    if days is not None:
         day = datetime.fromtimestamp(now_ms / 1_000).astimezone().date() - timedelta(days)
         text = day.isoformat()
     try:

@@ -62,7 +62,8 @@ def _open(root: Path, relative: str | PurePath) -> tuple[int, int]:
     else:
         with parent_of(root, relative) as (directory, name):
             descriptor = os.open(name, flags, dir_fd=directory)
-    if not stat.S_ISREG((found := os.fstat(descriptor)).st_mode):
+    found = os.fstat(descriptor)
+    if not stat.S_ISREG(found.st_mode):
         os.close(descriptor)
         raise OSError(errno.EINVAL, "not a regular file", str(root / relative))
     return descriptor, found.st_size
@@ -139,7 +140,8 @@ def files(root: Path, relative: str) -> Iterator[str]:
     pending = [relative]
     while pending:
         path = pending.pop()
-        if (found := status(root, path)) and stat.S_ISREG(found.st_mode):
+        found = status(root, path)
+        if found and stat.S_ISREG(found.st_mode):
             yield path
         else:
             pending += (f"{path}/{name}" for name in names(root, path))

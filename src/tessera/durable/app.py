@@ -244,7 +244,8 @@ class App(BaseApp):
         Example:
             openai_limit = app.limit("provider:openai", at_once=8, pause_on=openai.RateLimitError)
         """
-        where, seconds = f"limit {resource}", options.seconds(pause_seconds)
+        where = f"limit {resource}"
+        seconds = options.seconds(pause_seconds)
         options.check_request(
             models.DefineSharedLimit,
             where,
@@ -359,7 +360,8 @@ class App(BaseApp):
         served = self._served(queues)
         runtime = settings.setdefault("runtime", self._connection.runtime)
         worker = Worker(served, self.store, parallel=parallel, grace_seconds=grace_seconds, **settings)
-        worker._shutdown, setup = Shutdown(is_bounded=True), self._store_setup()
+        worker._shutdown = Shutdown(is_bounded=True)
+        setup = self._store_setup()
         setup.apply(self.queues, served)
         for name, task in self._declarations.items():
             self._signature(task).publish(is_worker=True)

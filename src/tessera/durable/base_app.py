@@ -35,7 +35,10 @@ class BaseApp:
     """An app's store, its declarations, and the state of its workers in this process."""
 
     def __init__(self, connection: Connection, queue: str, settings: QueueSettings, module: str) -> None:
-        self._connection, self._queue, self._settings, self._module = connection, queue, settings, module
+        self._connection = connection
+        self._queue = queue
+        self._settings = settings
+        self._module = module
         self._streams = Poller(lambda: self._connection)
         self._declarations: dict[str, Declaration] = {}
         self._limits: dict[str, Limit] = {}
@@ -78,11 +81,13 @@ class BaseApp:
         """
         before = self._connection
         other = Connection(before.given, key or before.key) if store is None else Connection(store, key)
-        notices, self._connection, self._notices = self._notices, other, Notices(other, self._declarations)
+        notices, self._notices = self._notices, Notices(other, self._declarations)
+        self._connection = other
         try:
             yield other.store
         finally:
-            self._connection, self._notices = before, notices
+            self._connection = before
+            self._notices = notices
             other.close()
 
     def close(self) -> None:

@@ -134,7 +134,8 @@ class BaseTask(Generic[P, R]):
         Example:
             report.options(task_id="report-1", priority=5).enqueue(docs)
         """
-        where, declared = f"task {self.name}", self._declaration
+        where = f"task {self.name}"
+        declared = self._declaration
         options.check_names(given, CallOptions.__optional_keys__, where)
         task = type(self)(self._app, declared, {**self._options, **given})
         options.check_request(models.TaskSpec, where, brief={}, **task._fields)
@@ -351,7 +352,8 @@ class BaseTask(Generic[P, R]):
 
     def _sending(self, send: Callable[[AppTransaction | None], Result]) -> Result:
         """Call `send`, in the application's transaction if there is a `connection`."""
-        if (connection := self._options.get("connection")) is None:
+        connection = self._options.get("connection")
+        if connection is None:
             return send(None)
         transaction = AppTransaction(connection)
         handles = send(transaction)
@@ -359,7 +361,8 @@ class BaseTask(Generic[P, R]):
         return handles
 
     async def _sending_async(self, send: Callable[[AppTransaction | None], Result]) -> Result:
-        if (connection := self._options.get("connection")) is None:
+        connection = self._options.get("connection")
+        if connection is None:
             return await asyncio.to_thread(send, None)
         transaction = AppTransaction(connection)
         handles = await asyncio.to_thread(send, transaction)
@@ -384,7 +387,8 @@ class BaseTask(Generic[P, R]):
         `brief` holds the new task's arguments. Return None if the two match, or if the stored task cannot be
         read.
         """
-        store, parameters = self._app.store, self._declaration.parameters
+        store = self._app.store
+        parameters = self._declaration.parameters
         with suppress(NotFound, Forbidden, ScopeDenied):
             view = store.task(task_id)
             if view.kind != self.name:

@@ -61,7 +61,8 @@ def _must_be_awaited(method: Method) -> Method:
 
     @wraps(method)
     def guarded(*args: Any, **kwargs: Any) -> GuardedCall:
-        execution, problem = _context()._execution, f"`{method.__name__}` was called without `await`"
+        execution = _context()._execution
+        problem = f"`{method.__name__}` was called without `await`"
         return GuardedCall(method(*args, **kwargs), execution, problem, is_required=True)
 
     return cast(Method, guarded)
@@ -244,7 +245,8 @@ class Work(Generic[Output]):
 
     async def _land(self, title: str) -> str | None:
         chosen = {"title": title} if title else {}  # an empty one would change the input of recorded calls
-        origin, task_id = self.origin | chosen, self.task_id
+        origin = self.origin | chosen
+        task_id = self.task_id
         while True:
             landing_id = derived_id("land", task_id)
             result = await self._in_landing_queue(
@@ -287,13 +289,16 @@ async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Wo
         request = "" if hint is str else _TYPED + json_text(values.schema_of(hint))
     except values.InvalidValue as error:
         raise Failed(f"an agent cannot return this `output` type: {error}", retry=False) from error
-    cost_usd, unpriced, tries = 0.0, 0, 0
+    cost_usd = 0.0
+    unpriced = 0
+    tries = 0
     while True:
         tries += 1
         text = "\n\n".join(filter(None, (prompt, _READ_ONLY if call.is_read_only else "", request)))
         brief = msgspec.json.decode(msgspec.json.encode({"prompt": text, CALL: call}))
         result = await _child(CALL_KIND, queue, title, brief)
-        answer, cost_usd = result["answer"], cost_usd + result["cost_usd"]
+        answer = result["answer"]
+        cost_usd = cost_usd + result["cost_usd"]
         branch = {name: result[name] for name in WORK_FIELDS if result["branch"] and name in result}
         origin = {"queue": queue, "title": title, "brief": brief, "work": branch}
         if unpriced := unpriced + result.get("unpriced", 0):  # a new field would change recorded arguments
@@ -303,7 +308,8 @@ async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Wo
         try:
             return work if hint is str else replace(work, output=values.from_json(_json_in(answer), hint))
         except (values.InvalidValue, msgspec.DecodeError) as error:
-            prompt, call = f"{CORRECTION}: {error}. Report it again.", work._next_call()
+            prompt = f"{CORRECTION}: {error}. Report it again."
+            call = work._next_call()
             problem = (
                 f"the output of {title!r} is still not valid after {CORRECTIONS_MAX} corrections: {error}"
             )
@@ -329,7 +335,8 @@ def _task_id(_: str) -> str:
 
 
 def _context() -> TaskContext:
-    if not isinstance(context := current_context(), TaskContext):
+    context = current_context()
+    if not isinstance(context, TaskContext):
         raise Failed("coding agents can be used only inside a task that is an `async def`", retry=False)
     return context
 

@@ -84,7 +84,8 @@ def record_cost(
         TypeError: `usd` is neither a number nor a response.
         ValueError: An amount is negative or not finite.
     """
-    if (step := usage.running_step.get()) is not None:
+    step = usage.running_step.get()
+    if step is not None:
         step.usage.add(usd, model, input_tokens, output_tokens, provider)
     elif (context := current.get()) is not None:
         context.cost(
@@ -110,7 +111,8 @@ def emit(chunk: Any) -> None:
         Failed: No step is running, or the chunk is not valid.
         asyncio.CancelledError: The step was cancelled or has timed out, and must stop.
     """
-    if (step := usage.running_step.get()) is None:
+    step = usage.running_step.get()
+    if step is None:
         if current.get() is not None:
             raise Failed(
                 "emit must be called inside a step, or each replay would repeat the chunk", retry=False
@@ -129,7 +131,9 @@ class BaseContext:
     """The base class of `TaskContext` and `SyncTaskContext`: task details, progress and costs."""
 
     def __init__(self, calls: Dispatcher, options: StepOptions = _NO_OPTIONS) -> None:
-        self._calls, self._execution, self._options = calls, calls.execution, options
+        self._calls = calls
+        self._execution = calls.execution
+        self._options = options
 
     @property
     def task_id(self) -> str:
@@ -209,16 +213,19 @@ class BaseContext:
             TypeError: `usd` is neither a number nor a response.
             ValueError: An amount is negative or not finite.
         """
-        step, execution = usage.running_step.get(), self._execution
+        step = usage.running_step.get()
+        execution = self._execution
         amounts = usage.Usage(execution.charged) if step is None else step.usage
         amounts.add(usd, model, input_tokens, output_tokens, provider)
         if step is None:
-            warn_of_unpriced(execution, rows := amounts.take_rows())
+            rows = amounts.take_rows()
+            warn_of_unpriced(execution, rows)
             # The key must not depend on the price list, which may change before the function runs again.
             names = ["cost_usd"] * isinstance(usd, SupportsFloat) + ["input_tokens", "output_tokens", "model"]
             for row in rows:
                 key = self._calls.keys.next("cost", *((name, row[name]) for name in names if name in row))
-                key += f":{generation}" if (generation := execution.history.generation) else ""
+                generation = execution.history.generation
+                key += f":{generation}" if generation else ""
                 execution.journal.add({"key": key, "name": "cost", **row})
 
     def options(
@@ -346,7 +353,8 @@ class BaseContext:
         return StepCall(self._calls, f"enqueue {task.name}", enqueue, self._options, inputs)
 
     def _refuse_in_step(self, action: str, advice: str = "Do that") -> None:
-        if (step := usage.running_step.get()) is not None:
+        step = usage.running_step.get()
+        if step is not None:
             message = f"step {step.name!r} cannot {action}. {advice} in the task function, between steps."
             self._execution.interrupt(Failed(message, retry=False))
 
@@ -385,14 +393,17 @@ class BaseContext:
         return self._placed(Receive(mailbox, hint, seconds), lambda: ["receive", mailbox])
 
     def _message(self, wait: Receive, entry: Entry) -> Any:
-        if isinstance(event := entry.event, events.Expired):
+        event = entry.event
+        if isinstance(event, events.Expired):
             raise self._execution.raising(
                 MessageTimeout(f"no message arrived within {wait.seconds or 0:g} s"), entry
             )
         try:
-            value, problem = values.from_json(entry.output, wait.hint), "it has an earlier type"
+            value = values.from_json(entry.output, wait.hint)
+            problem = "it has an earlier type"
         except values.InvalidValue as error:
-            value, problem = None, str(error)[:DETAIL_CHARS_MAX]
+            value = None
+            problem = str(error)[:DETAIL_CHARS_MAX]
             if not isinstance(event, events.Refused):
                 self._execution.changed(
                     f"a message that was received earlier does not fit its type: {problem}"

@@ -63,7 +63,8 @@ class StepStopped(Failed):
 
     def __init__(self, name: str, chunks: list[Any]) -> None:
         super().__init__(f"step {name!r} was stopped: catch StepStopped to continue the task", retry=False)
-        self.chunks, self.text = chunks, "".join(chunk for chunk in chunks if isinstance(chunk, str))
+        self.chunks = chunks
+        self.text = "".join(chunk for chunk in chunks if isinstance(chunk, str))
 
 
 class TaskCrashed(Exception):

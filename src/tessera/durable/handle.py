@@ -61,7 +61,9 @@ class Handle(Generic[R]):
     """
 
     def __init__(self, app: BaseApp, task: Declaration, task_id: str) -> None:
-        self._app, self._task, self._task_id = app, task, task_id
+        self._app = app
+        self._task = task
+        self._task_id = task_id
 
     def __repr__(self) -> str:
         return f"<handle of {self._task.name} {self._task_id}>"
@@ -338,7 +340,8 @@ class Handle(Generic[R]):
             NotFound: The task does not exist.
         """
         refuse_in_task("call retry inside a step: each replay would retry the task again")
-        store, view = self._app.store, self._view()
+        store = self._app.store
+        view = self._view()
         if view.state == "dead":
             store.requeue(view.task_id, from_failure=from_failure)
         elif view.state in ENDED_STATES:
@@ -368,7 +371,8 @@ class Handle(Generic[R]):
             NotFound: The task or the step does not exist.
         """
         refuse_in_task("call rerun inside a step: each replay would start another task")
-        store, task_id = self._app.store, self._view().task_id
+        store = self._app.store
+        task_id = self._view().task_id
         key = None if from_step is None else step_key(store, task_id, from_step)
         return Handle(self._app, self._task, store.rerun(task_id, key))
 
@@ -392,7 +396,8 @@ class Handle(Generic[R]):
             NotFound: The task does not exist.
         """
         self._check_may_wait()
-        runtime, outage = self._app._connection.runtime, Outage()
+        runtime = self._app._connection.runtime
+        outage = Outage()
         start_us = runtime.elapsed_us()
         while True:
             with outage:
@@ -417,7 +422,8 @@ class Handle(Generic[R]):
         """
         self._check_may_wait()
         clock = asyncio.get_running_loop().time
-        start, outage = clock(), Outage()
+        start = clock()
+        outage = Outage()
         while True:
             with outage:
                 if await asyncio.to_thread(self._has_ended, clock() - start, timeout):
@@ -446,7 +452,8 @@ class Handle(Generic[R]):
 
     def _includes(self, task_id: str) -> bool:
         """Return True for the id of this task or of one of its descendants."""
-        store, own_id = self._app.store, self._view().task_id
+        store = self._app.store
+        own_id = self._view().task_id
         view = store.task(task_id)
         while view.task_id != own_id and view.parent_id:
             view = store.task(view.parent_id, follow=True)
@@ -491,8 +498,10 @@ class Handle(Generic[R]):
         return pause if timeout is None else min(pause, max(0, timeout - waited))
 
     def _result(self) -> R:
-        store, view = self._app.store, self._view()
-        output, exact = store.result(view.task_id), None
+        store = self._app.store
+        view = self._view()
+        output = store.result(view.task_id)
+        exact = None
         for step in store.steps(view.task_id, limit=1, from_last=RESULT).steps:
             if step.key.startswith(RESULT) and step.attempt == view.attempts and not step.inherited:
                 text = b"".join(store.step_blob(view.task_id, sha256) for sha256 in step.blobs)

@@ -260,11 +260,14 @@ class StepMethods:
 
 def step_key(store: StepMethods, task_id: str, name: str) -> str:
     """Return the key of a task's last step with this name or key. Raise `NotFound` if it has none."""
-    keys, cursor, more = [], 0, True
+    keys = []
+    cursor = 0
+    more = True
     while more:
         page = store.steps(task_id, after=cursor, limit=PAGE_MAX)
         keys += [step.key for step in page.steps if step.kind != "internal" and name in (step.name, step.key)]
-        cursor, more = page.cursor, page.more
+        cursor = page.cursor
+        more = page.more
     if not keys:
         raise NotFound(f"task {task_id} has no step {name!r}: see `tessera steps {task_id}`")
     return keys[-1]

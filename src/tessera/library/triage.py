@@ -299,7 +299,9 @@ class TriageMethods:
             requeued task to the id of the new task that replaced it.
         """
         part = self._call("change", change_id=change_id)
-        requeued, cancelled, dismissed = part.requeued, part.cancelled, part.dismissed
+        requeued = part.requeued
+        cancelled = part.cancelled
+        dismissed = part.dismissed
         edited = part.edited
         while part.next is not None:
             part = self._call("change", change_id=change_id, beyond=part.next)

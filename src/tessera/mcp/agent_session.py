@@ -27,7 +27,10 @@ class AgentSession:
     def __init__(
         self, execute: Execute, holder: Holder, tokens: LeaseTokens, runtime: Runtime, form: Form
     ) -> None:
-        self._execute, self._holder, self._tokens, self._runtime = execute, holder, tokens, runtime
+        self._execute = execute
+        self._holder = holder
+        self._tokens = tokens
+        self._runtime = runtime
         self._shows_news = form not in ("core", "all")  # their `heartbeat` returns no notes or answers
         self.execute = OwnQuestions(self._run).execute
         self._leases: dict[str, Heartbeats] = {}  # by task id
@@ -40,7 +43,8 @@ class AgentSession:
             await self._stop(task_id)
 
     async def _run(self, tool: Tool, arguments: dict[str, Any]) -> Any:
-        task_id, token = arguments.get("task_id"), arguments.get("fencing_token")
+        task_id = arguments.get("task_id")
+        token = arguments.get("fencing_token")
         if isinstance(task_id, str) and type(token) is int:
             return await self._under_lease(tool, arguments, task_id, token)
         response = await self._execute(tool, arguments)

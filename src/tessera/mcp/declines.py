@@ -21,7 +21,8 @@ _PREFIX: Final = "Returned this task to the queue: "
 
 async def decline(execute: Execute, held: HeldLease, reason: str, delay_seconds: float = 0) -> Any:
     """End the lease, and return the task. `delay_seconds` is the agent's own minimum for the backoff."""
-    task_id, worker = held.lease.task_id, held.lease.worker
+    task_id = held.lease.task_id
+    worker = held.lease.worker
     reason = shortened(reason, REASON_CHARS_MAX)
     earlier = await _count(execute, task_id) % (len(DELAYS_SECONDS) + 1)  # an answer starts a new round
     if earlier < len(DELAYS_SECONDS):
@@ -39,7 +40,8 @@ async def decline(execute: Execute, held: HeldLease, reason: str, delay_seconds:
 
 
 async def _count(execute: Execute, task_id: str) -> int:
-    count, request = 0, {"task_id": task_id}
+    count = 0
+    request = {"task_id": task_id}
     while True:
         page = await execute(internal("notes"), request)
         count += sum(note.text.startswith(_PREFIX) for note in page.notes)

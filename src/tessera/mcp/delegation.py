@@ -75,7 +75,8 @@ class Delegation:
                 return self._progress(request.task_id, request.answer_offset)
 
     def _delegate(self, request: Delegate) -> Progress:
-        queue, text = request.queue or self.queues[0], request.task.strip()
+        queue = request.queue or self.queues[0]
+        text = request.task.strip()
         if queue not in self.queues:
             raise InvalidRequest(f"queue: no agent works on this queue; use one of: {', '.join(self.queues)}")
         if not text:
@@ -93,7 +94,8 @@ class Delegation:
         return self._progress(task_id)
 
     def _tell(self, request: Tell) -> Progress:
-        text, name = _quoted("message", request.message), f"the AI agent of {user_name()}"
+        text = _quoted("message", request.message)
+        name = f"the AI agent of {user_name()}"
         try:
             delivery = steering.tell(self.store, request.task_id, text, name)
         except InvalidState:  # its advice is for people
@@ -104,7 +106,8 @@ class Delegation:
         return msgspec.structs.replace(self._progress(request.task_id), delivery=delivery)
 
     def _cancel(self, request: Cancel) -> Progress:
-        if (chain := self._chain(request.task_id)).status in _UNFINISHED:
+        chain = self._chain(request.task_id)
+        if chain.status in _UNFINISHED:
             canceller = Canceller(self.store, request.reason or "Cancelled by the delegating agent")
             with suppress(InvalidState):  # it is too late, as the result shows
                 canceller.cancel(chain.last.task_id)
@@ -117,10 +120,12 @@ class Delegation:
         if done := [task for task in chain.tasks if task.state == "done"]:
             _add_work(progress, self._output(done[-1].task_id), offset)
         if isinstance(chain.outcome, stored.Landed):
-            progress.commit, progress.pull_request = chain.outcome.landed, chain.outcome.pull_request
+            progress.commit = chain.outcome.landed
+            progress.pull_request = chain.outcome.pull_request
         elif chain.landings:
             checkpoint = msgspec.json.encode(self.store.handover(chain.landings[-1].task_id).checkpoint)
-            if (saved := lenient.decode(checkpoint, stored.Checkpoint)) and saved.pull_request:
+            saved = lenient.decode(checkpoint, stored.Checkpoint)
+            if saved and saved.pull_request:
                 progress.pull_request = saved.pull_request.record.link
                 if chain.landing and not progress.finished:
                     progress.waits_for = saved.pull_request.waiting_for or ""
@@ -133,7 +138,8 @@ class Delegation:
         if last.state == "leased":
             progress.status = "landing" if chain.landing else "working"
         if questions := self.store.questions(last.task_id, open=True, limit=1).questions:
-            progress.waits_for, progress.user_action = "the user's answer", _ASK_USER
+            progress.waits_for = "the user's answer"
+            progress.user_action = _ASK_USER
             progress.question = shortened(questions[0].question, TEXT_CHARS_MAX)
         elif last.wait_reason:
             progress.waits_for = f"its {last.wait_reason}"
@@ -146,7 +152,8 @@ class Delegation:
 
     def _chain(self, task_id: str) -> chains.Chain[TaskView]:
         records = Lookups(lambda name, follow: self.store.task(name, follow=follow), self._output)
-        if (chain := chains.follow(records, task_id)) is None:
+        chain = chains.follow(records, task_id)
+        if chain is None:
             raise NotFound("this swarm has no task with this id, or retention has removed it")
         return chain
 
@@ -156,8 +163,11 @@ class Delegation:
 
 
 def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:
-    answer, files, end = output.get("answer", ""), output.get("files", []), offset + ANSWER_CHARS_MAX
-    progress.answer, progress.answer_offset = answer[offset:end], end if len(answer) > end else 0
+    answer = output.get("answer", "")
+    files = output.get("files", [])
+    end = offset + ANSWER_CHARS_MAX
+    progress.answer = answer[offset:end]
+    progress.answer_offset = end if len(answer) > end else 0
     progress.file_count = output.get("file_count", len(files))
     while len(msgspec.json.encode(files)) > FILES_CHARS_MAX:
         files = files[: len(files) * 3 // 4]

@@ -50,8 +50,12 @@ class Heartbeats:
     def __init__(
         self, execute: Execute, held: HeldLease, holder: Holder, news: News | None, runtime: Runtime
     ) -> None:
-        self._execute, self._holder, self._runtime = execute, holder, runtime
-        self.held, self.news, self.conversation = held, news, holder.conversation()
+        self._execute = execute
+        self._holder = holder
+        self._runtime = runtime
+        self.held = held
+        self.news = news
+        self.conversation = holder.conversation()
         self._task_id = held.lease.task_id
         self._work = Work(self._elapsed(), self._elapsed())
         self._question: Question | None = None
@@ -167,7 +171,8 @@ class Heartbeats:
 
     async def _beat(self, *, may_renew: bool) -> None:
         """Send a heartbeat or a renewal if one is due. Times are on the wall clock, which counts sleep."""
-        lease, now = self.held.lease, self._wall()
+        lease = self.held.lease
+        now = self._wall()
         is_early = lease.hard_expires_at == self._first_deadline and now < self._first_renewal_at
         renew = may_renew and lease.expires_at == lease.hard_expires_at and not is_early
         is_first_renewal = renew and lease.hard_expires_at == self._first_deadline

@@ -25,10 +25,12 @@ class HeldLease:
     """
 
     def __init__(self, execute: Execute, tokens: LeaseTokens, lease: Lease, chain: Chain) -> None:
-        self._execute, self._tokens = execute, tokens
+        self._execute = execute
+        self._tokens = tokens
         self._in_order = asyncio.Lock()  # or a renewal could invalidate the token of a call in flight
         self._may_be_renewed = False  # the response to a renewal was lost
-        self.lease, self.has_ended = lease, False
+        self.lease = lease
+        self.has_ended = False
         self.chain = replace(chain, last=lease.fencing_token)
         tokens.save(lease.task_id, self.chain)
 

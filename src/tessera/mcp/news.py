@@ -13,7 +13,9 @@ class News:
     """The news for one lease. `own_notes` has the ids of the notes that the agent wrote."""
 
     def __init__(self, lease: Lease, own_notes: Container[str]) -> None:
-        self._since, self._worker, self._own_notes = lease.claimed_at, lease.worker, own_notes
+        self._since = lease.claimed_at
+        self._worker = lease.worker
+        self._own_notes = own_notes
         self._seen: set[str] = set()
 
     def show(self, handover: Handover) -> Handover:

@@ -252,7 +252,8 @@ def _lite_claimed(response: models.ClaimAnswer) -> Struct | dict[str, Any]:
 
 def _fitted(parts: dict[str, Any]) -> dict[str, Any]:
     """Return the parts that fit in `LEASE_BYTES_MAX`, and the sizes of the others as `to_read`."""
-    room, to_read = LEASE_BYTES_MAX, {}
+    room = LEASE_BYTES_MAX
+    to_read = {}
     for name, part in list(parts.items()):
         document = _encode(part)
         if len(document) > room or tool_results.is_deep(document):
@@ -309,7 +310,8 @@ async def _with_updates(lease: Any, arguments: dict[str, Any], execute: Execute)
     ]
     answers = [_compact_question(item) for item in handover.questions if (item.answered_at or "") > since]
     if len(_encode([notes, answers])) > UPDATE_BYTES_MAX:
-        notes, answers = ["Too long to show. Call read with the parts notes and questions."], []
+        notes = ["Too long to show. Call read with the parts notes and questions."]
+        answers = []
     return HeartbeatResult(lease.expires_at, token, notes, answers)
 
 

@@ -32,7 +32,8 @@ async def serve_conversations(server: Server, call: ConversationCall) -> None:
     A call that the client cancels gets no response. A call that is still running when stdin closes is
     cancelled and gets an error response.
     """
-    wire, sys.stdout = sys.stdout.buffer, sys.stderr  # keep stray prints out of the protocol stream
+    wire = sys.stdout.buffer
+    sys.stdout = sys.stderr  # keep stray prints out of the protocol stream
     lines: asyncio.Queue[bytes] = asyncio.Queue(LINES_MAX)
     loop = asyncio.get_running_loop()
     # Use a daemon thread: a blocked read in the loop's executor would keep the process from exiting.
@@ -95,7 +96,8 @@ class _Session:
             await self._write(protocol.error(fault))
             return
         if message.id is UNSET:
-            if (cancelled := message.cancels) in self._open:
+            cancelled = message.cancels
+            if cancelled in self._open:
                 self._open[cancelled].cancel()
         elif message.method == CALL:
             task = asyncio.create_task(self._handle_call(message, message.id))

@@ -71,7 +71,8 @@ class Tool(Struct, frozen=True):
             raise InvalidRequest(f"Unknown field '{min(newer)}'")
         document = request_json(self.row.name, old_markers.declared(self.row.name, arguments))
         for name in waitable.FIELDS:  # checked first, because the operation's own limit is higher
-            if isinstance(wait := arguments.get(name), int | float) and wait > TOOL_WAIT_SECONDS_MAX:
+            wait = arguments.get(name)
+            if isinstance(wait, int | float) and wait > TOOL_WAIT_SECONDS_MAX:
                 raise InvalidRequest(f"{name}: an MCP call can wait at most {TOOL_WAIT_SECONDS_MAX} seconds")
         return decode(document, self.row.ask), document
 

@@ -104,7 +104,8 @@ def parse(raw: bytes, where: str) -> Agent:
         agent = msgspec.convert(ledger_documents.strict_object(decoded(raw).encode()), Agent)
     except (ValueError, RecursionError) as error:
         raise LedgerDamaged(f"reading {where}: {error}") from error
-    if (fault := agent.fault()) is not None:
+    fault = agent.fault()
+    if fault is not None:
         raise LedgerDamaged(f"reading {where}: {fault}")
     return agent
 

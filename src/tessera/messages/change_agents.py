@@ -33,7 +33,8 @@ def add(catalog: Catalog, bus_address: str, name: str | None = None, id: str | N
         agent = Agent(
             id=new_id, host=host, identity=_identity(book, host, address), address=address, name=name
         )
-        if (fault := agent.fault()) is not None:
+        fault = agent.fault()
+        if fault is not None:
             raise InvalidRequest(fault)
         if any(entry.agent.known_id == new_id for entry in book.subjects):
             raise InvalidState(f"the id {new_id!r} is already in use by another agent")
@@ -177,7 +178,8 @@ def _fresh_ids(catalog: Catalog, book: Book, contested: legacy_identities.Contes
 
 
 def _declare(catalog: Catalog, subject: Subject, agent: Agent) -> Subject:
-    if (fault := agent.fault()) is not None:
+    fault = agent.fault()
+    if fault is not None:
         raise InvalidRequest(fault)
     if agent != subject.agent:
         with catalog.directory(subject) as home:

@@ -12,37 +12,54 @@ class LedgerDamaged(TesseraError):
     raised if a file cannot be read, for example because of its permissions.
     """
 
-    code, status, title, definite = "ledger_damaged", 409, "Ledger damaged", True
+    code = "ledger_damaged"
+    status = 409
+    title = "Ledger damaged"
+    definite = True
 
 
 class MessageCollision(TesseraError):
     """A different message already exists under this filename."""
 
-    code, status, title = "message_collision", 409, "Message collision"
+    code = "message_collision"
+    status = 409
+    title = "Message collision"
 
 
 class PendingStuck(TesseraError):
     """This agent cannot send, because its previous send was interrupted and cannot be completed."""
 
-    code, status, title, definite = "pending_stuck", 409, "Pending message stuck", True
+    code = "pending_stuck"
+    status = 409
+    title = "Pending message stuck"
+    definite = True
 
 
 class IncompleteCoverage(TesseraError):
     """Sent messages cannot be counted, because the sender's record of them is missing or incomplete."""
 
-    code, status, title, definite = "incomplete_coverage", 409, "Incomplete coverage", True
+    code = "incomplete_coverage"
+    status = 409
+    title = "Incomplete coverage"
+    definite = True
 
 
 class AmbiguousAgent(TesseraError):
     """The name matches more than one agent."""
 
-    code, status, title, definite = "ambiguous_agent", 409, "Ambiguous agent", True
+    code = "ambiguous_agent"
+    status = 409
+    title = "Ambiguous agent"
+    definite = True
 
 
 class Unattributed(TesseraError):
     """An address in an old message cannot be matched to one agent. Two agents may have shared it."""
 
-    code, status, title, definite = "unattributed", 409, "Unattributed address", True
+    code = "unattributed"
+    status = 409
+    title = "Unattributed address"
+    definite = True
 
 
 KINDS: tuple[type[TesseraError], ...] = (

@@ -81,9 +81,11 @@ def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draf
 
 def _rendered(sender: Subject | str, draft: Draft) -> bytes:
     if isinstance(sender, Subject):
-        from_, from_id = sender.agent.shown, sender.agent.id
+        from_ = sender.agent.shown
+        from_id = sender.agent.id
     else:
-        from_, from_id = sender, None
+        from_ = sender
+        from_id = None
     return message_text.render(
         from_,
         draft.body,

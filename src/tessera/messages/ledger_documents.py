@@ -199,7 +199,8 @@ def parse(kind: type[Kind], raw: bytes, label: str) -> Kind:
     except (ValueError, RecursionError) as error:  # msgspec's errors subclass ValueError.
         raise LedgerDamaged(f"reading {label}: {error}") from error
     document = _without_nulls(document)
-    if (fault := document.fault()) is not None:
+    fault = document.fault()
+    if fault is not None:
         raise LedgerDamaged(f"{fault}: {label}")
     return document
 

@@ -238,7 +238,8 @@ class Mail:
         Returns:
             The matching messages, oldest first.
         """
-        runtime, seen = self.catalog.runtime, set[str]()
+        runtime = self.catalog.runtime
+        seen = set[str]()
         end_us = runtime.elapsed_us() + wait_seconds * 1e6
         while True:
             rows = self._unseen(wanted, seen, archive, include_body, from_, since)

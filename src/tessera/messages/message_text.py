@@ -73,7 +73,8 @@ def parse(text: str) -> Parsed:
     tags: list[str] = []
     for line in text[len(opener) : close].split("\n"):
         name, colon, value = line.partition(":")
-        name, value = name.strip(), value.strip()
+        name = name.strip()
+        value = value.strip()
         if colon and name == "tags":
             tags = [tag for part in value.split(",") if (tag := part.strip())]
         elif colon and name in _FIELDS:

@@ -64,7 +64,8 @@ def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
 
     Only the send's final bookkeeping remains to be done. In all other cases, return None.
     """
-    active, record = intent.active, intent.record
+    active = intent.active
+    record = intent.record
     tip = ledger.tip(index) if intent.open else None
     newest = None if tip is None else tip[1]
     if active is not None and newest is not None and newest.filename == active.filename:

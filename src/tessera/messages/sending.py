@@ -193,7 +193,8 @@ def _record(locked: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
 
     The fields are parsed back from the rendered text so that they match what the recipient reads.
     """
-    agent, recipient = locked.subject.agent, to.agent
+    agent = locked.subject.agent
+    recipient = to.agent
     rendered = message_text.render(
         agent.shown,
         draft.body,

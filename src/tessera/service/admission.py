@@ -26,7 +26,10 @@ from tessera.service.token_buckets import Buckets
 from tessera.storage.engine_metrics import EngineMetrics
 
 _MINUTE = 60
-QUOTA, FULL, LATE = "quota", "full", "late"  # reasons for rejecting a claim
+# Reasons for rejecting a claim.
+QUOTA = "quota"
+FULL = "full"
+LATE = "late"
 
 
 class Permit(Struct):
@@ -244,7 +247,8 @@ class AdmissionQueue:
 
     def _expire(self) -> None:
         """Reject queued claims whose deadline has passed."""
-        self._timer, now_us = None, self._now_us()
+        self._timer = None
+        now_us = self._now_us()
         while self._by_deadline and (self._by_deadline[0].removed or self._by_deadline[0].until_us <= now_us):
             entry = self._by_deadline.popleft()
             if not entry.removed:

@@ -63,7 +63,8 @@ class AdmissionLimit:
         were waiting for their turn.
         """
         self.limit(now_us)
-        self._last_us, self._has_samples = now_us, True
+        self._last_us = now_us
+        self._has_samples = True
         if now_us - took_us < self._since_us:
             return  # admitted before this window, possibly under another limit
         self._count += 1

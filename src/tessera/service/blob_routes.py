@@ -69,11 +69,13 @@ class BlobRoutes:
         assert isinstance(params, GetBlob | GetObject | ReadStepBlob)
         if request.method == "HEAD":
             params = replace(params, range=None)  # `Range` applies only to GET
-        if (condition := request.headers.single(b"if-match")) is not None:
+        condition = request.headers.single(b"if-match")
+        if condition is not None:
             meta = await self._meta(route, caller, path_params, fields)
             if not _matches_etag(condition, meta.sha256):
                 return Response(HTTPStatus.PRECONDITION_FAILED, [_etag(meta.sha256), _caching(params)])
-        if (condition := request.headers.single(b"if-none-match")) is not None:
+        condition = request.headers.single(b"if-none-match")
+        if condition is not None:
             meta = await self._meta(route, caller, path_params, fields)
             if _matches_etag(condition, meta.sha256, weak=True):
                 return Response(HTTPStatus.NOT_MODIFIED, [_etag(meta.sha256), _caching(params)])

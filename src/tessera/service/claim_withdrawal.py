@@ -66,7 +66,8 @@ class OpenClaims:
         key = caller.key_id, params.idempotency_key
         if params.kinds != []:
             return self._by_key.setdefault(key, OpenClaim())
-        if (earlier := self._by_key.get(key)) is not None:
+        earlier = self._by_key.get(key)
+        if earlier is not None:
             await earlier.withdraw()
             self._by_key.pop(key, None)
         return OpenClaim()

@@ -134,7 +134,8 @@ class Connection(asyncio.Protocol):
             return
         self._feeding = True
         while self._unparsed and self._may_respond and self._has_capacity():
-            piece, self._unparsed = self._unparsed[:FEED_BYTES], self._unparsed[FEED_BYTES:]
+            piece = self._unparsed[:FEED_BYTES]
+            self._unparsed = self._unparsed[FEED_BYTES:]
             self._feed(piece)
         self._feeding = False
         self._changed.set()
@@ -221,7 +222,8 @@ class Connection(asyncio.Protocol):
         checks.
         """
         if self._incoming is None:
-            self._headers.append((name := name.lower(), value))
+            name = name.lower()
+            self._headers.append((name, value))
             self._expects_continue |= name == b"expect" and value.strip().lower() == b"100-continue"
             if len(self._headers) > HEADERS_MAX:
                 raise request_head.too_many()

@@ -82,12 +82,14 @@ class Stream:
         idle_seconds = 0.0
         while not (self._stopping() or self._has_ended):
             before = self._params.after
-            await self._send_page(page := await self._read_page(self._params))
+            page = await self._read_page(self._params)
+            await self._send_page(page)
             if self._params.after != before:  # also behind entries that are not events for this reader
                 idle_seconds = 0.0 if page.events else idle_seconds + STREAM_POLL_SECONDS
                 await asyncio.sleep(STREAM_POLL_SECONDS)
             elif isinstance(self._params, ReadStream):
-                await asyncio.sleep(pause := min(STREAM_POLL_SECONDS + idle_seconds / 20, _IDLE_POLL_SECONDS))
+                pause = min(STREAM_POLL_SECONDS + idle_seconds / 20, _IDLE_POLL_SECONDS)
+                await asyncio.sleep(pause)
                 idle_seconds += pause
             else:
                 await until_changed(changed, STREAM_KEEPALIVE_SECONDS)
@@ -100,7 +102,8 @@ class Stream:
         if isinstance(page, StreamPage):
             if page.events or page.ended:
                 await self._exchange.write(server_sent.encode(page, with_end_id=self._with_end_id))
-            self._params, self._has_ended = structs.replace(self._params, after=page.cursor), bool(page.ended)
+            self._params = structs.replace(self._params, after=page.cursor)
+            self._has_ended = bool(page.ended)
         elif page.events:
             await self._exchange.write(b"".join(_encode_event(event) for event in page.events))
             self._params = structs.replace(self._params, after=page.events[-1].seq)

@@ -171,7 +171,8 @@ class FastRequest(Request):
 
     def _request_admission(self, params: Claim) -> None:
         assert self.caller is not None
-        admission, key_id = self._fast_path.polling.admission, self.caller.key_id
+        admission = self._fast_path.polling.admission
+        key_id = self.caller.key_id
         try:
             admission.check_rate_limit(key_id)
         except TesseraError as error:

@@ -38,7 +38,8 @@ class KeyCache:
 
     async def caller(self, secret: str, address: str) -> Caller:
         """Return the caller for an API key. Raise `Unauthorized`, or `RateLimited` after many failures."""
-        if (known := self.known(secret)) is not None:
+        known = self.known(secret)
+        if known is not None:
             return known
         sha256 = digest(secret)
         try:
@@ -64,7 +65,8 @@ class KeyCache:
         now = self._now_us()
         prefix = digest(secret[:_PREFIX_CHARS])
         for name in (f"address {address}", f"prefix {prefix}"):
-            if (seconds := self._failures.take(name, now)) is not None:
+            seconds = self._failures.take(name, now)
+            if seconds is not None:
                 raise RateLimited("too many requests with invalid API keys", retry_after_seconds=seconds)
 
 

@@ -104,7 +104,8 @@ class Mcp:
             mcp_headers.check(message, headers)
             if message.is_request:
                 return await self._handle_request(message, request, stateless=stateless)
-            if (cancelled := message.cancels) is not None:
+            cancelled = message.cancels
+            if cancelled is not None:
                 self._calls.cancel(request.caller, cancelled)
             return _json_response(HTTPStatus.ACCEPTED, b"")
         except Fault as fault:

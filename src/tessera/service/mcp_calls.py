@@ -78,7 +78,8 @@ class Calls:
     async def _run_and_record(
         self, tool: Tool, arguments: dict[str, Any], message: Message, request: Any, trace: str | None
     ) -> Any:
-        verb, outcome = tool.row.name, TesseraError.code
+        verb = tool.row.name
+        outcome = TesseraError.code
         try:
             params = of_tasks(tool.ask(arguments)[0], trace)
             if isinstance(params, Claim):

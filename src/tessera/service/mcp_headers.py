@@ -59,7 +59,8 @@ def check(message: Message, headers: Headers) -> None:
         check_stateless(meta)
         _check_same(version, meta.version, _VERSION)
         _check_same(_text(headers, _METHOD), message.method, _METHOD)
-        if (field := _NAMED.get(message.method)) and (name := message.param(field, str, None)) is not None:
+        field = _NAMED.get(message.method)
+        if field and (name := message.param(field, str, None)) is not None:
             _check_same(_decoded(_text(headers, _NAME)), name, _NAME)
         if version not in STATELESS:
             raise unsupported(str(version))

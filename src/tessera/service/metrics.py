@@ -15,7 +15,10 @@ from tessera.core.histogram import Histogram
 from tessera.core.limits import SECOND_US
 from tessera.features.queue.models import Empty
 
-OK, EMPTY, GONE = "ok", "empty", "gone"  # outcomes other than error codes
+# Outcomes other than error codes.
+OK = "ok"
+EMPTY = "empty"
+GONE = "gone"
 VERB_BOUNDS_US: Final = tuple(
     int(seconds * SECOND_US)
     for seconds in (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)

@@ -90,7 +90,8 @@ class PrometheusExporter:
         self._admission = admission
         self._streams = streams
         self._gauge_sources = list(gauge_sources)
-        self._health, self._queues = SURFACE["health"].run(), Guarded(every_queue, None)
+        self._health = SURFACE["health"].run()
+        self._queues = Guarded(every_queue, None)
 
     async def page(self, caller: Caller, accept: str) -> tuple[str, bytes]:
         """Return the media type and body of a scrape, limited to the queues that the caller may see."""
@@ -220,11 +221,13 @@ def _store_metrics(snapshot: Snapshot, files: FileFigures | None) -> Iterator[An
     yield from (tasks, oldest, expired, overdue, late, paused)
     behind = snapshot.times.clock_behind_seconds
     yield _gauge("tessera_clock_behind_seconds", "How far the system clock lags the store's clock.", behind)
-    if (reaped := snapshot.times.reaped_seconds_ago) is not None:
+    reaped = snapshot.times.reaped_seconds_ago
+    if reaped is not None:
         yield _gauge("tessera_reaped_ago_seconds", "Time since overdue work was last processed.", reaped)
     if files is not None:
         yield _gauge("tessera_wal_bytes", "Size of the write-ahead log.", files.wal_bytes)
-        if (free := files.disk_free_bytes) is not None:
+        free = files.disk_free_bytes
+        if free is not None:
             yield _gauge("tessera_disk_free_bytes", "Free space on the store's disk.", free)
 
 
@@ -278,7 +281,8 @@ def _histogram(
 
     family = HistogramMetricFamily(name, help_text, labels=labels)
     for values, histogram in series.items():
-        counts, total = list(histogram.counts), histogram.total
+        counts = list(histogram.counts)
+        total = histogram.total
         bounds = [*(repr(bound / unit) for bound in histogram.bounds), "+Inf"]
         family.add_metric(values, list(zip(bounds, accumulate(counts), strict=True)), total / unit)
     return family

@@ -22,7 +22,8 @@ _HEALTHY: Final = b'{"ok":true}'  # the store's health is at /v1/health
 
 async def serve_document(request: Request, engine: AsyncEngine, cors: Cors) -> Response:
     """Serve the liveness check, the worker guide or the OpenAPI document, depending on the path."""
-    if (response := check_read_method(request, cors)) is not None:
+    response = check_read_method(request, cors)
+    if response is not None:
         return response
     if request.path == GUIDE:
         return responses.text(guide.MEDIA_TYPE, guide.text().encode())

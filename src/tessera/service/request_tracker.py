@@ -31,7 +31,8 @@ class RequestTracker:
     def __init__(
         self, runtime: Runtime, cors: Cors, metrics: Metrics, requests: RequestLog, spans: Any
     ) -> None:
-        self._elapsed_us, self._now_us = runtime.elapsed_us, runtime.now_us
+        self._elapsed_us = runtime.elapsed_us
+        self._now_us = runtime.now_us
         self._date = (0, b"")
         self._cors = cors
         self._metrics = metrics

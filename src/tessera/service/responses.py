@@ -90,7 +90,8 @@ def from_error(error: TesseraError) -> Response:
         headers.append((b"content-range", f"bytes */{problem['size']}".encode()))
     if isinstance(error, Unauthorized):
         headers.append((b"www-authenticate", b"Bearer"))
-    if (allow := problem.pop("allow", None)) is not None:
+    allow = problem.pop("allow", None)
+    if allow is not None:
         headers.append((b"allow", str(allow).encode()))
     return Response(error.status, headers, _encode(problem), error.code)
 

@@ -25,12 +25,14 @@ async def run_rollup_timer(engine: AsyncEngine, *, is_billed: bool) -> None:
 
     With `is_billed`, updates are less frequent, because the database charges for each request.
     """
-    update, clock = SURFACE["update_statistics"].run(), asyncio.get_running_loop().time
+    update = SURFACE["update_statistics"].run()
+    clock = asyncio.get_running_loop().time
     rest, idle = (BILLED_REST_SECONDS, BILLED_IDLE_SECONDS) if is_billed else (REST_SECONDS, REST_SECONDS)
     pause: float = rest
     while True:
         await asyncio.sleep(pause)
-        pause, started = rest, clock()
+        pause = rest
+        started = clock()
         try:
             updated = await engine.submit(update, OWNER, Nothing())
         except TesseraError as error:

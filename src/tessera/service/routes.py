@@ -107,7 +107,8 @@ class Routes:
 
         Raises `InvalidRequest` if a parameter is not valid UTF-8.
         """
-        if (route := self._fixed.get(raw_path)) is not None:
+        route = self._fixed.get(raw_path)
+        if route is not None:
             return route, {}
         parts = raw_path.split("/")
         for names, route in self._templated.get(len(parts), ()):

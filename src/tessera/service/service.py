@@ -152,7 +152,8 @@ class Service(Application):
         try:
             response = await self._route(request)
         except ClientDisconnected:
-            response, outcome = None, GONE
+            response = None
+            outcome = GONE
         except Exception as error:
             response = self._tracker.failed(request, error)
         if response is not None:
@@ -180,7 +181,8 @@ class Service(Application):
             return await self._mcp.post(request)
         found = self._routes.find(path)
         if found is None:
-            if (page := self._pages.find(path)) is not None:
+            page = self._pages.find(path)
+            if page is not None:
                 request.route = page[0].template
                 address = self._edge.address(request)
                 return await self._pages.handle(request, *page, address)
@@ -209,7 +211,8 @@ class Service(Application):
 
     async def _serve_metrics(self, request: Request) -> Response:
         """Serve `/metrics`, which requires an admin key."""
-        if (response := check_read_method(request, self._cors)) is not None:
+        response = check_read_method(request, self._cors)
+        if response is not None:
             return response
         caller = request.caller = await self._authenticate(request)
         grants.require_admin(caller)

@@ -143,7 +143,8 @@ class LongPolling:
         is_disconnected: Callable[[], bool],
     ) -> Any:
         """Submit a worker's results, then claim its next tasks unless the service is too busy."""
-        chained, result = self.chained.begin(caller, params, disconnected=is_disconnected()), None
+        chained = self.chained.begin(caller, params, disconnected=is_disconnected())
+        result = None
         try:
             result = await self._engine.submit(target.run, caller, chained.params)
         finally:
@@ -266,7 +267,8 @@ async def until_disconnect(
     coroutine: Coroutine[Any, Any, Any], wait_for_disconnect: WaitForDisconnect
 ) -> Any:
     """Await the coroutine, or cancel it and raise `ClientDisconnected` if the client leaves first."""
-    work, disconnect = asyncio.create_task(coroutine), asyncio.ensure_future(wait_for_disconnect())
+    work = asyncio.create_task(coroutine)
+    disconnect = asyncio.ensure_future(wait_for_disconnect())
     try:
         await asyncio.wait((work, disconnect), return_when=asyncio.FIRST_COMPLETED)
         if work.done():

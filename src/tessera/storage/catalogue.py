@@ -206,7 +206,8 @@ def _sql(text: str) -> str:
 
 def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
     text = block.text
-    row, remembered = _ROW.search(text), _REMEMBERED.search(text)
+    row = _ROW.search(text)
+    remembered = _REMEMBERED.search(text)
     row_type = _row_type(block.feature, row[1]) if row else None
     sql = _sql(text)
     if row_type is not None:

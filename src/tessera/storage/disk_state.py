@@ -46,7 +46,8 @@ class Disk:
         """Return the reason why the disk is not writable, or None. The result is cached for 1 ms."""
         now_us = self._elapsed_us()
         if self._checked_us is None or now_us - self._checked_us >= DISK_CHECK_SECONDS * SECOND_US:
-            self._trouble, self._checked_us = trouble(self._path, self._index), now_us
+            self._trouble = trouble(self._path, self._index)
+            self._checked_us = now_us
         return self._trouble
 
 

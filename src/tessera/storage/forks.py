@@ -75,7 +75,8 @@ def forbid_reopen(path: str, *connections: object) -> None:
     unsafe.
     """
     keep_alive(*connections)
-    if (file := identity(path)) is not None:
+    file = identity(path)
+    if file is not None:
         _forbidden.add(file)
 
 

@@ -128,7 +128,8 @@ def grouped(jobs: list[Job]) -> list[tuple[Verb, list[Job]]]:
         return [(jobs[0].verb, jobs)]
     groups: dict[object, tuple[Verb, list[Job]]] = {}
     for index, job in enumerate(jobs):
-        if (group := groups.get(id(job.verb))) is not None:
+        group = groups.get(id(job.verb))
+        if group is not None:
             group[1].append(job)
         elif (many := getattr(job.verb, "for_many", None)) is not None:
             groups[id(job.verb)] = (many, [job])

@@ -30,7 +30,8 @@ def name_columns(sql: str, fields: Sequence[str]) -> str:
         return sql
     results = list(_RESULT_LIST.finditer(_outermost(sql)))
     for result in reversed(results):  # a replacement moves the text that follows it
-        columns, offset = result[1], result.start(1)
+        columns = result[1]
+        offset = result.start(1)
         stars = list(_STAR.finditer(columns))
         if len(stars) > 1:
             raise ValueError(f"a result can have only one *, so name the other columns of: {sql}")

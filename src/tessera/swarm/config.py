@@ -469,7 +469,8 @@ def parse(content: bytes, path: Path) -> Swarm:
                 f"{path}: [budgets.{queue}]: no agents work on a queue of that name. Correct the name,"
                 " or add it to `queues` under [[agents]]"
             )
-    if (forge := swarm.forge) is not None:
+    forge = swarm.forge
+    if forge is not None:
         if forge.pull_requests and not swarm.landing.push:
             raise InvalidRequest(f'{path}: pull requests need a remote: set push = "origin" under [landing]')
         if forge.pull_requests and swarm.landing.tick:

@@ -28,7 +28,8 @@ class Address:
         invalid = ValueError("`url` must be the repository's web page, such as https://HOST/OWNER/NAME")
         try:
             parts = urlsplit(url.strip())
-            name, port = parts.hostname or "", parts.port
+            name = parts.hostname or ""
+            port = parts.port
         except ValueError:
             raise invalid from None
         if "@" in parts.netloc:

@@ -95,7 +95,8 @@ def parse(entry: str) -> tuple[str, int | None]:
     host, port = parts
     if is_pattern:
         return f"*.{host}", port
-    if (address := ip_address(host)) is not None and address.is_unspecified:
+    address = ip_address(host)
+    if address is not None and address.is_unspecified:
         raise ValueError(
             f"{entry!r} in `network` is a wildcard address, which cannot be connected to."
             ' For a server on this machine, write "localhost:PORT"'
@@ -107,7 +108,8 @@ def parse(entry: str) -> tuple[str, int | None]:
 
 def endpoint(authority: str, default_port: int | None = None) -> Endpoint | None:
     """Return the destination that `host:port` names, or None if the text is invalid or lacks a port."""
-    if (parts := _split(authority)) is None or (port := parts[1] or default_port) is None:
+    parts = _split(authority)
+    if parts is None or (port := parts[1] or default_port) is None:
         return None
     return Endpoint(parts[0], port)
 
@@ -135,14 +137,17 @@ def _split(text: str) -> tuple[str, int | None] | None:
     """Split `host` or `host:port`, and make the host canonical. Return None if either part is invalid."""
     if not text.isascii() or "%" in text:
         return None
-    if (address := ip_address(text)) is not None:
+    address = ip_address(text)
+    if address is not None:
         return str(address), None
-    if (match := _HOST_AND_PORT.fullmatch(text)) is None:
+    match = _HOST_AND_PORT.fullmatch(text)
+    if match is None:
         return None
     port = int(match["port"]) if match["port"] else None
     if port is not None and not 1 <= port <= PORT_MAX:
         return None
-    if (address := ip_address(match["ipv6"] or match["host"])) is not None:
+    address = ip_address(match["ipv6"] or match["host"])
+    if address is not None:
         return str(address), port
     name = (match["host"] or "").lower().removesuffix(".")
     return (name, port) if len(name) <= NAME_CHARS_MAX and _NAME.fullmatch(name) else None

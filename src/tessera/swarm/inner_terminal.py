@@ -45,7 +45,8 @@ def run(command: Command, directory: Path) -> int:
 def _copy(master: int, process: ChildProcess) -> None:
     """Relay the user's keystrokes to `process` and print its output, until it exits."""
     os.set_blocking(master, False)
-    sources, keys = [master, 0], b""
+    sources = [master, 0]
+    keys = b""
     while True:
         if has_exited := process.has_exited():
             process.signal(signal.SIGKILL)  # its children could write forever
@@ -60,5 +61,6 @@ def _copy(master: int, process: ChildProcess) -> None:
             if writable:
                 keys = keys[os.write(master, keys) :]
         if 0 in readable:
-            keys += (typed := os.read(0, READ_BYTES))
+            typed = os.read(0, READ_BYTES)
+            keys += typed
             sources = sources if typed else [master]

@@ -32,10 +32,12 @@ def take_over(current: Round, repository: Repository) -> str:
     if not current.is_taken_over:
         current = _start(current, repository)
     current.end_earlier()
-    branch, git = str(current.returned["branch"]), repository.checkout.git
+    branch = str(current.returned["branch"])
+    git = repository.checkout.git
     if git.resolve(HEADS + branch) is None:
         task = next(each for each in reversed(current.earlier) if each.queue == current.task.queue)
-        saved, commit = checkpoint.read(current.checkpoint(task)), current.returned["start"]
+        saved = checkpoint.read(current.checkpoint(task))
+        commit = current.returned["start"]
         if saved is not None:
             _save_worktree(repository, saved, STOP_SECONDS if was_running else 0)
             commit = git.resolve(HEADS + saved.worktree.branch) or commit
@@ -59,7 +61,9 @@ def hand_back(current: Round, repository: Repository, name: str) -> str:
 
 def _start(current: Round, repository: Repository) -> Round:
     """Start the round that waits for the person. Raise `InvalidState` if the task cannot be taken over."""
-    task, task_id, work = current.task, current.original_id, current.unlanded_work()
+    task = current.task
+    task_id = current.original_id
+    work = current.unlanded_work()
     saved = None if task.state == "done" else checkpoint.read(current.checkpoint(task))
     if task.pending_children or (task.parent_id and task.state != "done"):
         raise InvalidState(

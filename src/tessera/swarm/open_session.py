@@ -72,7 +72,8 @@ def open_session(store: Tessera, root: Path | None, name: str, runtime: Runtime)
     """
     if root is None:
         raise NotFound("no agents have worked here: run this in the repository where `tessera up` ran")
-    if (live := _live_session(store, root, name)) is not None:
+    live = _live_session(store, root, name)
+    if live is not None:
         code = _run(["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root, os.environ)
         if code and not sys.stdin.isatty():  # in a terminal, it means that the session has exited
             raise InvalidRequest(f"cannot attach to {name}: a session can be opened only from a terminal")
@@ -137,7 +138,8 @@ def _run_sandboxed(argv: list[str], workspaces: Workspaces, worktree: Worktree, 
     from tessera.swarm.runners.program_access import program_access
 
     assert workspaces.sandbox is not None
-    program, conversation = _installed(saved.program), Path(saved.worktree.path).name
+    program = _installed(saved.program)
+    conversation = Path(saved.worktree.path).name
     try:
         with program_access(
             workspaces, worktree, saved.program, model=saved.model, conversation=conversation
@@ -154,7 +156,8 @@ def _run_sandboxed(argv: list[str], workspaces: Workspaces, worktree: Worktree, 
 
 def _installed(program: str) -> str:
     """Return the path of a program. Raise `InvalidRequest` if it is not installed."""
-    if (path := shutil.which(program)) is None:
+    path = shutil.which(program)
+    if path is None:
         raise InvalidRequest(f"{program} is not installed, or not in the PATH")
     return path
 
@@ -179,7 +182,8 @@ def _worktree_of(task_id: str, attempt: TaskBranch, repository: Repository) -> I
     If that worktree is gone, yield a temporary worktree of the attempt's branch instead. The user's checkout
     is never yielded.
     """
-    path, worktrees = Path(attempt.path), repository.worktrees
+    path = Path(attempt.path)
+    worktrees = repository.worktrees
     worktree = worktrees.find(path.name)
     if worktree is not None and worktrees.task_of(worktree) == task_id and not worktree.is_empty():
         yield worktree

@@ -157,7 +157,8 @@ class _Question:
     def __init__(
         self, context: Context, purpose: Purpose, subject: Subject, schema: Any, say: Callable[[str], object]
     ) -> None:
-        self._context, self._say = context, say
+        self._context = context
+        self._say = say
         self._post = partial(context.ask, answer_schema=schema, purpose=purpose, subject=subject)
         earlier = (
             each for each in context.handover.questions if (each.purpose, each.subject) == (purpose, subject)
@@ -171,7 +172,8 @@ class _Question:
     def ask(self, text: str) -> Any:
         """Return a person's answer to `text`, or None. Any other text withdraws the question, as does ""."""
         if self._asked and self._asked.question == text:
-            return answered.answer if (answered := self._context.answer_to(self._asked)) else None
+            answered = self._context.answer_to(self._asked)
+            return answered.answer if answered else None
         if asked := self._asked:
             self._asked = None
             blockers.withdraw(self._context.store, asked)
@@ -209,7 +211,8 @@ class _Poller:
                 self._context.wait(SOON_SECONDS)
 
     def _poll_and_wait(self) -> None:
-        context, counts = self._context, self._context.store.counts()
+        context = self._context
+        counts = self._context.store.counts()
         ended = ended_in(counts, self._queues)
         try:
             is_settled = self._mirror.poll(lambda text: self._withdrawal.ask(text) == CANCEL)

@@ -35,7 +35,8 @@ class Answers:
         if isinstance(script, str) or not (callable(script) or isinstance(script, Sequence | Mapping)):
             raise TypeError(f"`approvals` must be a list, dict or function; write approvals=[{script!r}]")
         self.questions: list[str] = []
-        self._store, self._script = store, script
+        self._store = store
+        self._script = script
         self._remaining = deque(script if isinstance(script, Sequence) else ())
         self._handled: set[str] = set()  # the ids of questions
         self._given: dict[tuple[str, str], Any] = {}  # by task and question

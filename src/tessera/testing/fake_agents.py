@@ -27,7 +27,9 @@ class FakeAgents:
         """`agent` and `check` are fakes that take a prompt. `fail` receives a mistake in the test."""
         self.prompts: list[str] = []
         self.landed: list[str] = []
-        self._agent, self._check, self._fail = agent, check, fail
+        self._agent = agent
+        self._check = check
+        self._fail = fail
         self._prompt_of: dict[str, str] = {}  # by commit
 
     def serve(self, worker: Worker) -> None:
@@ -41,7 +43,8 @@ class FakeAgents:
                 worker.handles(kind)(handler)
 
     def _run(self, lease: models.Lease, context: Context) -> Any:
-        prompt, commit = lease.brief["prompt"], _commit(lease.task_id)
+        prompt = lease.brief["prompt"]
+        commit = _commit(lease.task_id)
         if self._agent is None:
             self._fail(AssertionError("the task runs a coding agent, so pass `fake_agent` to run_task"))
         self.prompts.append(self._prompt_of.setdefault(commit, prompt))

@@ -45,7 +45,9 @@ class Functions:
             raise ValueError(f'check_replay must be True, False or "every_step", not {replay!r}')
         self.error: BaseException | None = None
         self.violation: AssertionError | None = None
-        self._steps, self._tasks, self._checks_replay = steps, tasks, replay
+        self._steps = steps
+        self._tasks = tasks
+        self._checks_replay = replay
         self._replaying: str | None = None  # the kind of the task that is being checked
         self._used_steps: set[Any] = set()  # keys of `steps`
         self._step_names: dict[str, None] = {}
@@ -96,11 +98,13 @@ class Functions:
                 self._replaying, f"a replay ran the step {name!r} again instead of using a recorded result"
             )
         self._step_names[name] = None
-        if not (keys := [key for key in self._steps if key in (name, function.func)]):
+        keys = [key for key in self._steps if key in (name, function.func)]
+        if not keys:
             return function
         self._used_steps.update(keys)
         fake = fake_call(self._steps[keys[0]], function.args, function.keywords)
-        if (hint := values.return_hint(function)) is Any:
+        hint = values.return_hint(function)
+        if hint is Any:
             return fake
         return self._typed(fake, f"step {name!r}", hint)
 

@@ -73,7 +73,9 @@ class Simulation:
     """
 
     def __init__(self, store: Tessera, world: World, approvals: Approvals, functions: Functions) -> None:
-        self._store, self._world, self._functions = store, world, functions
+        self._store = store
+        self._world = world
+        self._functions = functions
         self._answers = Answers(store, approvals)
         self._report: Report | None = None
         self._has_claimed = False
@@ -92,7 +94,8 @@ class Simulation:
         If the task succeeds, the tasks that it enqueued run too, then those that they enqueued, for up to
         `follow_up_rounds` generations. Create the worker with `listener=` set to this simulation.
         """
-        self._awaited, rounds = [task_id], iter(range(follow_up_rounds))
+        self._awaited = [task_id]
+        rounds = iter(range(follow_up_rounds))
         self._queues = worker._settings.queues
         earlier_costs = self._store.costs()
         start_us = self._world.elapsed_us
@@ -113,9 +116,11 @@ class Simulation:
             await worker.serve()
         finally:
             interceptor.reset(token)
-        enqueued, unused = self._enqueued(task_id), self._functions.unused_fakes()
+        enqueued = self._enqueued(task_id)
+        unused = self._functions.unused_fakes()
         for ended in (task_id, *(task.task_id for task in enqueued if task.state == "dead")):
-            if (error := self._last_errors.get(ended)) is not None:
+            error = self._last_errors.get(ended)
+            if error is not None:
                 if unused is not None:
                     error.add_note(unused)
                 raise error
@@ -171,7 +176,8 @@ class Simulation:
         return not self._awaited
 
     async def _after_attempt(self, report: Report) -> None:
-        lease, functions = report.lease, self._functions
+        lease = report.lease
+        functions = self._functions
         if functions.violation is not None:
             raise functions.violation
         error, functions.error = functions.error, None
@@ -207,7 +213,8 @@ class Simulation:
         more = True
         while more:
             page = self._store.steps(task_id, after=self._cursors[task_id], limit=PAGE_MAX)
-            self._cursors[task_id], more = page.cursor, page.more
+            self._cursors[task_id] = page.cursor
+            more = page.more
             yield from page.steps
 
     def _with_output(self, task_id: str, step: models.Step) -> models.Step:
@@ -217,7 +224,8 @@ class Simulation:
     def _pass_time(self) -> None:
         """Move the clock to the next time at which a task may be able to start."""
         now_us = self._world.now_us
-        ready, times_us = list(filter(self._takes_part, self._tasks("ready"))), []
+        ready = list(filter(self._takes_part, self._tasks("ready")))
+        times_us = []
         for task in (*ready, *self._tasks("waiting")):
             stamps = (task.not_before, task.resume_at, task.cancel_at)
             times_us += [instant_us(stamp) for stamp in stamps if isinstance(stamp, str)]

@@ -46,7 +46,8 @@ class Capture:
             end = len(text)
             while end > 0:
                 start = text.rfind(b"\n", 0, end) + 1
-                if (message_id := _message_id(text[start:end])) is not None:
+                message_id = _message_id(text[start:end])
+                if message_id is not None:
                     yield message_id
                 end = start - 1
 

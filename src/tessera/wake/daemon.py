@@ -117,7 +117,8 @@ class Daemon:
 
     async def deliver(self) -> None:
         """Deliver wake-up prompts as they become due, until cancelled."""
-        dispatcher, work_pending = self._service.dispatcher, self._service.work_pending
+        dispatcher = self._service.dispatcher
+        work_pending = self._service.work_pending
         while True:
             work_pending.clear()
             try:
@@ -222,7 +223,8 @@ class Daemon:
         await self._service.run(endpoint_registry.resumed, request.endpoint_id, request.resume_token)
         dispatcher = self._service.dispatcher
         line = WrapperConnection(lambda event: _send(writer, protocol.line_of(event)))
-        if (before := dispatcher.wrappers.get(request.endpoint_id)) is not None:
+        before = dispatcher.wrappers.get(request.endpoint_id)
+        if before is not None:
             before.close()
         dispatcher.wrappers[request.endpoint_id] = line
         dispatcher.forget(request.endpoint_id)

@@ -39,7 +39,8 @@ class Delivery(msgspec.Struct, frozen=True):
 
         The text is labelled as a repeat if an earlier attempt already delivered the prompt.
         """
-        row, repeat = self.message, self.written_before
+        row = self.message
+        repeat = self.written_before
         return frame(row.message_id, row.sender_repo, row.body, delivery=row.total_attempts, repeat=repeat)
 
 

@@ -58,7 +58,9 @@ class WriterGate:
     """
 
     def __init__(self, run: Run, runtime: Runtime, delivery: Delivery) -> None:
-        self._run, self._runtime, self._delivery = run, runtime, delivery
+        self._run = run
+        self._runtime = runtime
+        self._delivery = delivery
         self._end = runtime.elapsed_us() + WRITE_US
 
     async def typing(self) -> bool:
@@ -72,7 +74,8 @@ class WriterGate:
         return has_lease
 
     async def _note(self, phase: str) -> bool:
-        message_id, lease_id = self._delivery.message.message_id, self._delivery.lease_id
+        message_id = self._delivery.message.message_id
+        lease_id = self._delivery.lease_id
         return await self._run(deliveries.note_phase, message_id, lease_id, phase)
 
     def late(self) -> bool:

@@ -63,7 +63,8 @@ def _service(client: Client, is_on_demand: bool) -> Iterator[Finding]:
     try:
         info = client.ping()
         yield Finding("service", True, f"listening on {client.path}, process {info['pid']}")
-        local_path, service_path = str(gita_registry.registry_path()), info["gita"]["path"]
+        local_path = str(gita_registry.registry_path())
+        service_path = info["gita"]["path"]
         if local_path != service_path:
             yield Finding(
                 "service",
@@ -103,7 +104,8 @@ def _session(client: Client, session: dict[str, Any], now_ms: int) -> Finding:
 
     The check fails if the session received a prompt but did not start working on it in time.
     """
-    program, version = session["program"], session["version"]
+    program = session["program"]
+    version = session["version"]
     tested = PROGRAMS[program].tested_version if program in PROGRAMS else None
     is_tested = version in ("", tested)
     label = f"{program} {version}{'' if is_tested else f' (tested with {tested})'} in {session['folder']}"

@@ -30,7 +30,8 @@ def register(tx: Transaction, request: Register) -> dict[str, Any]:
     old: EndpointRow | None = tx.one("endpoint_named", name=request.name)
     if old is not None and old.state == states.LIVE and not request.replace:
         raise EndpointLive(endpoint_id=old.endpoint_id)
-    endpoint_id, token = tx.runtime.new_id("e_"), tx.runtime.token()
+    endpoint_id = tx.runtime.new_id("e_")
+    token = tx.runtime.token()
     tx.runtime.reach("wake.register.read")
     if old is not None:
         change(tx, old, states.REPLACED, f"replaced by {endpoint_id}")
@@ -79,7 +80,8 @@ def set_alias(tx: Transaction, request: Alias) -> dict[str, Any]:
     """Create or replace an alias."""
     if (request.endpoint_id is None) == (request.repo is None):
         raise InvalidRequest("an alias stands for either an endpoint or a repository", field="endpoint_id")
-    if (owner := tx.one("endpoint_named", name=request.name)) is not None:
+    owner = tx.one("endpoint_named", name=request.name)
+    if owner is not None:
         raise EndpointLive("an endpoint has this name: detach it first", endpoint_id=owner.endpoint_id)
     if request.repo is None:
         endpoint(tx, request.endpoint_id)

@@ -35,97 +35,116 @@ class WakeError(TesseraError):
 class Internal(WakeError):
     """An unexpected error occurred in the wake service. See its log for details."""
 
-    code, definite = "internal", False
+    code = "internal"
+    definite = False
 
 
 class ProtocolMismatch(WakeError):
     """The client and the service use different major protocol versions."""
 
-    code, status = "protocol_mismatch", 400
+    code = "protocol_mismatch"
+    status = 400
 
 
 class MissingCapability(WakeError):
     """The service does not support a required capability."""
 
-    code, status = "missing_capability", 400
+    code = "missing_capability"
+    status = 400
 
 
 class UnknownOp(WakeError):
     """The operation does not exist."""
 
-    code, status = "unknown_op", 400
+    code = "unknown_op"
+    status = 400
 
 
 class InvalidJson(WakeError):
     """The request is not a JSON object."""
 
-    code, status = "invalid_json", 400
+    code = "invalid_json"
+    status = 400
 
 
 class InvalidUtf8(WakeError):
     """The request is not valid UTF-8."""
 
-    code, status = "invalid_utf8", 400
+    code = "invalid_utf8"
+    status = 400
 
 
 class LineTooLong(WakeError):
     """The request is larger than the protocol allows."""
 
-    code, status = "line_too_long", 413
+    code = "line_too_long"
+    status = 413
 
 
 class InvalidRequest(WakeError):
     """A request field is missing or invalid."""
 
-    code, status = "invalid_request", 400
+    code = "invalid_request"
+    status = 400
 
 
 class BodyTooLarge(WakeError):
     """The wake-up prompt's text is larger than 8 KiB."""
 
-    code, status = "body_too_large", 413
+    code = "body_too_large"
+    status = 413
 
 
 class MetadataTooLarge(WakeError):
     """The metadata is larger than 4 KiB as JSON."""
 
-    code, status = "metadata_too_large", 413
+    code = "metadata_too_large"
+    status = 413
 
 
 class Forbidden(WakeError):
     """The client and the wake service run as different users, or the session's token is wrong."""
 
-    code, status = "forbidden", 403
+    code = "forbidden"
+    status = 403
 
 
 class Busy(WakeError):
     """The service has too many connections. Try again."""
 
-    code, status, retryable = "busy", 503, True
+    code = "busy"
+    status = 503
+    retryable = True
 
 
 class TimedOut(WakeError):
     """The wake service did not receive the whole request in time."""
 
-    code, status, retryable = "timeout", 408, True
+    code = "timeout"
+    status = 408
+    retryable = True
 
 
 class ShuttingDown(WakeError):
     """The service is shutting down. Try again."""
 
-    code, status, retryable = "shutting_down", 503, True
+    code = "shutting_down"
+    status = 503
+    retryable = True
 
 
 class UnknownRepo(WakeError):
     """The repository is unknown to `gita`, a multi-repository tool. Add it with `gita add PATH`."""
 
-    code, status = "unknown_repo", 404
+    code = "unknown_repo"
+    status = 404
 
 
 class AmbiguousRepo(WakeError):
     """The `gita` tool lists several repositories under this name. Use `gita rename` to fix that."""
 
-    code, status = "ambiguous_repo", 409
+    code = "ambiguous_repo"
+    status = 409
 
 
 class Unavailable(WakeError):
@@ -134,7 +153,9 @@ class Unavailable(WakeError):
     The code is `unavailable`. Retry once an agent is running in the repository.
     """
 
-    code, status, retryable = "unavailable", 503, True
+    code = "unavailable"
+    status = 503
+    retryable = True
 
 
 class AmbiguousEndpoint(WakeError):
@@ -143,49 +164,59 @@ class AmbiguousEndpoint(WakeError):
     The code is `ambiguous_endpoint`, and `extra["endpoints"]` lists the candidates' ids.
     """
 
-    code, status = "ambiguous_endpoint", 409
+    code = "ambiguous_endpoint"
+    status = 409
 
 
 class IdempotencyConflict(WakeError):
     """The idempotency key was already used for a different message."""
 
-    code, status = "idempotency_conflict", 409
+    code = "idempotency_conflict"
+    status = 409
 
 
 class NotFound(WakeError):
     """The wake-up prompt or registered agent session does not exist."""
 
-    code, status = "not_found", 404
+    code = "not_found"
+    status = 404
 
 
 class InvalidState(WakeError):
     """The wake-up prompt's current state does not allow this operation."""
 
-    code, status = "invalid_state", 409
+    code = "invalid_state"
+    status = 409
 
 
 class EndpointLive(WakeError):
     """A live agent session already has this name. Use --replace or choose another name."""
 
-    code, status = "endpoint_live", 409
+    code = "endpoint_live"
+    status = 409
 
 
 class EndpointGone(WakeError):
     """The agent session's registration has ended. Register the session again."""
 
-    code, status = "endpoint_gone", 410
+    code = "endpoint_gone"
+    status = 410
 
 
 class Storage(WakeError):
     """The message store is temporarily not writable."""
 
-    code, status, retryable = "storage", 503, True
+    code = "storage"
+    status = 503
+    retryable = True
 
 
 class NoService(WakeError):
     """Cannot connect to the wake service. Start it with `tessera wake serve`."""
 
-    code, status, retryable = "no_service", 503, True
+    code = "no_service"
+    status = 503
+    retryable = True
     definite = False
 
 

@@ -134,7 +134,9 @@ class Registry:
                 self.stale = False
                 return
             except FileNotFoundError:
-                self._seen, self._paths, self.stale = None, {}, False
+                self._seen = None
+                self._paths = {}
+                self.stale = False
                 return
             except (OSError, _Torn):
                 if tries_left:

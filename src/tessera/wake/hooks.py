@@ -90,7 +90,8 @@ def own_endpoint(
     if wrapper_id := environ.get(ENDPOINT_VARIABLE):
         return wrapper_id
     socket, _, rest = environ.get("TMUX", "").partition(",")
-    server, pane = rest.split(",")[0], environ.get("TMUX_PANE")
+    server = rest.split(",")[0]
+    pane = environ.get("TMUX_PANE")
     session = f"{harness} {payload.get('session_id')}"
     for endpoint in client.call("endpoints")["endpoints"]:
         if endpoint["state"] not in ("live", "stale"):

@@ -74,7 +74,10 @@ class Keyboard:
         behind: Callable[[], bool] = lambda: False,
     ) -> None:
         self.injection: Injection | None = None
-        self._display, self._front, self._discipline, self._behind = display, front, discipline, behind
+        self._display = display
+        self._front = front
+        self._discipline = discipline
+        self._behind = behind
         self._plain = plain
         self._style = PromptStyle(promptless=plain, lines=plain, shell=allow_shell)
         self._held = b""  # The user's keystrokes, buffered while a wake is typed.
@@ -108,7 +111,8 @@ class Keyboard:
             return "another_wake"
         if self._last_key_us is not None and now_us - self._last_key_us < QUIET_US:
             return states.USER_TYPING
-        if (reason := self._front()) is not None:
+        reason = self._front()
+        if reason is not None:
             return reason
         mode = self._discipline()
         if not self._plain and (mode.cooked or mode.echoes):
@@ -131,7 +135,8 @@ class Keyboard:
         """
         if self._written.get(message_id) == text:
             return Ended(lease_id, states.WRITTEN)
-        if (reason := self.why_not(message_id, now_us)) is not None:
+        reason = self.why_not(message_id, now_us)
+        if reason is not None:
             return Ended(lease_id, states.NOT_READY, reason)
         attempt = TypingAttempt(message_id, text, self._style, earlier=self._typed.get(message_id, ()))
         end_us = now_us + within_ms * SECOND_MS
@@ -163,9 +168,11 @@ class Keyboard:
         if step is Action.WAIT:
             return None
         if not injection.checked:  # The process check is slow, so run it first and then recheck the screen.
-            if (reason := self._front()) is not None:
+            reason = self._front()
+            if reason is not None:
                 return self._end(injection, injection.attempt.refused(reason))
-            injection.checked, injection.poll_us = True, now_us
+            injection.checked = True
+            injection.poll_us = now_us
             return None
         if self._behind():
             injection.poll_us = now_us

@@ -39,7 +39,8 @@ class ServiceStarter:
     """Starts the wake service. If several processes do so, all services but one exit immediately."""
 
     def __init__(self, environ: Mapping[str, str], runtime: Runtime) -> None:
-        self._environ, self._runtime = environ, runtime
+        self._environ = environ
+        self._runtime = runtime
         self._started_us: int | None = None
 
     def __call__(self) -> None:

@@ -107,7 +107,8 @@ class Presence:
     """The entries in the wake service's state directory. `is_running` can be replaced in a simulation."""
 
     def __init__(self, directory: Path, is_running: Callable[[Process], bool] = Process.is_running) -> None:
-        self._directory, self.is_running = directory, is_running
+        self._directory = directory
+        self.is_running = is_running
 
     def all(self, kind: type[Entry]) -> Iterator[Entry]:
         """Yield the entries of one kind by name, including those whose process has exited."""

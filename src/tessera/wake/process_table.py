@@ -49,7 +49,8 @@ def _from_ps() -> dict[int, Process]:
 
 def _device(number: int) -> str | None:
     """Convert a `tty_nr` from /proc to a device path. See proc(5)."""
-    major, minor = number >> 8 & 0xFFF, number & 0xFF | number >> 12 & 0xFFF00
+    major = number >> 8 & 0xFFF
+    minor = number & 0xFF | number >> 12 & 0xFFF00
     if 136 <= major <= 143:
         return f"/dev/pts/{(major - 136) * 256 + minor}"
     return f"/dev/tty{minor}" if number else None

@@ -324,8 +324,10 @@ def line_of(value: dict[str, Any]) -> bytes:
 
 def _envelope(request: dict[str, Any]) -> dict[str, Any]:
     envelope: dict[str, Any] = {"protocol": PROTOCOL}
-    if isinstance(op := request.get("op"), str):
+    op = request.get("op")
+    if isinstance(op, str):
         envelope["op"] = op[:64]
-    if isinstance(number := request.get("id"), str | int):
+    number = request.get("id")
+    if isinstance(number, str | int):
         envelope["id"] = number
     return envelope

@@ -36,7 +36,9 @@ class ServiceConnection:
     """The connection from a `wake run` process to the wake service. It reconnects automatically."""
 
     def __init__(self, client: Client, fields: dict[str, Any], runtime: Runtime) -> None:
-        self._client, self._fields, self._runtime = client, fields, runtime
+        self._client = client
+        self._fields = fields
+        self._runtime = runtime
         self._registered: dict[str, Any] | None = None
         self._next_us = 0
         self._beat_us = 0
@@ -82,7 +84,8 @@ class ServiceConnection:
             connection.close()
             raise
         connection.setblocking(False)
-        self.connection, self._buffer = connection, b""
+        self.connection = connection
+        self._buffer = b""
 
     def receive(self) -> Iterator[dict[str, Any]]:
         """Yield the messages received from the service since the last call."""
@@ -182,7 +185,9 @@ class Wrapper:
         plain: bool,
         allow_shell: bool,
     ) -> None:
-        self._master, self._service, self._runtime = master, service, runtime
+        self._master = master
+        self._service = service
+        self._runtime = runtime
         self._display = display
         self._keyboard = Keyboard(
             self._display,
@@ -237,12 +242,14 @@ class Wrapper:
         self._out += self._keyboard.keys(data, self._runtime.elapsed_us()) if data else b""
 
     def _from_service(self, message: dict[str, Any]) -> None:
-        now, message_id = self._runtime.elapsed_us(), str(message.get("message_id"))
+        now = self._runtime.elapsed_us()
+        message_id = str(message.get("message_id"))
         if message.get("event") == "look":
             reason = "output_waits" if self._out else self._keyboard.why_not(message_id, now)
             self._service.send({"op": "look_result", "message_id": message_id, "reason": reason})
         elif message.get("event") == "inject":
-            lease_id, text = str(message["lease_id"]), str(message["text"])
+            lease_id = str(message["lease_id"])
+            text = str(message["text"])
             ended = self._keyboard.begin(message_id, lease_id, text, int(message["within_ms"]), now)
             if ended is not None:
                 self._act(ended)

@@ -43,7 +43,8 @@ class Display:
         """Set the window size."""
         size = max(columns, _NARROWEST), max(rows, 1)
         if size != self._size:
-            self._size, self._screen = size, None
+            self._size = size
+            self._screen = None
             self._terminal.resize(*size)
 
     def feed(self, data: bytes) -> None:

@@ -53,7 +53,8 @@ class TypingAttempt:
         earlier: tuple[str, ...] = (),
         pause_us: int = ENTER_PAUSES_US[0],
     ) -> None:
-        self._message_id, self._style = message_id, style
+        self._message_id = message_id
+        self._style = style
         self._pause_us = pause_us  # Delay before the first Enter.
         self._texts = (text, *earlier)
         self._may_be_present = bool(earlier)  # True once this or an earlier attempt pasted the wake.
@@ -107,9 +108,11 @@ class TypingAttempt:
     def done(self, step: Action, now_us: int) -> None:
         """Record that the caller has carried out `step`: pasting the prompt or pressing Enter."""
         if step is Action.PASTE:
-            self._pasted_us, self._may_be_present = now_us, True
+            self._pasted_us = now_us
+            self._may_be_present = True
         else:
-            self._entered_us, self._enters = now_us, self._enters + 1
+            self._entered_us = now_us
+            self._enters = self._enters + 1
 
     def _after_enter(
         self, snapshot: Snapshot, presence: screen_analysis.Presence, since_us: int, now_us: int

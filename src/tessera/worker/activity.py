@@ -121,7 +121,8 @@ def _stack_of(thread: threading.Thread) -> list[FrameType]:
 def frames_of(awaitable: object) -> Iterator[FrameType]:
     """Yield the frames of a chain of awaits, outermost first."""
     while awaitable is not None:
-        if (names := _ATTRIBUTES.get(type(awaitable))) is None:  # a wrapper, as in `async for`
+        names = _ATTRIBUTES.get(type(awaitable))
+        if names is None:  # a wrapper, as in `async for`
             awaitable = next(
                 (each for each in gc.get_referents(awaitable) if type(each) in _ATTRIBUTES), None
             )

@@ -64,7 +64,8 @@ class Attempt:
         self._ended: asyncio.Future[Any] = self._loop.create_future()
         self._variables = contextvars.copy_context()  # includes the trace context
         self._heartbeat: asyncio.Task[None] | None = None  # the one that is under way
-        self._handed_back, self._why_lost = False, ""
+        self._handed_back = False
+        self._why_lost = ""
         self._timeout: asyncio.Task[Report] | None = None
         self.unfit: Unfit | None = None
 
@@ -107,7 +108,8 @@ class Attempt:
             if not self.context._slot.enter():  # its lender took it back during the claim
                 await self.context._enter_slot(self._is_unwanted)
             await self._call(handler, on_loop)
-            if isinstance(split := self._outcome(), Split) and split.children in ([], ()):
+            split = self._outcome()
+            if isinstance(split, Split) and split.children in ([], ()):
                 # There are no children to wait for.
                 held.amend(children=held.lease.children or children.NoChildren())
                 self._ended = self._loop.create_future()
@@ -115,7 +117,8 @@ class Attempt:
             return await self._finish()
         finally:
             held.finish()
-            self.context.activity.time_out, self.context.activity.runner = str, None
+            self.context.activity.time_out = str
+            self.context.activity.runner = None
             self.context.activity.leave_thread = str
             for step in self.context.activity.steps.copy():
                 step.abandon()
@@ -148,19 +151,22 @@ class Attempt:
         return self._ended.done() or self.context.stopping or self.context.lost
 
     def _start(self, handler: Handler, on_loop: bool) -> None:
-        running, variables = self.context.activity, contextvars.copy_context()  # with the trace context
+        running = self.context.activity
+        variables = contextvars.copy_context()  # with the trace context
         variables.run(activity.current.set, running)
         if on_loop:
             work = handler(self.held.lease, self.context)
             self._ended = running.runner = variables.run(self._loop.create_task, work)
         else:
-            name, arguments = f"tessera-handler-{self.held.lease.task_id}", (self._in_thread, handler)
+            name = f"tessera-handler-{self.held.lease.task_id}"
+            arguments = (self._in_thread, handler)
             running.runner = threading.Thread(target=variables.run, args=arguments, name=name, daemon=True)
             running.leave_thread = self._leave_thread
             running.runner.start()
 
     def _in_thread(self, handler: Handler) -> None:
-        result, failure = None, None
+        result = None
+        failure = None
         try:
             result = handler(self.held.lease, self.context)
         except BaseException as error:  # every exception is handled on the event loop
@@ -205,7 +211,8 @@ class Attempt:
         If the lease has ended, interrupt the handler, unless the handler ended the lease itself. If it
         expires during an outage, a durable task continues, as does a thread that does not ask about it.
         """
-        held, context = self.held, self.context
+        held = self.held
+        context = self.context
         status, pause = (LeaseStatus.LOST, 0.0) if context._lost else await held.heartbeat()
         needs_lease = not (held.state.policy.outlives_lease or self._ended.done())
         context._is_in_doubt = status is LeaseStatus.EXPIRED and needs_lease
@@ -250,7 +257,8 @@ class Attempt:
     def _abandon(self) -> None:
         """Stop waiting for a handler that ignores its interruption, unless it supervises a program."""
         if not self.held.state.policy.stops_itself and self._ended.cancel():
-            lease, running = self.held.lease, self.context.activity
+            lease = self.held.lease
+            running = self.context.activity
             position = [running, *running.steps][-1].position()
             reports.log.warning(
                 "%s (%s): abandoned, because it did not stop: %s", lease.task_id, lease.kind, position
@@ -284,7 +292,8 @@ class Attempt:
         """Return the handler's return value or exception, or `Release` if the handler was stopped."""
         if not self._ended.done() or self._ended.cancelled():
             return Release()
-        if (failure := self._ended.exception()) is None:
+        failure = self._ended.exception()
+        if failure is None:
             return self._ended.result()
         if isinstance(failure, Unfit):
             self.unfit = failure
@@ -349,10 +358,15 @@ class Attempt:
     async def _submit_exception(self, error: BaseException) -> Report:
         """Store the traceback of a handler's exception, and then submit the failure."""
         if isinstance(error, Failed):
-            why, retry, traced = str(error), error.retry, error.__cause__
+            why = str(error)
+            retry = error.retry
+            traced = error.__cause__
         else:
-            why, retry, traced = f"{type(error).__name__}: {error}", True, error
-        text, cause = "", None
+            why = f"{type(error).__name__}: {error}"
+            retry = True
+            traced = error
+        text = ""
+        cause = None
         if traced is not None:
             from tessera.worker import error_causes, tracebacks  # imported lazily: only failures need them
 

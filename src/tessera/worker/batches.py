@@ -85,7 +85,8 @@ class Batcher(ABC):
         loop = asyncio.get_running_loop()
         is_full = len(self._waiting) >= self.entries_max or self._waiting_bytes + len(request) > BYTES_MAX
         if is_full or self._sender is None or self._sender.done():
-            self._waiting, self._waiting_bytes = [], 0
+            self._waiting = []
+            self._waiting_bytes = 0
             self._may_have_room.set()  # a full batch is not held back
             sending = self._send_in_turn(self._waiting, loop)
             self._sender = asyncio.Task(sending, loop=loop, context=self._context.copy())
@@ -143,13 +144,15 @@ class Batcher(ABC):
         """Send a batch, which grows until its turn. If it is rejected as a whole, resend each entry alone."""
         while batch is self._waiting:
             if len(self._slow_at) < IN_FLIGHT or self._slow_at[-IN_FLIGHT] <= loop.time():
-                self._waiting, self._sender = [], None
+                self._waiting = []
+                self._sender = None
                 break
             self._may_have_room.clear()
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(self._slow_at[-IN_FLIGHT]):
                     await self._may_have_room.wait()
-        self._slow_at.append(slow_at := loop.time() + SLOW_SECONDS)
+        slow_at = loop.time() + SLOW_SECONDS
+        self._slow_at.append(slow_at)
         try:
             if entries := [entry for entry in batch if not entry.response.done()]:
                 await self._send(entries)

@@ -36,14 +36,16 @@ def may_lack_outputs(lease: Lease) -> bool:
 async def with_outputs(store: AsyncTessera, lease: Lease) -> list[Outcome]:
     """Return `lease.children` with every output filled in, fetching the outputs from the store."""
     outputs: dict[str, object] = {}
-    cursor, more = 0, True
+    cursor = 0
+    more = True
     while more:
         try:
             page = await store.child_results(lease.task_id, cursor)
         except NotFound:  # an older service
             break
         outputs |= {child.task_id: child.output for child in page.children}
-        cursor, more = page.cursor, page.more
+        cursor = page.cursor
+        more = page.more
     return [replace(child, output=outputs.get(child.task_id, child.output)) for child in lease.children]
 
 
@@ -63,9 +65,11 @@ def blame(output: Mapping[str, object], handled: Sequence[str]) -> Mapping[str, 
 
 def causes(error: BaseException) -> Iterator[BaseException]:
     """Yield an exception, its causes, and the members of any exception groups among them."""
-    todo, seen = [error], set()
+    todo = [error]
+    seen = set()
     while todo:
-        if id(each := todo.pop()) not in seen:
+        each = todo.pop()
+        if id(each) not in seen:
             seen.add(id(each))
             yield each
             todo += filter(None, (each.__cause__, each.__context__))

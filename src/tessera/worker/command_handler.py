@@ -161,10 +161,8 @@ class CommandHandler:
         If the lease is lost or the worker starts shutting down, the command gets SIGTERM, and SIGKILL after
         `GRACE_SECONDS`. The worker can cut that wait short during shutdown by cancelling this coroutine.
         """
-        ended, interrupted = (
-            asyncio.ensure_future(process.wait_async()),
-            asyncio.ensure_future(context.told()),
-        )
+        ended = asyncio.ensure_future(process.wait_async())
+        interrupted = asyncio.ensure_future(context.told())
         try:
             await asyncio.wait({ended, interrupted}, return_when=asyncio.FIRST_COMPLETED)
             if ended.done():

@@ -131,7 +131,8 @@ class Context:
         Raises:
             StaleLease: The lease has ended.
         """
-        task_id, batch = self.lease.task_id, list(entries)
+        task_id = self.lease.task_id
+        batch = list(entries)
         self._with_token(lambda token: self._store.append_transcript(task_id, token, first_number, batch))
 
     def ask(
@@ -231,7 +232,8 @@ class Context:
             StaleLease: The lease was lost.
             Stopped: The worker is shutting down.
         """
-        with self._waiting((interrupted := threading.Event()).set):
+        interrupted = threading.Event()
+        with self._waiting(interrupted.set):
             interrupted.wait(seconds)
         self.check()
 
@@ -240,7 +242,8 @@ class Context:
 
         An `async` handler can await this to learn when it should stop.
         """
-        with self._waiting((interrupted := asyncio.Event()).set):
+        interrupted = asyncio.Event()
+        with self._waiting(interrupted.set):
             await interrupted.wait()
 
     @contextmanager

@@ -42,7 +42,8 @@ async def identify(
     origins = {id(each): place for each, place in replayed}
     packages = (frame.package for each in causes(error) for frame in _frames(each))
     application = next((each for each in packages if each not in _RUNTIME), None)  # it may be installed too
-    places, texts = set[str](), set[str]()
+    places = set[str]()
+    texts = set[str]()
     for each in causes(error):
         frames = list(_frames(each))
         if isinstance(each, BaseExceptionGroup) or not frames:

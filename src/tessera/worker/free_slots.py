@@ -155,7 +155,8 @@ class Slot:
     __slots__ = ("_kind", "_slots", "activity", "is_lent")
 
     def __init__(self, slots: Slots | None = None, kind: str = "") -> None:
-        self._slots, self._kind = slots, kind
+        self._slots = slots
+        self._kind = kind
         self.activity = Activity()
         self.is_lent = False
 
@@ -214,11 +215,13 @@ class Slot:
 
         Does nothing if the slot is already free, or if `pass_on` has reserved it for the next task.
         """
-        if (slots := self._vacate()) is not None:
+        slots = self._vacate()
+        if slots is not None:
             slots.give_back(1)
 
     def _vacate(self) -> Slots | None:
-        if (slots := self._slots) is not None:
+        slots = self._slots
+        if slots is not None:
             self.end_loan()
             slots.leave(self)
             self._slots = None

@@ -33,7 +33,9 @@ class Guarded(Coroutine[Any, Any, Any]):
     __slots__ = ("_inner", "activity", "is_abandoned")
 
     def __init__(self, inner: Any, activity: Activity) -> None:
-        self._inner, self.activity, self.is_abandoned = inner, activity, False
+        self._inner = inner
+        self.activity = activity
+        self.is_abandoned = False
 
     def send(self, value: Any, *error: Any) -> Any:
         """Resume the coroutine with a value, or with an exception if one is given."""
@@ -66,10 +68,12 @@ class Guarded(Coroutine[Any, Any, Any]):
 
 class _Factory:
     def __init__(self, previous: Any) -> None:
-        self.previous, self.workers = previous, 0
+        self.previous = previous
+        self.workers = 0
 
     def __call__(self, loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> Any:
-        if (activity := current.get()) is not None and asyncio.iscoroutine(work):
+        activity = current.get()
+        if activity is not None and asyncio.iscoroutine(work):
             work = Guarded(work, activity)
         create = self.previous
         return asyncio.Task(work, loop=loop, **options) if create is None else create(loop, work, **options)
@@ -81,7 +85,8 @@ class _Factory:
 @contextmanager
 def guarding(loop: asyncio.AbstractEventLoop) -> Iterator[None]:
     """Context manager during which the tasks that handlers create on `loop` are guarded."""
-    factory = found if isinstance(found := loop.get_task_factory(), _Factory) else _Factory(found)
+    found = loop.get_task_factory()
+    factory = found if isinstance(found, _Factory) else _Factory(found)
     factory.workers += 1
     loop.set_task_factory(factory)
     try:
@@ -101,5 +106,6 @@ def abandon(runner: object) -> None:
 def close_cancelled(handler: Activity) -> None:
     """End the tasks of a handler that were cancelled but are still running."""
     for task in [each for each in asyncio.all_tasks() if each.cancelling()]:
-        if isinstance(work := task.get_coro(), Guarded) and handler in (work.activity, work.activity.handler):
+        work = task.get_coro()
+        if isinstance(work, Guarded) and handler in (work.activity, work.activity.handler):
             abandon(task)

@@ -50,12 +50,10 @@ def serve(port: int, source: CollectorRegistry = REGISTRY, probe: Callable[[], s
     """Serve `/metrics` and `/healthz` on a loopback port, until the process exits."""
 
     class Handler(MetricsHandler):
-        registry, timeout, error_content_type, error_message_format = (
-            source,
-            10,
-            "text/plain",
-            "%(explain)s\n",
-        )
+        registry = source
+        timeout = 10
+        error_content_type = "text/plain"
+        error_message_format = "%(explain)s\n"
 
         def do_GET(self) -> None:  # noqa: N802 - named by `http.server`
             is_local = self.headers.get("Host", "").partition(":")[0] in LOOPBACK_NAMES  # no DNS rebinding
@@ -64,7 +62,8 @@ def serve(port: int, source: CollectorRegistry = REGISTRY, probe: Callable[[], s
             elif self.path == "/metrics":
                 super().do_GET()
             else:
-                self.send_error(503 if (why := probe()) else 200, explain=why or "ok")
+                why = probe()
+                self.send_error(503 if why else 200, explain=why or "ok")
 
     try:
         server = ThreadingHTTPServer((LOOPBACK_NAMES[0], port), Handler)

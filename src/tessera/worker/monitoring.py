@@ -14,7 +14,8 @@ def start() -> None:
     """Apply the variables that are set, for the rest of the process. Existing log handlers are kept."""
     if os.environ.get("TESSERA_LOG") and not logging.getLogger("tessera.worker").hasHandlers():
         log_to_stderr()
-    if (port := settings.for_worker(os.environ).metrics_port) is not None:
+    port = settings.for_worker(os.environ).metrics_port
+    if port is not None:
         from tessera.worker import metrics
 
         metrics.collect()
@@ -26,9 +27,11 @@ def log_to_stderr() -> ExitStack:
 
     The root logger is left to the application. Its records get the same format while it has no handler.
     """
-    undo, handler = ExitStack(), logging.StreamHandler()
+    undo = ExitStack()
+    handler = logging.StreamHandler()
     handler.setFormatter(LogFormatter(runtime.real_runtime(), settings.for_worker(os.environ).log == "json"))
-    package, worker = logging.getLogger("tessera"), logging.getLogger("tessera.worker")
+    package = logging.getLogger("tessera")
+    worker = logging.getLogger("tessera.worker")
     undo.callback(package.removeHandler, handler)
     undo.callback(worker.setLevel, worker.level)
     undo.callback(setattr, logging, "lastResort", logging.lastResort)

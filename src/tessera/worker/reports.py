@@ -14,7 +14,11 @@ from tessera.features.queue.models import Lease, Receipt
 
 log = get_logger("tessera.worker")
 
-DONE, FAILED, SPLIT, PARKED, RELEASED = "done", "failed", "split", "parked", "released"
+DONE = "done"
+FAILED = "failed"
+SPLIT = "split"
+PARKED = "parked"
+RELEASED = "released"
 LOST = "lost"  # the lease ended while the handler was running
 HANDED_BACK = "handed back"  # the handler ended the lease itself
 

@@ -38,7 +38,8 @@ class Shutdown(Struct, frozen=True):
     @contextmanager
     def handling_signals(self, stop: Callable[..., None], grace_seconds: float) -> Iterator[None]:
         """Context manager that calls `stop` on SIGTERM or Ctrl-C, even while the event loop is blocked."""
-        loop, received = asyncio.get_running_loop(), 0
+        loop = asyncio.get_running_loop()
+        received = 0
         previous = {number: signal.getsignal(number) for number in SIGNALS}
 
         def on_signal(arrived: int, _: object) -> None:

@@ -109,11 +109,13 @@ class WorkerRun:
         self._variables = contextvars.copy_context()  # no attempt inherits another's context variables
         self._has_reported_waits = False
         self._is_single = settings.once or settings.claim_once
-        self._loop, self._timer = asyncio.get_running_loop(), SharedTimer()
+        self._loop = asyncio.get_running_loop()
+        self._timer = SharedTimer()
         self._next_key_warning_us = 0
         self._announcing: asyncio.Task[None] | None = None
         on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
-        results, heartbeats = ResultBatcher(async_store, self._refill), HeartbeatBatcher(async_store)
+        results = ResultBatcher(async_store, self._refill)
+        heartbeats = HeartbeatBatcher(async_store)
         self._link = Link(
             async_store,
             results,
@@ -215,7 +217,8 @@ class WorkerRun:
 
     async def _announce(self) -> float:
         """Tell the store that this worker is alive. Return the seconds until that is due again."""
-        settings, slots = self._settings, sum(slots.size for slots in self._dispatched)
+        settings = self._settings
+        slots = sum(slots.size for slots in self._dispatched)
         try:
             announced = await self._async_store.announce_worker(settings.name, settings.queues, slots)
         except TesseraError as error:  # an older service, or an error that the claims will report
@@ -312,7 +315,8 @@ class WorkerRun:
                 return decision
         if self._settings.survives_pauses and (seconds := self._claim_delay.seconds()):
             return seconds
-        sent_us, limit = self._runtime.elapsed_us(), slots.claim_limit
+        sent_us = self._runtime.elapsed_us()
+        limit = slots.claim_limit
         self._unanswered_since_us.setdefault(key, sent_us)
         wait_seconds = self._settings.wait_seconds if self._waits else 0
         if slots.crowded_kinds:  # they may be wanted again soon
@@ -343,7 +347,9 @@ class WorkerRun:
     async def _claim(
         self, queues: list[str], key: str, wait_seconds: float, limit: int, kinds: list[str] | None = None
     ) -> Leases | Empty:
-        store, name, effects = self._async_store, self._settings.name, self._settings.effect_classes
+        store = self._async_store
+        name = self._settings.name
+        effects = self._settings.effect_classes
         kinds = self._wanted_kinds() if kinds is None else kinds
         if self._dispatched[0].size > 1:  # even for one task: an earlier claim with this key may have more
             return await store.claim_batch_or_wait(
@@ -374,7 +380,9 @@ class WorkerRun:
         limit = sum(map(Slot.pass_on, finished))
         if not limit:
             return None
-        settings, key, sent_us = self._settings, self._new_key(), self._runtime.elapsed_us()
+        settings = self._settings
+        key = self._new_key()
+        sent_us = self._runtime.elapsed_us()
         fields = {
             "queues": settings.queues,
             "worker": settings.name,
@@ -446,7 +454,8 @@ class WorkerRun:
 
     async def _find_unreceived(self, store: AsyncTessera) -> list[Lease]:
         """Return the leases that the open claims have obtained. Raise only temporary errors."""
-        queues, name = self._settings.queues, self._settings.name
+        queues = self._settings.queues
+        name = self._settings.name
         leases: list[Lease] = []
         for key in sorted(self.watchdog.open_claims):
             try:  # without kinds, nothing new is leased
@@ -467,13 +476,15 @@ class WorkerRun:
         named = [response.queues.get(name, QueueCounts()) for name in self._settings.queues]
         if any(counts.ready or counts.leased for counts in named):
             return False
-        if (waiting := sum(counts.waiting for counts in named)) and not self._has_reported_waits:
+        waiting = sum(counts.waiting for counts in named)
+        if waiting and not self._has_reported_waits:
             self._has_reported_waits = True
             log.info("draining: %d waiting for an answer or another task (see `tessera status`)", waiting)
         return not waiting
 
     def _new_key(self) -> str:
-        self.watchdog.open_claims.add(key := self._runtime.new_id("work:"))
+        key = self._runtime.new_id("work:")
+        self.watchdog.open_claims.add(key)
         return key
 
     def _start(self, leases: list[Lease], slots: Slots, key: str) -> None:
@@ -522,8 +533,10 @@ class WorkerRun:
         """
         self._vacated.append(slot)
         await asyncio.sleep(0)  # the other attempts of a batch share the claim
-        vacated, self._vacated = self._vacated[:CLAIMS_PER_BATCH_MAX], self._vacated[CLAIMS_PER_BATCH_MAX:]
-        if (refill := self._refill(vacated)) is not None:
+        vacated = self._vacated[:CLAIMS_PER_BATCH_MAX]
+        self._vacated = self._vacated[CLAIMS_PER_BATCH_MAX:]
+        refill = self._refill(vacated)
+        if refill is not None:
             refill.unanswered()
 
 

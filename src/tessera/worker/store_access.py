@@ -102,7 +102,8 @@ class LoopTransport(ThreadedTransport):
     async def task_ready(self, queues: Collection[str]) -> None:
         """Wait until a task may have become ready in one of the queues since the last claim."""
         loop = asyncio.get_running_loop()
-        if (seconds := self._woken_at + self._wake_seconds - loop.time()) > 0:
+        seconds = self._woken_at + self._wake_seconds - loop.time()
+        if seconds > 0:
             await asyncio.sleep(seconds)
         await self._writes.changed(queues)
         self._woken_at = loop.time()

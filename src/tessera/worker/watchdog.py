@@ -51,10 +51,17 @@ class Watchdog:
     ) -> None:
         """Watch `attempts`. `claimant` has the worker's queues and name."""
         self.open_claims: set[str] = set()
-        self._store, self._link, self._attempts, self._claimant = store, link, attempts, claimant
-        self._loop, self._thread = asyncio.get_running_loop(), threading.current_thread()
-        self._responded, self._closed = threading.Event(), threading.Event()
-        self._on_stuck, self._stop_at, self._problem = on_stuck or str, inf, ""
+        self._store = store
+        self._link = link
+        self._attempts = attempts
+        self._claimant = claimant
+        self._loop = asyncio.get_running_loop()
+        self._thread = threading.current_thread()
+        self._responded = threading.Event()
+        self._closed = threading.Event()
+        self._on_stuck = on_stuck or str
+        self._stop_at = inf
+        self._problem = ""
 
     def problem(self) -> str | None:
         """Return why the worker cannot process tasks, or None. Safe in any thread."""
@@ -106,11 +113,16 @@ class Watchdog:
             blocked: dict[activity.Activity | None, float] = {}  # for how long each has blocked the loop
             now = self._now() - TICK_SECONDS
             while self._is_blocked():
-                attempts, (culprit, code) = self._attempts.copy(), self._culprit()
-                advice, transport = _ADVICE, self._link.store.door
+                attempts = self._attempts.copy()
+                (culprit, code) = self._culprit()
+                advice = _ADVICE
+                transport = self._link.store.door
                 if isinstance(transport, OwnLoopTransport) and transport.is_blocking:
-                    code, advice = _WRITE, "Check the store's disk"
-                passed, now, before = self._now() - now, self._now(), blocked.get(code, 0.0)
+                    code = _WRITE
+                    advice = "Check the store's disk"
+                passed = self._now() - now
+                now = self._now()
+                before = blocked.get(code, 0.0)
                 seconds = blocked[code] = before + passed
                 where = _WRITE.name if code is _WRITE else (code or _OUTSIDE).position(self._thread)
                 task = f"{culprit.lease.task_id} ({culprit.lease.kind}): " if culprit else ""
@@ -129,7 +141,8 @@ class Watchdog:
                     "timed out": seconds > ((code and code.timeout) or inf) + activity.CLEANUP_SECONDS,
                     "the grace period has ended": now > self._stop_at and seconds > WARN_SECONDS,
                 }
-                if (limit := next(filter(limits.get, limits), None)) and self._is_blocked():
+                limit = next(filter(limits.get, limits), None)
+                if limit and self._is_blocked():
                     await self._give_up(link, leases, culprit, f"{limit}: {what}. {advice}")
                     self._report(f"{task}{limit}: {what}")
                     self._responded.wait()
@@ -138,7 +151,8 @@ class Watchdog:
 
     def _culprit(self) -> tuple[HeldLease | None, activity.Activity | None]:
         """Return the lease, and the handler or step, whose code is running on the loop."""
-        if not (task := asyncio.current_task(self._loop)) or not isinstance(work := task.get_coro(), Guarded):
+        task = asyncio.current_task(self._loop)
+        if not task or not isinstance(work := task.get_coro(), Guarded):
             return None, None
         handler = work.activity.handler or work.activity
         return (
@@ -181,5 +195,6 @@ class Watchdog:
 
 def _log(write: Callable[[str], None], message: str) -> None:
     """Log from another thread, because it may be a log handler that blocks the loop."""
-    (thread := threading.Thread(target=write, args=(message,), daemon=True)).start()
+    thread = threading.Thread(target=write, args=(message,), daemon=True)
+    thread.start()
     thread.join(TICK_SECONDS)

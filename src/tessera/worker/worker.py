@@ -108,7 +108,8 @@ class Worker:
         self._listener = listener or Log()
         self._handlers: dict[str, Handler] = {}
         self._parallel = parallel
-        self._shutdown, self._is_stopped = Shutdown(), False
+        self._shutdown = Shutdown()
+        self._is_stopped = False
         self._current_run: WorkerRun | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._may_claim: MayClaim | None = None
@@ -236,7 +237,9 @@ class Worker:
         Args:
             at_once: Skip the grace period and release running tasks immediately, as a second signal does.
         """
-        current, loop, self._is_stopped = self._current_run, self._loop, True
+        current = self._current_run
+        loop = self._loop
+        self._is_stopped = True
         if current is not None and loop is not None:
             current.watchdog.stop_within(
                 0 if at_once else self._settings.grace_seconds + self._shutdown.finish_seconds
@@ -252,7 +255,8 @@ class Worker:
         Returns:
             True if the worker was running, otherwise False.
         """
-        current, loop = self._current_run, self._loop
+        current = self._current_run
+        loop = self._loop
         if current is None or loop is None:
             return False
         loop.call_soon_threadsafe(current.finish)
@@ -314,7 +318,8 @@ class Worker:
 
     async def _open_store(self, where: Where | None, may_wait: bool) -> Tessera | None:
         """Open the store, and wait while it is down. Return None if the worker is stopped first."""
-        outage, self._is_stopped = outages.Outage(), False
+        outage = outages.Outage()
+        self._is_stopped = False
         while not self._is_stopped:
             with outage if may_wait else nullcontext():
                 return open_store(where, key=self._key, runtime=self._runtime)
@@ -322,7 +327,8 @@ class Worker:
         return None
 
     def _stop(self, run: WorkerRun, at_once: bool) -> None:
-        loop, grace = asyncio.get_running_loop(), self._settings.grace_seconds
+        loop = asyncio.get_running_loop()
+        grace = self._settings.grace_seconds
         if self._shutdown.finish_seconds and not at_once:
             run.finish()
             loop.call_later(self._shutdown.finish_seconds, run.stop)

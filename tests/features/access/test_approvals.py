@@ -65,7 +65,8 @@ def test_approval_is_single_use(harness: StoreHarness) -> None:
 
 def test_approval_expires_after_an_hour(harness: StoreHarness) -> None:
     """An approval is valid until one microsecond before the hour is up."""
-    first, second = approved(harness), approved(harness)
+    first = approved(harness)
+    second = approved(harness)
     harness.world.pass_seconds(HOUR - 0.000001)
     harness.store.issue_key(**PUBLIC, approval=first)
     harness.world.pass_seconds(0.000001)
@@ -115,7 +116,8 @@ def test_invalid_approval_requests_are_rejected(harness: StoreHarness) -> None:
 def test_concurrent_use_creates_one_key(harness: StoreHarness) -> None:
     """Eight threads that share one approval create exactly one key."""
     token = approved(harness)
-    start, made = Barrier(8), []
+    start = Barrier(8)
+    made = []
 
     def issue() -> None:
         start.wait(120)

@@ -35,7 +35,8 @@ def written(directory: Path, text: str, **receivers: Receiver) -> str:
 
 def poll_once(store: Tessera, runtime: Runtime) -> list[AlertRow]:
     """Run one alert poll up to the start of delivery, and return the alerts that would be sent."""
-    engine, me = store._transport._engine, name_of_this_node(runtime)
+    engine = store._transport._engine
+    me = name_of_this_node(runtime)
     assert engine.submit(node_role.take_role, me).result()
     assert engine.submit(
         stored_alerts.save_poll, me, engine.read(detect, EVERYTHING, DetectorState(), False)

@@ -42,7 +42,8 @@ def test_a_test_message_reaches_each_channel(tmp_path: Path, receiver: Receiver,
     A failed delivery is reported with its reason and fails the command. URLs and secrets are never printed.
     """
     monkeypatch.setenv("NO_PROXY", "127.0.0.1")
-    unreachable, broken = Receiver(), Receiver(status=500)
+    unreachable = Receiver()
+    broken = Receiver(status=500)
     unreachable.close()
     people = f'[channels.people]\napprise = "form://127.0.0.1:{receiver.port}/people"\n'
     rule = '[[rules]]\nwhen = "dead"\ntell = ["people"]\n'

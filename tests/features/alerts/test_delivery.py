@@ -108,7 +108,8 @@ def test_a_question_does_not_wait_for_other_receivers(tmp_path: Path, receiver: 
     This holds for parked and running tasks. The suggested command includes an answer template. Failed
     deliveries are retried.
     """
-    slow, broken = Receiver(slow_seconds=3_600), Receiver(status=500)
+    slow = Receiver(slow_seconds=3_600)
+    broken = Receiver(status=500)
     moved = Receiver(status=302)
     moved.headers["location"] = receiver.url
     rules = f'[channels.people]\napprise = "form://127.0.0.1:{slow.port}/people?rto=3600"\n{QUESTIONS}'

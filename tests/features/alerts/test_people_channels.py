@@ -103,7 +103,8 @@ def test_a_review_alert_has_the_command_and_the_page(
     question_id = park_for_review(store, "code", "fix")
     deliver(f"json://127.0.0.1:{chat.port}/")
 
-    (title,), (post,) = posts(chat, "title"), posts(chat, "message")
+    (title,) = posts(chat, "title")
+    (post,) = posts(chat, "message")
     assert '"fix" needs review' in title
     assert "Review with: tessera answer fix" in post
     assert f"/work/reviews/{question_id}" in post

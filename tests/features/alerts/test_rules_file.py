@@ -108,7 +108,8 @@ def test_quiet_hours_follow_local_time(tmp_path: Path, instant: str, quiet: bool
     time.
     """
     (tmp_path / "alerts.toml").write_text(GOOD)
-    rules, now = read_rules(str(tmp_path / "alerts.toml")), instant_us(instant)
+    rules = read_rules(str(tmp_path / "alerts.toml"))
+    now = instant_us(instant)
     details = (
         '{"type":"question","question_id":"q","task_id":"t","queue":"review","text":"","worker":null,'
         '"since":1,"is_parked":true,"due":null}'

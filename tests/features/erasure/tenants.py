@@ -51,7 +51,8 @@ class Tenant:
         return self.store.submit(*held, self.marker, f"{self.marker}-{held[0]}", not error, error)
 
     def _conversation(self):
-        store, marker = self.store, self.marker
+        store = self.store
+        marker = self.marker
         task_id = self._enqueue(title=marker, unique_key=marker, unique_seconds=60, budget_usd=5)
         store.edit_tasks([task_id], brief={"edited": marker})
         held = self._claim()
@@ -74,7 +75,8 @@ class Tenant:
         self._submit(self._claim())
 
     def _steps(self, held):
-        store, marker = self.store, self.marker
+        store = self.store
+        marker = self.marker
         store.put_step_blob(*held, f"unused {marker}".encode())
         blob = store.put_step_blob(*held, f'"{marker * 1_000}"'.encode())
         step = dict.fromkeys(("key", "name", "output", "error"), marker)
@@ -86,7 +88,8 @@ class Tenant:
         store.record_steps(*held, steps)
 
     def _failure(self):
-        store, marker = self.store, self.marker
+        store = self.store
+        marker = self.marker
         parent = self._enqueue(labels={"user": marker})
         child = {"task_id": f"{self.name}-child", "kind": "k", "brief": {"page": marker}, "group": marker}
         held = self._claim()
@@ -102,7 +105,8 @@ class Tenant:
         self._submit(self._claim())
 
     def _cancellation(self):
-        store, marker = self.store, self.marker
+        store = self.store
+        marker = self.marker
         task_id = self._enqueue()
         held = self._claim()
         self._steps(held)
@@ -120,7 +124,8 @@ class Tenant:
         self._submit(held)
 
     def _stored_data(self):
-        store, marker = self.store, self.marker
+        store = self.store
+        marker = self.marker
         key = f"{self.name}:{marker}"
         for version in (None, 1):
             store.put_record("facts", key, {"text": f"{marker} {version}"}, version)

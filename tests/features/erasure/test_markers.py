@@ -13,7 +13,8 @@ from tessera.testing import World
 from tests.features.erasure.tenants import Tenant, rows_with
 from tests.support import raw_sql
 
-GONE, KEPT = "qzxerasedqzx", "wvykeptwvy"
+GONE = "qzxerasedqzx"
+KEPT = "wvykeptwvy"
 ENGINES = ["sqlite", *(pytest.param(name, marks=pytest.mark.external) for name in ("postgres", "d1"))]
 
 # Every other table must get a marker from `Tenant`. So a new table fails until it is covered or listed.
@@ -54,7 +55,8 @@ def without_search_indexes(found):
 @pytest.mark.parametrize("url", ENGINES, indirect=True)
 def test_one_tenant_is_gone_and_the_other_is_intact(url, tenants):
     gone, kept = tenants
-    store, world = gone.store, gone.world
+    store = gone.store
+    world = gone.world
     kept.use_resources()
     gone.use_resources()
     world.pass_seconds(61)  # until then, a step counts against rate limits
@@ -86,7 +88,8 @@ def test_one_tenant_is_gone_and_the_other_is_intact(url, tenants):
 @pytest.mark.parametrize("url", ENGINES[:2], indirect=True)
 def test_erasing_finds_what_retention_has_left(url, tenants):
     gone, kept = tenants
-    store, world = gone.store, gone.world
+    store = gone.store
+    world = gone.world
     kept.use_resources()  # retention keeps the newest task
     for alert in store.alerts().alerts:
         store.dismiss_alert(alert.alert_id)

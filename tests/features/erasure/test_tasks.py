@@ -210,7 +210,8 @@ def test_the_id_stays_used_and_the_receipt_is_replayed(harness, store):
 
 
 def test_the_numbers_of_the_newest_tasks_and_results_are_not_reused(harness, store):
-    first, second = done(harness), done(harness)
+    first = done(harness)
+    second = done(harness)
     result_ids = {store.results(task_id)[0].result_id for task_id in (first, second)}
     tasks = store.export_entries("tasks", limit=1, format=7).next
     store.erase_tasks([second])
@@ -235,7 +236,8 @@ def test_other_tasks_keep_their_resources(harness, store):
 
 def test_an_alert_stays_open_for_the_tasks_that_are_left(harness, store, world):
     poll_once(store, world.runtime())
-    first, second = harness.dead(title="private"), harness.dead()
+    first = harness.dead(title="private")
+    second = harness.dead()
     asker = harness.parked(reason="private").task_id
     poll_once(store, world.runtime())
     store.cancel(asker, "no")

@@ -186,7 +186,9 @@ def asked(harness: StoreHarness) -> str:
 
 def test_permissions_and_limits(harness: StoreHarness, asked: str) -> None:
     """Each operation rejects keys for other queues, missing objects and oversized text."""
-    store, other, plain = harness.store, harness.key(queues=["other"]), harness.key()
+    store = harness.store
+    other = harness.key(queues=["other"])
+    plain = harness.key()
     refused(harness, "forbidden", other.overview, "q")
     refused(harness, "forbidden", other.handover, "t")
     refused(harness, "forbidden", other.note, "text", "t")

@@ -86,8 +86,13 @@ class Network:
     def behave(self) -> None:
         """Clear all faults and counters."""
         self.faults.clear()
-        self.busy, self.hidden, self.page_rows_max = set(), set(), 100
-        self.mute, self.shown, self.mirror_status, self.stuck = False, 1 << 60, 200, False
+        self.busy = set()
+        self.hidden = set()
+        self.page_rows_max = 100
+        self.mute = False
+        self.shown = 1 << 60
+        self.mirror_status = 200
+        self.stuck = False
         self.submits = self.charged = self.unready = self.reads = self.skew_seconds = 0
         self.retry_after = ""
 

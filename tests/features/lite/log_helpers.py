@@ -50,7 +50,8 @@ def rows(
     messages: Iterable[bytes], payer: str = PAYER, begin_us: int = NOON_US, payers: Sequence[str] = ()
 ) -> list[TopicMessage]:
     """Build a valid topic from messages, one second apart. `payers` optionally sets each message's payer."""
-    topic, previous = [], GENESIS
+    topic = []
+    previous = GENESIS
     for number, content in enumerate(messages, 1):
         payer = payers[number - 1] if payers else payer
         consensus_ns = (begin_us + number * 1_000_000) * 1_000

@@ -133,7 +133,8 @@ def test_key_without_the_scope_is_rejected(store: Tessera) -> None:
 def test_lost_race_tries_the_next_candidate(store: Tessera) -> None:
     """An agent that loses its first candidate wins the second within the same call."""
     set_up_workspace(store)
-    first, second = put(store, priority=1), put(store)
+    first = put(store, priority=1)
+    second = put(store)
     ann = Steps(store, next_of()).until("append_message")
     assert isinstance(Steps(store, one_of(first)).finish(), Claimed)
 
@@ -166,7 +167,8 @@ def test_no_more_than_three_candidates(store: Tessera) -> None:
 def test_a_direct_claim_may_miss(store: Tessera) -> None:
     """A direct claim that loses, or whose task is unavailable, reports a miss and tries no other task."""
     set_up_workspace(store)
-    task_id, other = put(store), put(store)
+    task_id = put(store)
+    other = put(store)
     bob = Steps(store, one_of(task_id)).until("append_message")
     assert Steps(store, one_of(task_id, "agt_ann")).finish().task_id == task_id
     missed = Missed(agent_id="agt_bob", task_id=task_id, retry_after_seconds=1)
@@ -221,7 +223,8 @@ def test_foreign_dependency_is_reported_by_index(store: Tessera) -> None:
     """A dependency outside the workspace is not found, and the error gives its zero-based index."""
     set_up_workspace(store)
     store.define_queue("plain")
-    first, outside = put(store), store.enqueue(queue="plain", kind="k", brief={})
+    first = put(store)
+    outside = store.enqueue(queue="plain", kind="k", brief={})
     with pytest.raises(NotFound, match=r"^depends_on\[1\]: the task does not exist: enqueue it first$"):
         put(store, depends_on=[first, outside])
 

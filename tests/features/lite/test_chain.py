@@ -94,7 +94,8 @@ def test_missing_and_swapped_rows_are_reported(
 
 def test_swapped_messages_are_reported() -> None:
     """Two rows that have exchanged all but their numbers are named by the first of them."""
-    first, second = TOPIC_OF_NINE[3], TOPIC_OF_NINE[4]
+    first = TOPIC_OF_NINE[3]
+    second = TOPIC_OF_NINE[4]
     topic = list(TOPIC_OF_NINE)
     topic[3], topic[4] = changed(second, sequence_number=4), changed(first, sequence_number=5)
     found = broken(topic)

@@ -65,7 +65,8 @@ def test_scenario_reaches_every_crash_point() -> None:
 def test_crash(tmp_path: Path, stop: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """After a crash and recovery, earlier responses still hold and the log, claims and leases agree."""
     monkeypatch.setenv("PYTHONPATH", ENV)
-    path, responses_path = str(tmp_path / "s.db"), tmp_path / "answers"
+    path = str(tmp_path / "s.db")
+    responses_path = tmp_path / "answers"
     die_at(stop, [sys.executable, SCRIPT, path, str(responses_path)])
     given = (
         [json.loads(line) for line in responses_path.read_text().splitlines()]

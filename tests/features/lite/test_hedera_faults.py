@@ -54,7 +54,8 @@ def test_mirror_replaces_a_missing_receipt(network: Network, log: HederaLog) -> 
 def test_outcome_is_uncertain_without_receipt_or_mirror(network: Network, log: HederaLog) -> None:
     """Without a receipt or mirror, an accepted message is neither sent again nor reported as lost."""
     topic = network.add_topic()
-    network.mute, network.shown = True, 0
+    network.mute = True
+    network.shown = 0
     with pytest.raises(Unavailable) as raised:
         done(log.append(topic, message()))
     network.shown = 1
@@ -231,7 +232,8 @@ def test_rows_stop_at_a_gap(network: Network, log: HederaLog) -> None:
 def test_a_mirror_with_short_pages(network: Network, log: HederaLog, monkeypatch: pytest.MonkeyPatch) -> None:
     """A message without a receipt is found on a mirror whose pages are shorter than asked."""
     topic = network.add_topic()
-    network.page_rows_max, network.mute = 25, True
+    network.page_rows_max = 25
+    network.mute = True
     take = network.take
 
     def crowded(request: Any) -> int:
@@ -259,7 +261,8 @@ def test_slow_node_discovery_does_not_block_calls(
     network: Network, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """During node discovery, calls fail with a definite error. Discovery continues for later calls."""
-    nodes, known = log_of(network, world)._network, threading.Event()
+    nodes = log_of(network, world)._network
+    known = threading.Event()
     opens = nodes._open
     monkeypatch.setattr("tessera.features.lite.hedera_network.ATTEMPT_SECONDS", 0.05)
     monkeypatch.setattr(nodes, "_open", lambda: known.wait(120) and opens())

@@ -213,7 +213,8 @@ def test_contests_per_claim_are_configurable(
 ) -> None:
     """The number of contests per claim is configurable, because each one costs a message."""
     on_hedera.define_role("ws_a", ROLE, "Writer", accounts=[ACCOUNT, "0.0.77"])
-    secret, take = bytes.fromhex(on_hedera.workspace_secret("ws_a")), network.take
+    secret = bytes.fromhex(on_hedera.workspace_secret("ws_a"))
+    take = network.take
     rivals = [
         message(secret, task_id=put(on_hedera, task_id=f"t_{number}"), claim_id=f"clm_fffffff{number}")
         for number in range(5)

@@ -169,7 +169,8 @@ def test_lists_and_counts_are_scoped_to_the_workspace(populated: Tessera) -> Non
 def test_a_brief_is_shown_under_its_lease(populated: Tessera) -> None:
     """A workspace's key sees a task's content only through its own lease."""
     task_id = put(populated)
-    mine, other = agents_key(populated), agents_key(populated)
+    mine = agents_key(populated)
+    other = agents_key(populated)
     assert mine.task(task_id).brief is None
     lease = mine.claim_next("drafts", "agt_ann", fresh())
     assert mine.task(task_id).brief["brief"] == lease.brief
@@ -236,7 +237,9 @@ def test_task_content_never_enters_the_log(store: Tessera) -> None:
     """No title, brief, input, output, id or key appears in the log, the claims or the events."""
     words = [f"word{number}xyz" for number in range(12)]
     set_up_workspace(store, "ws_" + words[0], "q" + words[1], "agt_" + words[2])
-    ws, queue, agent = "ws_" + words[0], "q" + words[1], "agt_" + words[2]
+    ws = "ws_" + words[0]
+    queue = "q" + words[1]
+    agent = "agt_" + words[2]
     store.define_agent(ws, agent, [ROLE], [words[3]])
     task = put(
         store,

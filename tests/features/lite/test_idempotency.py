@@ -180,7 +180,8 @@ def test_overtaken_call_wins_nothing(store: Tessera, world: World) -> None:
     leases.
     """
     set_up_workspace(store)
-    first, second = put(store, priority=1), put(store)
+    first = put(store, priority=1)
+    second = put(store)
     slow = Steps(store, next_of(key="once")).until("append_message")
     Steps(store, one_of(first)).finish()
     slow.until("reserve_claim")

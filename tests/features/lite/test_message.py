@@ -153,7 +153,8 @@ WORDS = st.text(min_size=12, max_size=60).filter(lambda text: text.strip("012345
 @settings(max_examples=200, deadline=None)
 def test_no_id_is_in_the_message(ids: dict[str, str]) -> None:
     """An id never appears in the message, plain or escaped."""
-    made, without = message(**ids), message()
+    made = message(**ids)
+    without = message()
     for text in ids.values():
         for form in (text.encode(), json.dumps(text)[1:-1].encode()):
             assert form in without or form not in made  # unless it is part of a field name

@@ -8,7 +8,9 @@ import tessera
 from tessera.features.lite.models import Claimed, Missed, NoTasks, Rejected
 from tests.features.lite.workspace_helpers import ROLE, agents_key, claims, fresh, put, set_up_workspace
 
-TASKS, NODES, AGENTS = 24, 2, 3
+TASKS = 24
+NODES = 2
+AGENTS = 3
 
 
 def test_postgres_matches_sqlite(dsn: str) -> None:
@@ -49,7 +51,8 @@ def test_nodes_race(dsn: str) -> None:
             put(first, title=f"number {number}")
 
         def drain(n: int) -> list[str]:
-            store, found = (first, two)[n % NODES], []
+            store = (first, two)[n % NODES]
+            found = []
             while not (
                 isinstance(answer := store.claim_next("drafts", f"agt_{n}", fresh()), NoTasks)
                 and answer.retry_after_seconds > 1

@@ -70,7 +70,8 @@ def topic_after_secret_work(store: Tessera, secret: dict[str, str]) -> str:
         f"{kind}_x{secret[name]}{number}"
         for kind, name in (("ws", "workspace"), ("role", "role"), ("agt", "agent"))
     )
-    queue, task = f"q{secret['queue']}{number}", f"x{secret['task']}{number}"
+    queue = f"q{secret['queue']}{number}"
+    task = f"x{secret['task']}{number}"
     store.define_queue(queue)
     store.define_workspace(ws, secret["workspace_name"])
     store.assign_queue(ws, queue)

@@ -174,7 +174,8 @@ def test_disabled_winner_gets_no_lease(
 def test_cancelled_task_is_skipped(store: Tessera, point: str) -> None:
     """If a task is cancelled between reserve and settle, the call continues with the next task."""
     set_up_workspace(store)
-    first, second = put(store, priority=1), put(store)
+    first = put(store, priority=1)
+    second = put(store)
     ann = Steps(store, next_of()).until(point)
     store.cancel(first, "no more")
     assert ann.finish().task_id == second
@@ -201,8 +202,10 @@ def test_foreign_and_repeated_messages(store: Tessera, world: World) -> None:
     set_up_workspace(store)
     put(store)
     ann = Steps(store, next_of(key="once")).until("append_message")
-    store_log, topic = LocalLog(), next(claims(store)).topic_id
-    engine, message = store._transport._engine, next(_reserved(store)).encode()
+    store_log = LocalLog()
+    topic = next(claims(store)).topic_id
+    engine = store._transport._engine
+    message = next(_reserved(store)).encode()
     for _ in range(2):
         run_steps(store_log.append(topic, message), engine, OWNER)
     ann.die()
@@ -230,7 +233,8 @@ def test_role_that_excludes_the_payer_fails_the_claim(store: Tessera) -> None:
 def test_damaged_brief_is_dead_lettered(store: Tessera, world: World) -> None:
     """A task with a damaged brief is dead-lettered, and the claim continues with the next task."""
     set_up_workspace(store)
-    first, second = put(store, priority=1), put(store)
+    first = put(store, priority=1)
+    second = put(store)
     with closing(file_of(store)) as file:
         (serial,) = file.execute("select serial from tasks where task_id = ?", (first,)).fetchone()
         file.execute("update briefs set brief = '{}' where serial = ?", (serial,))

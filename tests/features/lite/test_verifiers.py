@@ -182,7 +182,8 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
             message(task_id="t_3", claim_id="clm_00000003", fencing_token=2),
         ]
     )
-    claims, secret = tmp_path / "claims.json", tmp_path / "secret"
+    claims = tmp_path / "claims.json"
+    secret = tmp_path / "secret"
     secret.write_text(SECRET.hex() + "\n")
     listed = claims_of(topic)
     files = ("--claims", str(claims), "--secret", str(secret))

@@ -111,7 +111,9 @@ class Steps:
     """An operation that is advanced one step at a time, so that tests can interleave others."""
 
     def __init__(self, store: Tessera, act: Operation[Any], caller: Any = OWNER) -> None:
-        self._engine, self._act, self._caller = store._transport._engine, act, caller
+        self._engine = store._transport._engine
+        self._act = act
+        self._caller = caller
         self.answer: Any = None
         self.over = False
         self.taken: list[str] = []
@@ -159,7 +161,8 @@ class Steps:
         try:
             self._step = go()
         except StopIteration as end:
-            self.answer, self.over = end.value, True
+            self.answer = end.value
+            self.over = True
 
 
 def finish(store: Tessera, act: Operation[Any]) -> Any:

@@ -165,7 +165,8 @@ def test_a_batch_of_one_is_an_enqueue() -> None:
 def test_a_batch_is_claimed_in_order(store: Tessera) -> None:
     """Tasks are leased by priority and then age, each with its own token, up to the limit."""
     low, usual, high = ([store.enqueue(spec(priority=priority)) for _ in range(3)] for priority in (-1, 0, 1))
-    first, second = store.claim_batch("q", "w", 5), store.claim_batch("q", "w", 5)
+    first = store.claim_batch("q", "w", 5)
+    second = store.claim_batch("q", "w", 5)
 
     assert ids(first) == high + usual[:2]
     assert ids(second) == usual[2:] + low

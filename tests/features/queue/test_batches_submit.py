@@ -249,7 +249,8 @@ def unordered(found: Tables) -> Tables:
 
 def played(seed: int, batch: bool) -> tuple[list[Any], Tables]:
     """Build a random task tree, then run random submits at one instant, batched or one by one."""
-    chance, world = random.Random(seed), World(u=0.5)
+    chance = random.Random(seed)
+    world = World(u=0.5)
     with temporary_store(world) as store:
         store.define_queue("q", **{**SETTINGS, "max_attempts": chance.choice([1, 2])})
         store.define_queue("short", **SETTINGS)

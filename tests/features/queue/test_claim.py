@@ -159,7 +159,8 @@ def test_a_lease_that_may_lapse_counts_as_due(harness: StoreHarness) -> None:
 def test_a_claim_processes_overdue_work_first(harness: StoreHarness) -> None:
     """A claim first processes expired leases, retries and park timeouts, in its own queue only."""
     harness.queue("other")
-    lapsed, elsewhere = harness.leased(), harness.leased("other")
+    lapsed = harness.leased()
+    elsewhere = harness.leased("other")
     parked = harness.leased()
     harness.store.park(parked.task_id, parked.fencing_token, "r", resume_within=LAPSE)
     delayed = harness.enqueue(delay_seconds=LAPSE)

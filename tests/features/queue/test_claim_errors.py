@@ -122,7 +122,8 @@ def test_a_damaged_brief_is_dead_lettered(harness: StoreHarness, how: str) -> No
     """A task whose stored brief does not match its hash is dead-lettered by the claim that meets it, and the
     next one is served.
     """
-    bad, good = harness.enqueue(priority=9), harness.enqueue()
+    bad = harness.enqueue(priority=9)
+    good = harness.enqueue()
     damaged(harness, how)
     assert harness.claim().task_id == good
     task = harness.store.task(bad)

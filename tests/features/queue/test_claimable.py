@@ -15,7 +15,11 @@ def listed(store, *args, **options):
 
 @pytest.mark.parametrize("seed", range(10))
 def test_it_predicts_the_next_claim(harness, seed):
-    store, random, held, tasks, outcomes = harness.store, Random(seed), [], [], set()
+    store = harness.store
+    random = Random(seed)
+    held = []
+    tasks = []
+    outcomes = set()
     queues = [harness.queue(name, backoff_base_seconds=4) for name in "ab"]
     store.define_limit("a", at_once=3, per_minute=20)
     store.define_limit("b", resource="db", at_once=1)
@@ -29,7 +33,8 @@ def test_it_predicts_the_next_claim(harness, seed):
         {"priority": 1},
     ]
     for _ in range(150):
-        queue, chance = random.choice(queues), random.random()
+        queue = random.choice(queues)
+        chance = random.random()
         if chance < 0.3:
             tasks.append(harness.enqueue(queue, **random.choice([*options, {"depends_on": tasks[-1:]}])))
         elif chance < 0.45 and held:
@@ -52,7 +57,8 @@ def test_it_predicts_the_next_claim(harness, seed):
 
 def test_it_leases_nothing_and_uses_up_no_limit(harness):
     harness.store.define_limit("q", per_minute=2)
-    tasks, seq = [harness.enqueue() for _ in range(3)], harness.seq()
+    tasks = [harness.enqueue() for _ in range(3)]
+    seq = harness.seq()
 
     assert [listed(harness.store, limit=100) for _ in range(3)] == [tasks[:2]] * 3
     assert harness.seq() == seq

@@ -114,7 +114,8 @@ def test_an_extended_lease_expires_too(harness: StoreHarness, world: World) -> N
 
 
 def test_announcements(harness: StoreHarness, world: World) -> None:
-    store, outsider = harness.store, harness.key(queues=["other"])
+    store = harness.store
+    outsider = harness.key(queues=["other"])
     refused(harness, "forbidden", outsider.announce_worker, "w", ["q"], 1)
     refused(harness, "not_found", store.announce_worker, "w", ["absent"], 1)
     refused(harness, "invalid_request", store.announce_worker, "w", ["q"], 0)

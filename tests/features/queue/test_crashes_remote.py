@@ -50,7 +50,8 @@ def test_extension(harness: StoreHarness, world: World) -> None:
 
 
 def test_keys_and_announcements(harness: StoreHarness, world: World) -> None:
-    store, old = harness.store, harness.key()
+    store = harness.store
+    old = harness.key()
     harness.enqueue(task_id="t")
     old.claim("q", "w")
     old.announce_worker("w", ["q"], 1)

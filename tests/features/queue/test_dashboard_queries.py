@@ -68,7 +68,8 @@ def test_a_park_whose_time_is_up_is_not_offered(harness: StoreHarness) -> None:
 def paged_events(harness: StoreHarness, task_id: str) -> tuple[list[int], int]:
     """Return all of a task's events, and the number of pages it took to read them."""
     seqs: list[int] = []
-    since, stretches = None, 0
+    since = None
+    stretches = 0
     while True:
         story = query(harness, dashboard_queries.story, dashboard_queries.TaskPageRequest(task_id, since))
         seqs += [one.seq for one in story.events]

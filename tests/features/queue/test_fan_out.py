@@ -29,7 +29,9 @@ def test_results_are_listed_in_pages_in_order_of_creation(harness: StoreHarness)
 def test_a_rejected_fan_out_creates_nothing(harness: StoreHarness) -> None:
     """`fan_out` needs valid children, a live lease, and the key that holds the lease."""
     harness.leased(task_id="p")
-    store, outsider, other_worker = harness.store, harness.key(queues=["elsewhere"]), harness.key()
+    store = harness.store
+    outsider = harness.key(queues=["elsewhere"])
+    other_worker = harness.key()
 
     for children in ([], [CHILD] * 10_001, [{**CHILD, "task_id": "p"}]):
         refused(harness, "invalid_request", store.fan_out, "p", 1, children)

@@ -95,7 +95,8 @@ def test_live_to_the_last_microsecond(long: StoreHarness) -> None:
 
 def test_a_clock_that_is_set_back(long: StoreHarness) -> None:
     """Setting the clock back neither revives nor lengthens a lease, even after a restart."""
-    lapsed, live = long.leased(), long.leased()
+    lapsed = long.leased()
+    live = long.leased()
     long.world.pass_seconds(2)
     beat = long.store.heartbeat(live.task_id, 1)
     long.world.pass_seconds(-3_600)
@@ -166,7 +167,8 @@ def test_outside_the_grant(harness: StoreHarness) -> None:
 
 def test_another_keys_lease(harness: StoreHarness) -> None:
     """Only the claiming key can send a heartbeat, not even an admin key. A rejection records no expiry."""
-    claiming, admin = harness.key(), harness.key(scopes=["admin"])
+    claiming = harness.key()
+    admin = harness.key(scopes=["admin"])
     harness.enqueue()
     lease = claiming.claim("q", "w")
     assert lease is not None

@@ -54,7 +54,8 @@ def asked(store: Tessera) -> list[tuple[Any, ...]]:
 def test_a_cancelled_job_returns_its_task(store: Tessera, world: World, u: float) -> None:
     """Cancelling a job under a live lease counts one failure, and the task is retried after a backoff."""
     store.define_queue("q", backoff_base_seconds=40)
-    task_id, world.u = leased(store, jobs=1), u
+    task_id = leased(store, jobs=1)
+    world.u = u
     job = store.update_job(f"{task_id}.0", "cancelled", {"n": 1}, 0.5)
 
     task = store.task(task_id)
@@ -196,7 +197,8 @@ def test_whose_end_asks_jobs_to_stop(store: Tessera, world: World, ending: str) 
     Finished jobs and jobs of other tasks are unaffected.
     """
     store.define_queue("long")
-    task_id, other = leased(store, jobs=4), leased(store, jobs=1, queue="long")
+    task_id = leased(store, jobs=4)
+    other = leased(store, jobs=1, queue="long")
     store.update_job(f"{task_id}.0", "in_progress")
     store.update_job(f"{task_id}.2", "completed")
     ENDINGS[ending](store, world, task_id)

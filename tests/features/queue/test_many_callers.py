@@ -23,7 +23,9 @@ Asks = list[tuple[Tessera, dict[str, Any]]]
 
 def answers(store: Tessera, verb: str, asks: Asks, together: bool) -> list[Any]:
     """Run requests in order, in one shared transaction or separately, and return the responses."""
-    engine, run, model = store._transport._engine, SURFACE[verb].run(), SURFACE[verb].ask
+    engine = store._transport._engine
+    run = SURFACE[verb].run()
+    model = SURFACE[verb].ask
     asked = [(holder._transport.caller(), decode(msgspec.json.encode(ask), model)) for holder, ask in asks]
     if together:
         found = engine.submit(lambda tx, runtime: run.for_many(tx, runtime, asked)).result()
@@ -58,7 +60,10 @@ class Play:
     """A seeded random workload of several callers."""
 
     def __init__(self, seed: int, store: Tessera, world: World, together: bool) -> None:
-        self._chance, self._store, self._world, self._together = random.Random(seed), store, world, together
+        self._chance = random.Random(seed)
+        self._store = store
+        self._world = world
+        self._together = together
         for queue in QUEUES:
             store.define_queue(queue, **{**SETTINGS, "weight": self._chance.randint(1, 3)})
         grants: list[dict[str, Any]] = [{}, {"queues": ["q", "r"]}, {"kinds": ["a"]}]
@@ -98,7 +103,8 @@ class Play:
             file.close()
 
     def _claims(self) -> list[Any]:
-        verb, asks = self._chance.choice(["claim", "claim_batch"]), []
+        verb = self._chance.choice(["claim", "claim_batch"])
+        asks = []
         for _ in range(self._chance.randint(2, 9)):
             ask: dict[str, Any] = {"worker": f"w{self._chance.randrange(3)}"}
             names = self._chance.sample(QUEUES, self._chance.choice([1, 1, 2, 3]))
@@ -144,7 +150,8 @@ def played(seed: int, together: bool) -> tuple[list[Any], Tables]:
 @cases("seed", *range(30), always=3)
 def test_together_is_as_one_after_another(seed: int) -> None:
     """Random claims and submits of four callers give the same responses and rows, grouped or not."""
-    together, apart = played(seed, together=True), played(seed, together=False)
+    together = played(seed, together=True)
+    apart = played(seed, together=False)
 
     assert together[0] == apart[0]
     assert together[1] == apart[1]

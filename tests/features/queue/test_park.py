@@ -42,7 +42,8 @@ def test_the_full_response(harness: StoreHarness, lease: Lease) -> None:
 
 def test_an_identical_open_question_becomes_the_parks(harness: StoreHarness, lease: Lease) -> None:
     """A question that differs, or that is already answered, is left alone."""
-    store, schema = harness.store, {"enum": ["yes", "no"]}
+    store = harness.store
+    schema = {"enum": ["yes", "no"]}
     store.answer(store.ask("t", 1, "Which?", answer_schema=schema).question_id, "no")
     store.ask("t", 1, "Another?", answer_schema=schema)
     asked = store.ask("t", 1, "Which?", answer_schema=schema)

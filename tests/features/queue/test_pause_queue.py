@@ -73,7 +73,8 @@ def test_pausing_logs_one_event(harness: StoreHarness, verb: str, event: str) ->
 
 def test_pausing_is_for_admin_keys_of_the_queue(harness: StoreHarness) -> None:
     """Neither a key without the admin scope nor an admin key of other queues pauses or resumes one."""
-    plain, other = harness.key(), harness.key(scopes=["admin"], queues=["other"])
+    plain = harness.key()
+    other = harness.key(scopes=["admin"], queues=["other"])
     refused(harness, "scope_denied", plain.pause_queue, "q")
     refused(harness, "scope_denied", plain.resume_queue, "q")
     refused(harness, "forbidden", other.pause_queue, "q")

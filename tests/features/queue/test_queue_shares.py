@@ -63,7 +63,8 @@ def test_dealing_ends_when_nothing_is_left() -> None:
 @given(queues, draws)
 def test_nothing_is_dealt_that_is_not_there(queues: list[tuple[int, int]], draws: list[float]) -> None:
     """For any weights and draws, the total is the smaller of supply and draws, and no queue is overdrawn."""
-    weights, available = [weight for weight, _ in queues], [number for _, number in queues]
+    weights = [weight for weight, _ in queues]
+    available = [number for _, number in queues]
     dealt = deal(weights, available, draws)
 
     assert len(dealt) == min(len(draws), sum(available))
@@ -73,7 +74,8 @@ def test_nothing_is_dealt_that_is_not_there(queues: list[tuple[int, int]], draws
 @given(queues, draws)
 def test_each_draw_stands_for_itself(queues: list[tuple[int, int]], draws: list[float]) -> None:
     """Dealing many draws at once equals dealing them one by one."""
-    weights, left = [weight for weight, _ in queues], [number for _, number in queues]
+    weights = [weight for weight, _ in queues]
+    left = [number for _, number in queues]
     one_by_one = []
     for draw in draws:
         for index in deal(weights, left, [draw]):

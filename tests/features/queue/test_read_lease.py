@@ -34,7 +34,8 @@ def laden(harness: StoreHarness) -> Lease:
 @pytest.mark.parametrize("length", [1, 100, 65_536])
 def test_parts_in_pieces(harness: StoreHarness, laden: Lease, part: str, length: int) -> None:
     """Slices follow `next`, never split a character, and add up to what the claim returned."""
-    text, first = "", 0
+    text = ""
+    first = 0
     while True:
         piece = harness.store.read_lease("t", laden.fencing_token, part, first, length)
         assert (piece.part, piece.first, piece.length) == (part, first, len(piece.text.encode()))

@@ -87,7 +87,8 @@ def test_the_run_is_recorded(harness: StoreHarness) -> None:
 def test_nothing_due_changes_nothing_else(harness: StoreHarness) -> None:
     """A reap with nothing to do records only its run time and logs no event."""
     harness.leased()
-    before, seq = dump(harness.path), harness.seq()
+    before = dump(harness.path)
+    seq = harness.seq()
     harness.store.reap()
     after = dump(harness.path)
     del before["meta"], after["meta"]
@@ -147,7 +148,8 @@ def test_damage_does_not_stop_time(harness: StoreHarness, damage: str) -> None:
         harness.queue(queue)
     harness.enqueue(task_id="held", priority=2)
     harness.enqueue(task_id="parked", priority=1)
-    held, parked = harness.claim(), harness.claim()
+    held = harness.claim()
+    parked = harness.claim()
     assert (held.task_id, parked.task_id) == ("held", "parked")
     harness.store.park("parked", parked.fencing_token, "why", LAPSE)
     harness.enqueue(task_id="late", delay_seconds=LAPSE, priority=3)

@@ -64,7 +64,8 @@ def test_too_late(harness: StoreHarness, world: World, event: str) -> None:
 
 @pytest.mark.parametrize("limit", ["lock", "queue", "resource", "shared"])
 def test_limits_and_locks_apply(harness: StoreHarness, world: World, limit: str) -> None:
-    store, needs = harness.store, {"alone" if limit == "lock" else "uses": ["db"]}
+    store = harness.store
+    needs = {"alone" if limit == "lock" else "uses": ["db"]}
     store.define_queue("q", backoff_base_seconds=30)
     if limit == "shared":
         store.define_shared_limit("db", at_once=1)
@@ -72,7 +73,8 @@ def test_limits_and_locks_apply(harness: StoreHarness, world: World, limit: str)
         store.define_limit("q", resource="db" if limit == "resource" else None, at_once=1)
     harness.leased(task_id="t", **needs)
     world.pass_seconds(LAPSE)
-    other, last = harness.leased(**needs), harness.enqueue(task_id="u", **needs)
+    other = harness.leased(**needs)
+    last = harness.enqueue(task_id="u", **needs)
     with pytest.raises(StaleLease):
         store.reclaim("t", 1)
 
@@ -102,7 +104,8 @@ def test_outage_costs_neither_lock_nor_last_chance(
 
 @pytest.mark.parametrize("seconds", [0, LAPSE])
 def test_another_key_replaces_only_a_revoked_one(harness: StoreHarness, world: World, seconds: float) -> None:
-    issued, new = harness.store.issue_key(), harness.key()
+    issued = harness.store.issue_key()
+    new = harness.key()
     harness.enqueue(task_id="t")
     harness.store.as_key(issued.key).claim("q", "w")
     world.pass_seconds(seconds)

@@ -105,7 +105,8 @@ def test_a_park_whose_time_is_up(harness: StoreHarness) -> None:
 
 def test_the_key_that_parked_may_not_resume(harness: StoreHarness) -> None:
     """The key that parked a task cannot resume it, unless it is an admin key or the owner."""
-    worker, other = harness.key(), harness.key()
+    worker = harness.key()
+    other = harness.key()
     admin = harness.key(scopes=["admin"])
     for who, answers in ((worker, other), (admin, admin), (harness.store, harness.store)):
         task_id = harness.enqueue()
@@ -120,7 +121,8 @@ def test_the_key_that_parked_may_not_resume(harness: StoreHarness) -> None:
 
 def test_only_the_latest_parker_is_barred(harness: StoreHarness) -> None:
     """Only the key of the latest park is barred, so an earlier one can resume the task."""
-    first, second = harness.key(), harness.key()
+    first = harness.key()
+    second = harness.key()
     task_id = harness.enqueue()
     for key in (first, second):
         lease = key.claim("q", "w")

@@ -36,7 +36,8 @@ def test_a_repeat_returns_the_same_receipts_and_leases(harness: StoreHarness, wo
 
 def test_a_reused_key_does_not_return_the_submitted_lease(harness: StoreHarness) -> None:
     """A lease that the request itself ends is not live."""
-    first, second = harness.enqueue(priority=1), harness.enqueue()
+    first = harness.enqueue(priority=1)
+    second = harness.enqueue()
     harness.claim(idempotency_key="same")
 
     both = harness.store.submit_and_claim([outcome(first)], "q", "w", 1, idempotency_key="same")

@@ -32,7 +32,8 @@ def test_get_and_list_agree(harness: StoreHarness) -> None:
 def test_filters(harness: StoreHarness) -> None:
     """Tasks can be filtered by queue, state and kind, and the filters combine."""
     harness.queue("other")
-    a, b = harness.enqueue(kind="x"), harness.enqueue(kind="y")
+    a = harness.enqueue(kind="x")
+    b = harness.enqueue(kind="y")
     c = harness.enqueue("other", kind="x")
     lease = harness.claim("q", kinds=["x"])
     assert ids(harness) == [a, b, c]
@@ -107,7 +108,8 @@ def test_what_does_not_exist(harness: StoreHarness) -> None:
 def test_outside_the_grant(harness: StoreHarness) -> None:
     """A key sees the tasks of its queues, of every kind, and a list without a queue shows no others."""
     harness.queue("other")
-    mine, far = harness.enqueue(kind="x"), harness.enqueue("other")
+    mine = harness.enqueue(kind="x")
+    far = harness.enqueue("other")
     key = harness.key(queues=["q"], kinds=["k"], scopes=["admin"])
     refused(harness, "forbidden", key.task, far)
     refused(harness, "forbidden", key.results, far)

@@ -187,7 +187,8 @@ def test_removal_survives_a_crash_at_any_point(tmp_path: Path) -> None:
     """
     points = points_of_retention()
     assert len(points) == 18
-    world, left = World(), tmp_path / "left"
+    world = World()
+    left = tmp_path / "left"
     left.mkdir()
 
     def reach(point: str) -> None:
@@ -241,7 +242,8 @@ def _ending(store: Tessera) -> object:
 
 def test_refusals(harness: StoreHarness) -> None:
     """Retention periods need an admin key and an existing name, because a typo would keep everything."""
-    store, keyed = harness.store, harness.key(queues=["other"])
+    store = harness.store
+    keyed = harness.key(queues=["other"])
     harness.queue("other")
 
     refused(harness, "scope_denied", keyed.set_retention, "tasks", "q", 1)

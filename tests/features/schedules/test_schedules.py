@@ -136,7 +136,8 @@ def test_a_schedule_that_this_machine_cannot_read(harness: StoreHarness) -> None
 
 def test_what_a_key_needs(harness: StoreHarness) -> None:
     """Schedules are for admin keys that could enqueue the task; other keys see those of their queues."""
-    plain, other = harness.key(), harness.key(scopes=["admin"], queues=["other"])
+    plain = harness.key()
+    other = harness.key(scopes=["admin"], queues=["other"])
     given = {"task": TASK, "every_seconds": HOUR}
     refused(harness, "scope_denied", plain.define_schedule, "s", **given)
     refused(harness, "forbidden", other.define_schedule, "s", **given)

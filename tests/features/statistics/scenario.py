@@ -15,7 +15,9 @@ from tessera.features.statistics.models import Series
 from tessera.library import Tessera
 from tessera.testing import World
 
-QUEUES, WORKERS, MODELS = ("a", "b"), ("w1", "w2", "w3"), ("small", "large")
+QUEUES = ("a", "b")
+WORKERS = ("w1", "w2", "w3")
+MODELS = ("small", "large")
 LEASE_SECONDS = 600
 LEASE_ACTIONS = ("done", "done", "fail", "fail", "release", "park", "split", "renew", "job", "job", "step")
 
@@ -102,11 +104,13 @@ class Workload:
         self.store.enqueue(queue=self.random.choice(QUEUES), kind="k", brief={}, delay_seconds=delay)
 
     def claim(self) -> None:
-        queue, worker = self.random.choice(QUEUES), self.random.choice(WORKERS)
+        queue = self.random.choice(QUEUES)
+        worker = self.random.choice(WORKERS)
         ready = {task.task_id: task for task in self.store.tasks(queue=queue, state="ready").tasks}
         if (lease := self.store.claim(queue, worker)) is None:
             return
-        task, now = ready[lease.task_id], self.world.now_us
+        task = ready[lease.task_id]
+        now = self.world.now_us
         self.leases[lease.task_id] = lease.expires_at, worker, lease.fencing_token, now
         self.queue_of[lease.task_id] = queue
         claimable = max(instant_us(task.updated_at), instant_us(task.not_before or task.updated_at))
@@ -119,13 +123,15 @@ class Workload:
             return
         task_id = self.random.choice(sorted(self.leases))
         _, worker, token, claimed_at = self.leases[task_id]
-        store, model = self.store, self.random.choice(MODELS)
+        store = self.store
+        model = self.random.choice(MODELS)
         action = self.random.choice(LEASE_ACTIONS)
         if action == "renew":
             renewed = store.heartbeat(task_id, token, renew=True)
             self.leases[task_id] = renewed.expires_at, worker, renewed.fencing_token, claimed_at
         elif action in ("job", "step"):
-            job_id, amounts = self.name(), {"jobs": 1, "cost_usd": 0.0, "tokens": 0}
+            job_id = self.name()
+            amounts = {"jobs": 1, "cost_usd": 0.0, "tokens": 0}
             if action == "job":
                 store.register_job(task_id, token, job_id, model)
             else:
@@ -155,13 +161,16 @@ class Workload:
 
     def report_late(self) -> None:
         if registered := [name for name in self.jobs if name.startswith("job:")]:
-            name, tokens = self.random.choice(registered), self.random.randint(0, 999)
+            name = self.random.choice(registered)
+            tokens = self.random.randint(0, 999)
             self.store.update_job(name[4:], usage={"output_tokens": tokens}, cost_usd=tokens / 1_000)
             facts = self.jobs[name][1]
-            facts["tokens"].value, facts["cost_usd"].value = tokens, tokens / 1_000
+            facts["tokens"].value = tokens
+            facts["cost_usd"].value = tokens / 1_000
 
     def administer(self) -> None:
-        store, state = self.store, self.random.choice(["ready", "waiting", "dead", "leased"])
+        store = self.store
+        state = self.random.choice(["ready", "waiting", "dead", "leased"])
         tasks = [task for task in store.tasks(state=state).tasks if task.parent_id is None]
         if not tasks:
             return

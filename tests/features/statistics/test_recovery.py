@@ -32,7 +32,8 @@ def test_the_history_of_a_released_store_is_counted(tmp_path: Path, version: str
     with closing(open_sqlite(path)) as file:
         assert not file.table_exists(None, "statistics")
         ((last_at,),) = file.execute("select max(at) from events")
-    world, since = World(now_us=last_at + SECOND_US), rfc3339(last_at - DAY_SECONDS * SECOND_US)
+    world = World(now_us=last_at + SECOND_US)
+    since = rfc3339(last_at - DAY_SECONDS * SECOND_US)
     with tessera.open(path, runtime=world.runtime()) as store:
         uncounted = store.statistics(since, by="worker")
         assert store.update_statistics().more
@@ -57,7 +58,9 @@ def test_the_history_of_a_released_store_is_counted(tmp_path: Path, version: str
 @pytest.mark.parametrize("point", ["update_statistics.read", "update_statistics.written"])
 def test_an_interrupted_rollup_counts_everything_once(tmp_path: Path, point: str) -> None:
     """Every second page is interrupted. `tests/system/crash` kills a process at the same points."""
-    world, path, reached = World(), str(tmp_path / "store.db"), Counter[str]()
+    world = World()
+    path = str(tmp_path / "store.db")
+    reached = Counter[str]()
 
     def reach(name: str) -> None:
         reached[name] += 1
@@ -81,7 +84,9 @@ def test_an_interrupted_rollup_counts_everything_once(tmp_path: Path, point: str
 
 def test_counting_continues_on_another_engine(tmp_path: Path, dsn: str) -> None:
     """A half-counted store moves to PostgreSQL and back, and work continues after each move."""
-    world, first, last = World(), str(tmp_path / "first.db"), str(tmp_path / "last.db")
+    world = World()
+    first = str(tmp_path / "first.db")
+    last = str(tmp_path / "last.db")
     with tessera.open(first, runtime=world.runtime()) as store:
         workload = Workload(store, world, Random(3), rolls_up=False)
         workload.run(60)

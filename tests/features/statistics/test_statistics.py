@@ -24,7 +24,8 @@ VERBS = ("statistics", "update_statistics")
 def finish(harness: StoreHarness, worker: str, seconds: float = 1, queue: str = "q") -> None:
     """Run a task that takes `seconds` and costs half a dollar."""
     harness.enqueue(queue)
-    lease, job_id = harness.claim(queue, worker), harness.name()
+    lease = harness.claim(queue, worker)
+    job_id = harness.name()
     harness.store.register_job(lease.task_id, lease.fencing_token, job_id, "m")
     harness.store.update_job(job_id, "completed", {"total_tokens": 10}, 0.5)
     harness.world.pass_seconds(seconds)
@@ -113,7 +114,8 @@ def test_buckets_are_bounded(harness: StoreHarness, monkeypatch: pytest.MonkeyPa
 
 def test_imported_history_is_counted_once(harness: StoreHarness, tmp_path: Path) -> None:
     """Results, dead tasks, jobs and the costs of removed tasks count at their own times."""
-    store, since = harness.store, harness.now()
+    store = harness.store
+    since = harness.now()
     finish(harness, "removed")
     harness.world.pass_seconds(DAY_SECONDS)
     finish(harness, "w")
@@ -145,7 +147,8 @@ def test_a_restored_store_goes_on_counting(harness: StoreHarness, tmp_path: Path
     catch_up(harness.store)
     harness.store.backup(tmp_path / "backup.db")
     finish(harness, "lost")
-    runtime, path = harness.world.runtime(), tmp_path / "restored.db"
+    runtime = harness.world.runtime()
+    path = tmp_path / "restored.db"
     tessera.restore(tmp_path / "backup.db", path, runtime=runtime)
     with tessera.open(path, runtime=runtime) as store:
         lease = store.claim("q", "w")

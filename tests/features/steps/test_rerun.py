@@ -9,7 +9,8 @@ VERBS = ("rerun", "workflow_cost")
 
 
 def test_rejections(harness: StoreHarness) -> None:
-    store, outsider = harness.store, harness.key(queues=["other"], scopes=["admin"])
+    store = harness.store
+    outsider = harness.key(queues=["other"], scopes=["admin"])
     harness.leased(task_id="t")
     store.record_steps("t", 1, [{"key": "a", "name": "a"}])
     refused(harness, "scope_denied", harness.key().rerun, "t")
@@ -26,13 +27,16 @@ def test_rejections(harness: StoreHarness) -> None:
 
 
 def test_a_rerun_keeps_its_blobs_when_the_original_is_removed(harness: StoreHarness) -> None:
-    store, lease, data = harness.store, harness.leased(task_id="t"), b"1" * 2_000_000
+    store = harness.store
+    lease = harness.leased(task_id="t")
+    data = b"1" * 2_000_000
     blob = store.put_step_blob("t", 1, data)
     steps = [{"key": key, "name": key, "blobs": [blob]} for key in ("first", "format", "last")]
     store.record_steps("t", 1, steps)
     harness.ok(lease)
     harness.ok(harness.leased())  # the newest result is never removed
-    from_first, from_last = store.rerun("t", "first"), store.rerun("t", "last")
+    from_first = store.rerun("t", "first")
+    from_last = store.rerun("t", "last")
     store.set_retention("tasks", "q", 0)
     store.remove_expired()
     harness.world.pass_seconds(86_400)

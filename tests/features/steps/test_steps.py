@@ -44,7 +44,9 @@ def sql(harness: StoreHarness, statement: str) -> list[Any]:
 
 def test_rejections(harness: StoreHarness, lease: Lease) -> None:
     """Only the lease holder writes, only readers of the queue read, and an invalid step stores nothing."""
-    store, outsider, reader = harness.store, harness.key(queues=["other"], scopes=["store"]), harness.key()
+    store = harness.store
+    outsider = harness.key(queues=["other"], scopes=["store"])
+    reader = harness.key()
     sha256 = record_blob(store, lease, b"1")
     refused(harness, "forbidden", outsider.record_steps, "t", 1, one("b"))
     refused(harness, "scope_denied", reader.record_steps, "t", 1, one("b"))
@@ -94,7 +96,9 @@ def test_rejections(harness: StoreHarness, lease: Lease) -> None:
 def test_a_workspace_key_reads_steps_only_under_its_lease(store: Tessera) -> None:
     """Steps can reveal the brief, which a workspace's other agents must not see."""
     set_up_workspace(store)
-    task_id, holder, other = put(store), agents_key(store), agents_key(store)
+    task_id = put(store)
+    holder = agents_key(store)
+    other = agents_key(store)
     won(holder)
     sha256 = holder.put_step_blob(task_id, 1, b"1")
     holder.record_steps(task_id, 1, one(blobs=[sha256]))
@@ -111,7 +115,8 @@ def test_a_blob_without_a_step_expires(harness: StoreHarness) -> None:
     """Only blobs that a step uses survive the cleanup, and an expired blob can be stored again."""
     store = harness.store
     lease = harness.leased(task_id="t")
-    used, unused = record_blob(store, lease, b"1"), store.put_step_blob("t", 1, b"2")
+    used = record_blob(store, lease, b"1")
+    unused = store.put_step_blob("t", 1, b"2")
     harness.world.pass_seconds(limits.UPLOAD_SECONDS)
     store.reap()
     assert sql(harness, "select bytes from chunks") == [(b"1",)]
@@ -161,7 +166,8 @@ def test_a_blob_spans_the_batches_of_an_interrupted_import(
     harness: StoreHarness, lease: Lease, tmp_path: Path
 ) -> None:
     """An export needs format 4 only for steps, and no store scope. An altered blob is not imported."""
-    store, data = harness.store, b"".join(bytes([48 + number]) * (1 << 20) for number in range(3)) + b"3"
+    store = harness.store
+    data = b"".join(bytes([48 + number]) * (1 << 20) for number in range(3)) + b"3"
     assert next(store.export())["format"] == 2
     sha256 = record_blob(store, lease, data)
     lines = list(harness.key(scopes=["admin"]).export(["q"], records=False, blobs=False))

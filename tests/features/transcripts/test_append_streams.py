@@ -17,7 +17,8 @@ def test_a_stale_writer_adds_nothing_and_a_repeat_adds_nothing(harness, lease):
 
 
 def test_rejections(harness, lease):
-    store, outsider = harness.store, harness.key(queues=["other"])
+    store = harness.store
+    outsider = harness.key(queues=["other"])
     append = {"task_id": "t", "fencing_token": 1, "key": "k", "parts": []}
     refused(harness, "not_found", store.append_streams, [append, append | {"task_id": "none"}])
     refused(harness, "forbidden", outsider.append_streams, [append])
@@ -37,7 +38,8 @@ def test_rejections(harness, lease):
 
 
 def test_a_reader_gets_only_the_children_in_its_queues(harness, lease):
-    store, queues = harness.store, ("q", harness.queue("other"))
+    store = harness.store
+    queues = ("q", harness.queue("other"))
     store.split("t", 1, [{"brief": {}, "queue": queue} for queue in queues])
     for queue in queues:
         part = {"step": queue, "name": "say", "chunks": f'["{queue}"]', "omitted_bytes": 1}

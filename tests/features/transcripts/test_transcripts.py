@@ -69,7 +69,8 @@ def test_an_attempt_keeps_its_beginning_and_end(harness: StoreHarness) -> None:
 
 def test_rejections(harness: StoreHarness) -> None:
     """Only the lease holder appends, and only those who may read the task read its transcript."""
-    store, other = harness.store, harness.key(queues=["other"])
+    store = harness.store
+    other = harness.key(queues=["other"])
     harness.leased(task_id="t")
     refused(harness, "forbidden", other.append_transcript, "t", 1, 1, output("x"))
     refused(harness, "forbidden", other.transcript, "t")
@@ -86,7 +87,8 @@ def test_rejections(harness: StoreHarness) -> None:
 
 def test_retention(harness: StoreHarness) -> None:
     """Transcripts go 30 days after their task ends, unless a period says otherwise, and with their task."""
-    store, old = harness.store, [f"old-{number}" for number in range(REMOVED_TRANSCRIPTS_PAGE + 1)]
+    store = harness.store
+    old = [f"old-{number}" for number in range(REMOVED_TRANSCRIPTS_PAGE + 1)]
     harness.queue("kept")
     for task_id in (*old, "kept", "parked"):
         queue = "kept" if task_id == "kept" else "q"

@@ -14,7 +14,9 @@ VERBS = ("edit_tasks",)
 def test_uneditable_tasks_are_skipped(harness: StoreHarness) -> None:
     """Each skipped task has a reason. Notes and questions move with a task, and events contain no brief."""
     harness.queue("other")
-    held, ended, waiting = harness.leased(), harness.enqueue(), harness.enqueue()
+    held = harness.leased()
+    ended = harness.enqueue()
+    waiting = harness.enqueue()
     harness.store.cancel(ended, "no need")
     harness.store.note("It is b.py.", waiting)
     done = harness.store.edit_tasks(
@@ -63,7 +65,8 @@ def test_edits_are_undone_last_first(harness: StoreHarness) -> None:
 
 
 def test_edit_cannot_put_the_deadline_before_the_delay(harness: StoreHarness) -> None:
-    ends, waits = harness.enqueue(cancel_after_seconds=60), harness.enqueue(delay_seconds=120)
+    ends = harness.enqueue(cancel_after_seconds=60)
+    waits = harness.enqueue(delay_seconds=120)
     assert "before its delay" in harness.store.edit_tasks([ends], delay_seconds=120).passed_over[ends]
     assert harness.store.edit_tasks([waits], cancel_after_seconds=60).edited == []
     assert harness.store.edit_tasks([ends], delay_seconds=120, cancel_after_seconds=180).edited == [ends]

@@ -36,7 +36,9 @@ def test_titles(harness, brief, given, shown, edited):
 
 
 def test_a_clients_error_is_whole_only_where_programs_read_it(harness):
-    store, lease, error = harness.store, harness.leased(), f"refused: password={SECRET}"
+    store = harness.store
+    lease = harness.leased()
+    error = f"refused: password={SECRET}"
 
     receipt = store.submit(
         lease.task_id, lease.fencing_token, None, "key", ok=False, error=error, retry=False

@@ -105,7 +105,8 @@ def test_a_list_is_sorted(one_attempt: StoreHarness) -> None:
 def test_a_long_list_has_pages(one_attempt: StoreHarness) -> None:
     """Pages have no gaps, and counting continues from its cursor."""
     one_attempt.store.enqueue_batch({"queue": "q", "kind": "k", "brief": {"n": n}} for n in range(1_000))
-    seen, after = [], None
+    seen = []
+    after = None
     while True:
         page = one_attempt.store.find_tasks(
             limit=300, after=after, state="ready", since="2000-01-01T00:00:00Z"
@@ -316,7 +317,8 @@ def test_dismisses_many_and_undoes_it(one_attempt: StoreHarness) -> None:
 def test_bulk_changes_need_an_admin_key(one_attempt: StoreHarness) -> None:
     """Bulk changes need an admin key that holds the tasks' effect classes."""
     dead = dead_task(one_attempt, "no", "other")
-    key, admin = one_attempt.key(), one_attempt.key(scopes=["admin"], queues=["q"])
+    key = one_attempt.key()
+    admin = one_attempt.key(scopes=["admin"], queues=["q"])
     refused(one_attempt, "scope_denied", key.requeue_tasks, [dead])
     refused(one_attempt, "scope_denied", key.cancel_tasks, [dead], "why")
     refused(one_attempt, "scope_denied", key.change, UNKNOWN_CHANGE)

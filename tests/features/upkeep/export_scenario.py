@@ -139,7 +139,8 @@ class Scenario:
     def _retention(self) -> None:
         store = self.store
         store.define_queue("removed", max_attempts=2)
-        labelled, lease = self.lease("labelled", "removed", labels={"a": "b"}), self.lease("gone", "removed")
+        labelled = self.lease("labelled", "removed", labels={"a": "b"})
+        lease = self.lease("gone", "removed")
         for held in (labelled, lease):
             for number, cost in enumerate((0.25, None)):
                 store.register_job(held.task_id, held.fencing_token, f"{held.task_id}-{number}", "model")

@@ -93,7 +93,8 @@ def test_a_crash_during_a_restore(sample: SampleStore, point: str) -> None:
 @pytest.mark.parametrize("point", [point for point in RESTORE if point != "restore.placed"])
 def test_a_crash_during_a_restore_to_a_new_path(sample: SampleStore, point: str) -> None:
     """No partial store appears at the destination, and the restore can be repeated."""
-    file, destination = sample.backup("b.db"), str(sample.directory / "new.db")
+    file = sample.backup("b.db")
+    destination = str(sample.directory / "new.db")
     die_at(point, tessera_at(destination, "restore", file))
     assert not os.path.exists(destination)
     sample.restore(file, destination)
@@ -103,7 +104,8 @@ def test_a_crash_during_a_restore_to_a_new_path(sample: SampleStore, point: str)
 @pytest.mark.parametrize("point", ["restore.synced", "restore.placing"])
 def test_a_crash_while_a_damaged_store_is_moved_aside(sample: SampleStore, point: str) -> None:
     """The damaged file is never lost, and the restore can be repeated."""
-    file, damaged = sample.backup("b.db"), b"\x5a" * 50_000
+    file = sample.backup("b.db")
+    damaged = b"\x5a" * 50_000
     Path(sample.path).write_bytes(damaged)
     die_at(point, tessera_at(sample.path, "restore", file, "--force"))
     assert Path(sample.path).read_bytes() == damaged
@@ -134,7 +136,8 @@ def test_a_power_cut_in_a_restore(trace: DiskTrace, tmp_path: Path) -> None:
     begun = len(trace.entries)
     sample.restore(file, force=True)
     trace.acknowledge("restored")
-    end, chance = len(trace.entries), random.Random(20261130)
+    end = len(trace.entries)
+    chance = random.Random(20261130)
     met = set()
     for cut in sorted({*random.Random(7).sample(range(begun, end), min(CUTS, end - begun)), end}):
         left = tmp_path / f"cut-{cut}"

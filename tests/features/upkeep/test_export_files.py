@@ -139,7 +139,8 @@ def test_damaged_bytes_are_reported(store: Tessera, tmp_path: Path) -> None:
 
 def test_large_files_stream_through_a_service(store: Tessera, tmp_path: Path) -> None:
     """Memory depends on the size of one file, not on the number of files."""
-    versions, size = 12, 2 * CHUNK_BYTES_MAX
+    versions = 12
+    size = 2 * CHUNK_BYTES_MAX
     for version in range(versions):
         store.put_object("kits", "big", bytes([version]) * size, expected_version=version or None)
     path = tmp_path / "served.db"

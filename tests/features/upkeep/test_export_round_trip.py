@@ -48,7 +48,8 @@ class Original:
 
 @pytest.fixture(scope="module")
 def original(tmp_path_factory: pytest.TempPathFactory) -> Original:
-    path, world = tmp_path_factory.mktemp("original") / "store.db", World()
+    path = tmp_path_factory.mktemp("original") / "store.db"
+    world = World()
     with tessera.open(str(path), runtime=world.runtime()) as store:
         scenario = Scenario(store, world).fill()
         assert store.verify().findings == []
@@ -114,7 +115,8 @@ def test_the_scenario_uses_every_column(original: Original) -> None:
 def test_a_copy_has_the_same_rows_and_continues_the_work(
     original: Original, new_url: Callable[[str], str], engine: str
 ) -> None:
-    world, back = original.world(), new_url("sqlite")
+    world = original.world()
+    back = new_url("sqlite")
     with tessera.open(new_url(engine), runtime=world.runtime()) as copy:
         first = copy.import_lines(original.lines)
         again = copy.import_lines(original.lines)

@@ -45,7 +45,8 @@ def test_work_continues_after_a_migration(sample: SampleStore, dsn: str) -> None
         receipt = store.submit("done", 1, None, "done-key")
         last = store.events(limit=10_000)[-1].seq
         (feed,) = store.feeds()
-    held, secret = sample.issued["held"], sample.issued["key"].key
+    held = sample.issued["held"]
+    secret = sample.issued["key"].key
     tessera.migrate_store(sample.path, dsn, runtime=sample.world.runtime())
 
     with sample.open(dsn) as store:
@@ -93,7 +94,8 @@ def migrated_dsn(sample_template: SampleStore, postgres: str) -> Iterator[str]:
 @pytest.mark.parametrize("point", ["page:5", "verified", "placing", "finished"])
 def test_a_crash_while_migrating_to_a_file(sample: SampleStore, migrated_dsn: str, point: str) -> None:
     """The target file appears only when it is complete, and running the migration again completes it."""
-    before, file = contents(sample.path), sample.directory / "new.db"
+    before = contents(sample.path)
+    file = sample.directory / "new.db"
     crash_at(point, migrated_dsn, str(file))
 
     if point != "finished":

@@ -92,7 +92,8 @@ def test_no_token_is_reissued(sample: SampleStore) -> None:
 
 def test_restoring_twice_reuses_no_tokens(sample: SampleStore) -> None:
     """Restoring a backup again reuses no tokens, even if the store is gone and the clock has barely moved."""
-    file, tokens = sample.backup(), []
+    file = sample.backup()
+    tokens = []
     for _ in range(3):
         sample.world.now_us += 1_000
         sample.restore(file, force=Path(sample.path).exists())
@@ -113,7 +114,8 @@ def test_a_restore_handles_a_clock_that_went_back(sample: SampleStore) -> None:
     sample.world.pass_seconds(1_000)
     sample.restore(file, force=True)
     with sample.open() as store:
-        first, at = store.claim("q", "w"), store.events(limit=10_000)[-1].at
+        first = store.claim("q", "w")
+        at = store.events(limit=10_000)[-1].at
     sample.world.pass_seconds(-5_000)
     second = sample.restore(file, force=True)
     with sample.open() as store:
@@ -172,7 +174,8 @@ def test_revoked_keys_stay_revoked(sample: SampleStore) -> None:
 
 def test_restore_to_a_new_path(sample: SampleStore) -> None:
     """A backup can be restored to a new path beside a running store. Stale sidecar files are ignored."""
-    file, destination = sample.backup(), sample.directory / "new.db"
+    file = sample.backup()
+    destination = sample.directory / "new.db"
     with sample.open() as store:
         store.define_queue("only-here")
         shutil.copy(sample.path + "-wal", f"{destination}-wal")
@@ -188,7 +191,8 @@ def test_restore_to_a_new_path(sample: SampleStore) -> None:
 
 def test_an_existing_store_is_kept(sample: SampleStore) -> None:
     """An existing store is replaced only with `force`."""
-    file, before = sample.backup(), contents(sample.path)
+    file = sample.backup()
+    before = contents(sample.path)
     with pytest.raises(InvalidRequest, match="exists"):
         sample.restore(file)
     assert contents(sample.path) == before
@@ -218,7 +222,8 @@ def test_a_store_in_use_is_kept(sample: SampleStore) -> None:
 
 def test_a_store_cannot_be_opened_while_it_is_replaced(sample: SampleStore) -> None:
     """The store is locked during a restore, so no reader sees a partial state."""
-    file, met = sample.backup(), []
+    file = sample.backup()
+    met = []
 
     def on_progress(what: str, done: int, of: int) -> None:
         connection = apsw.Connection(sample.path)
@@ -235,7 +240,8 @@ def test_a_store_cannot_be_opened_while_it_is_replaced(sample: SampleStore) -> N
 
 def refused(sample: SampleStore, kind: type[tessera.TesseraError], words: str, file: str) -> None:
     """Assert that a restore fails, leaves the store unchanged, and leaves no files behind."""
-    before, files_before = contents(sample.path), sorted(file.name for file in sample.directory.iterdir())
+    before = contents(sample.path)
+    files_before = sorted(file.name for file in sample.directory.iterdir())
     with pytest.raises(kind, match=words):
         sample.restore(file, force=True)
     assert contents(sample.path) == before
@@ -261,7 +267,8 @@ def test_a_file_that_is_not_a_backup_is_rejected(sample: SampleStore) -> None:
 
 def test_a_corrupt_backup_is_rejected(sample: SampleStore) -> None:
     """A truncated or corrupt backup is rejected before the store is modified."""
-    short, wrong = sample.backup("short"), sample.backup("wrong")
+    short = sample.backup("short")
+    wrong = sample.backup("wrong")
     Path(short).write_bytes(Path(short).read_bytes()[: 20 * 4096])
     sql(wrong, "update results set output = '2' where idempotency_key = 'done-key'")
     refused(sample, Unavailable, "damaged|failed verification", short)
@@ -286,7 +293,8 @@ def test_a_damaged_store_is_moved_aside(sample: SampleStore) -> None:
 
 def test_another_programs_database_is_kept(sample: SampleStore) -> None:
     """A database that is not a store is never replaced."""
-    file, foreign = sample.backup(), str(sample.directory / "foreign.db")
+    file = sample.backup()
+    foreign = str(sample.directory / "foreign.db")
     connection = apsw.Connection(foreign)
     connection.execute("create table theirs (a)")
     connection.close()

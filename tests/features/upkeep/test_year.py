@@ -28,13 +28,15 @@ pytestmark = pytest.mark.slow
 LONG = os.environ.get("TESSERA_LONG") == "1"
 # 210 a day need two pages of removal, and give the receipt log the 65,536 leaves of a second-level node.
 TASKS_A_DAY = int(os.environ.get("TESSERA_TASKS_A_DAY", "3000")) if LONG else 210
-DAYS, DAYS_KEPT = 365, 30
+DAYS = 365
+DAYS_KEPT = 30
 BYTES_A_TASK = 170
 
 
 def test_a_year_of_work(tmp_path: Path) -> None:
     """After 30 days the store grows only by ids, keys and receipts, and claims do not get slower."""
-    world, path = World(), tmp_path / "year.db"
+    world = World()
+    path = tmp_path / "year.db"
     runtime = replace(world.runtime(), new_id=real_runtime().new_id)
     with tessera.open(str(path), runtime=runtime) as store:
         store.define_queue("q")

@@ -26,7 +26,8 @@ from tests.support.swarm_store import SampleSwarm, fill
 from tests.swarm.reports import report_lines
 
 QUEUE = "shop-issue"  # so that the task's id is that of an issue
-TASK, LANDING = f"{QUEUE}-1", f"land:{QUEUE}-1"
+TASK = f"{QUEUE}-1"
+LANDING = f"land:{QUEUE}-1"
 SETUP: dict[str, Any] = {"purpose": "problem", "subject": {"kind": "setup"}}
 EVENTS: dict[str, Callable[[SampleSwarm], object]] = {
     "start": lambda swarm: swarm.start(TASK),
@@ -107,7 +108,8 @@ def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, s
     for event in events.split():
         EVENTS[event](swarm)
 
-    board, tasks = read(store, cards.board, cards.AskBoard(1)), reported.of_queue(store, QUEUE)
+    board = read(store, cards.board, cards.AskBoard(1))
+    tasks = reported.of_queue(store, QUEUE)
     assert {name: count for name, count in board.counts.items() if count} == {stage: 1}
     assert report_lines(store, QUEUE)[-1].startswith(f"{QUEUE}: 1 {status}")
     dashboard = read_dashboard(store)
@@ -134,7 +136,8 @@ def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_ready(st
 def test_status_and_top_fit_80_columns(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
     fill(store)
     monkeypatch.setenv("COLUMNS", "80")
-    dashboard, console = read_dashboard(store), Console(width=80)
+    dashboard = read_dashboard(store)
+    console = Console(width=80)
     with mock.patch("sys.stdout"), console.capture() as top:
         status = VIEWS[Dashboard](dashboard).plain()
         console.print(top_screen.body(dashboard, "", 80)[0])

@@ -34,10 +34,8 @@ def test_the_board_agrees_with_the_summary_and_keeps_swarms_apart(store: Tessera
     other = SampleSwarm(store, "docs")
     other.submit(other.start(other.add("Look around\nChange nothing.")), {"answer": "Fine.", "branch": None})
 
-    summary, board = (
-        task_status.of_queue(store, "tasks"),
-        read(store, cards.board, cards.AskBoard(100, "tasks")),
-    )
+    summary = task_status.of_queue(store, "tasks")
+    board = read(store, cards.board, cards.AskBoard(100, "tasks"))
     assert {card.task_id: card.last_id for found in board.cards.values() for card in found} == {
         task.task_ids[0]: task.last.task_id for task in summary
     }

@@ -46,7 +46,8 @@ def member(kind: str = "k", parent: Member | None = None, after: Any = (), state
 
 def test_a_requeued_task_appears_once(harness: StoreHarness) -> None:
     """Every member leads to the same workflow, in which replacements inherit links and costs."""
-    store, queue = harness.store, harness.queue("once", max_attempts=1)
+    store = harness.store
+    queue = harness.queue("once", max_attempts=1)
     parent = harness.leased(queue)
     good, bad = store.split(parent.task_id, parent.fencing_token, [{"brief": {}}] * 2)
     for _ in range(2):
@@ -83,7 +84,8 @@ def test_hidden_and_distant_tasks_are_omitted(harness: StoreHarness, monkeypatch
     first = harness.enqueue()
     secret = harness.enqueue(harness.queue("secret"), depends_on=[first])
     last = harness.enqueue(depends_on=[secret])
-    whole, seen = workflow(harness, last), workflow(harness, last, Caller(queues=frozenset({"q"})))
+    whole = workflow(harness, last)
+    seen = workflow(harness, last, Caller(queues=frozenset({"q"})))
     monkeypatch.setattr(members, "MEMBERS_MAX", 2)
     cut = workflow(harness, last)
 
@@ -99,7 +101,8 @@ def test_similar_tasks_fold_across_levels() -> None:
     root = member("root")
     children = [member("child", root) for _ in range(60)]
     leaves = [member("leaf", child) for child in children for _ in range(20)]
-    leaves[5].state, leaves[900].state = "parked", "dead"
+    leaves[5].state = "parked"
+    leaves[900].state = "dead"
     nodes = fold([root, *children, *leaves])
 
     assert [(node.kinds, node.depth, node.counts) for node in nodes] == [
@@ -134,7 +137,8 @@ def test_any_shape_has_few_nodes_that_do_not_overlap(length: int, breadth: int, 
 
 def test_a_timeline_shows_short_steps_beside_a_long_wait(harness: StoreHarness) -> None:
     """Attempts and waits alternate, a thousand steps share a row, and three days take little room."""
-    store, queue = harness.store, harness.queue("long", lease_seconds=600)
+    store = harness.store
+    queue = harness.queue("long", lease_seconds=600)
     lease = harness.leased(queue)
     task_id = lease.task_id
 

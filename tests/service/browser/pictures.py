@@ -80,7 +80,8 @@ def _webp(page: Page, **options: Any) -> bytes:
 
 def _side_by_side(browser: Browser, pictures: list[bytes]) -> bytes:
     """Combine several pictures side by side."""
-    width, height = PHONE["viewport"]["width"], PHONE["viewport"]["height"]
+    width = PHONE["viewport"]["width"]
+    height = PHONE["viewport"]["height"]
     gap = 16
     with browser.new_context(
         viewport={"width": len(pictures) * (width + gap) - gap, "height": height}

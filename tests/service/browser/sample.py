@@ -94,7 +94,8 @@ class History:
     def __init__(self, store: tessera.Tessera) -> None:
         self._store = store
         self._random = random.Random(7)
-        self._numbers, self._jobs = count(4_100), count(1)
+        self._numbers = count(4_100)
+        self._jobs = count(1)
         self._occupied: set[str] = set()  # queues with a task to claim; a second could be claimed instead
         for name in (*QUEUES, "reports"):
             store.define_queue(
@@ -129,7 +130,8 @@ class History:
         yield 20, self._backlog()
 
     def _enqueue(self, queue: str, priority: int) -> int:
-        number, (kind, title, *_) = next(self._numbers), QUEUES[queue]
+        number = next(self._numbers)
+        (kind, title, *_) = QUEUES[queue]
         self._store.enqueue(queue=queue, kind=kind, brief={"title": title.format(number)}, priority=priority)
         return number
 
@@ -168,7 +170,8 @@ class History:
 
     def _charge(self, lease: tuple[str, int], model: str | None, seconds: float) -> None:
         if model is not None:
-            job, tokens = f"job-{next(self._jobs)}", int(seconds * self._random.uniform(200, 500))
+            job = f"job-{next(self._jobs)}"
+            tokens = int(seconds * self._random.uniform(200, 500))
             self._store.register_job(*lease, job, model)
             usage = {"input_tokens": tokens, "output_tokens": tokens // 8}
             self._store.update_job(job, "completed", usage, cost_usd=tokens * DOLLARS_PER_TOKEN[model])

@@ -93,7 +93,8 @@ def test_pages_are_accessible(
         response = visit(page, path)
         if response is None or response.ok == (name == "error"):
             found[name] = ["unexpected status"]
-        own, other = VARIANTS[index % len(VARIANTS)], VARIANTS[(index + 1) % len(VARIANTS)]
+        own = VARIANTS[index % len(VARIANTS)]
+        other = VARIANTS[(index + 1) % len(VARIANTS)]
         for width, scheme in VARIANTS if LONG else (own, other):
             show_as(page, width, scheme)
             problems = found[f"{name}, {width}, {scheme}"] = []
@@ -418,7 +419,8 @@ def test_the_api_reference_works_without_javascript(open_page: OpenPage) -> None
 
 def test_charts_respond_to_keyboard_mouse_and_touch(service: RunningService, open_page: OpenPage) -> None:
     """Tooltips show names as text and local times, survive a live update, and lead to a closer view."""
-    queue, name = service.queue("plotted"), "<img src=x>"
+    queue = service.queue("plotted")
+    name = "<img src=x>"
 
     def finish_task() -> None:
         task_id = service.enqueue(queue)
@@ -430,7 +432,8 @@ def test_charts_respond_to_keyboard_mouse_and_touch(service: RunningService, ope
     page = open_page("/admin/keys", has_touch=True, timezone_id="Asia/Tokyo")
     sign_in(page, service.admin)
     visit(page, f"/admin/charts?queue={queue}&by=worker")
-    plot, tooltip = page.get_by_role("application").first, page.locator(".plot-tooltip").first
+    plot = page.get_by_role("application").first
+    tooltip = page.locator(".plot-tooltip").first
     expect(page.locator(".zone-note")).to_contain_text("Asia/Tokyo")
     plot.focus()
     page.keyboard.press("End")

@@ -11,8 +11,10 @@ from typing import Any
 
 from tests.service.running import RunningService, serving
 
-QUEUE, KIND = "review", "code"
-READY, LEASED = 80, 24
+QUEUE = "review"
+KIND = "code"
+READY = 80
+LEASED = 24
 UNKNOWN = ("Bearer tessera_of_nobody", "Basic dXNlcjpwYXNz", "Bearer ", "")
 
 
@@ -38,7 +40,9 @@ def _populate(service: RunningService) -> PopulatedService:
     service.queue(QUEUE, max_attempts=1)
     worker = service.key(name="worker", queues=[QUEUE], kinds=[KIND])
     leased = [_leased(service, worker) for _ in range(LEASED)]
-    parked, dead, done = leased.pop(), leased.pop(), leased.pop()
+    parked = leased.pop()
+    dead = leased.pop()
+    done = leased.pop()
     _act(service, worker, "park", {"task_id": parked, "fencing_token": 1, "reason": "why"})
     for task_id, ok in ((dead, False), (done, True)):
         _act(service, worker, "submit", {"task_id": task_id, "fencing_token": 1, "ok": ok}, task_id)

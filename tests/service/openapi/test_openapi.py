@@ -65,7 +65,8 @@ def operation_of(name: str) -> dict[str, Any]:
 @pytest.mark.parametrize("name", ROWS)
 def test_every_operation_is_documented(name: str) -> None:
     """Each HTTP row is an operation or a flag of one, and each request field is documented exactly once."""
-    row, operation = ROWS[name], operation_of(name)
+    row = ROWS[name]
+    operation = operation_of(name)
     parameters = {parameter["name"].lower().replace("-", "_") for parameter in operation["parameters"]}
     if row.flag is None:
         assert operation["operationId"] == name
@@ -209,7 +210,8 @@ def assert_documented(name: str, reply: Reply) -> None:
 @pytest.mark.parametrize("name", ROWS)
 def test_every_response_matches_the_document(service: RunningService, name: str) -> None:
     """A real response from each operation matches the document."""
-    data, row = OperationData(service), ROWS[name]
+    data = OperationData(service)
+    row = ROWS[name]
     worker = row.needs.startswith("the key that claimed") or issubclass(row.ask, Claim)
     reply = call_operation(data, row, data.worker_key if worker else service.admin)
 
@@ -220,12 +222,15 @@ def test_every_response_matches_the_document(service: RunningService, name: str)
 def test_replayed_empty_and_partial_responses_match_the_document(service: RunningService) -> None:
     """Replayed, empty and partial responses match the document."""
     data = OperationData(service)
-    blob, key, task = data.blob(), data.object(), data.ready()
+    blob = data.blob()
+    key = data.object()
+    task = data.ready()
     spec = {"queue": data.queue, "kind": "k", "brief": {}, "task_id": task}
     lease = data.leased()
     job = {"task_id": lease, "fencing_token": 1, "job_id": f"{lease}-job", "model": "m"}
     service.post("/v1/jobs", job, key=data.worker_key)
-    path, object_path = f"/v1/blobs/{blob}", f"/v1/buckets/nouns/objects/{key}"
+    path = f"/v1/blobs/{blob}"
+    object_path = f"/v1/buckets/nouns/objects/{key}"
     empty = service.queue(f"{data.queue}-empty")
     replies = [
         ("enqueue", 200, service.post("/v1/tasks", spec)),

@@ -33,7 +33,8 @@ def test_a_non_admin_key_is_read_only(service: RunningService, ui_client: UiClie
     anything.
     """
     queue = service.queue("looked-at", max_attempts=1)
-    dead, ready = fail(service, queue, "no"), service.enqueue(queue)
+    dead = fail(service, queue, "no")
+    ready = service.enqueue(queue)
     ui = ui_client(service.key(queues=[queue], kinds=["none"]), "/admin")
     for path in (
         "",
@@ -238,7 +239,8 @@ def test_a_task_can_be_cancelled(service: RunningService, queue: str, ui_client:
     """Cancelling in the UI is recorded like an API call by the same key. A finished task gives 409."""
     task_id = service.enqueue(queue)
     ui = ui_client(service.admin, "/admin")
-    page, action = f"/admin/tasks/{task_id}", f"/admin/tasks/{task_id}/cancel"
+    page = f"/admin/tasks/{task_id}"
+    action = f"/admin/tasks/{task_id}/cancel"
     form = ui.get(page).form(action)
     location = ui.post(action, {**form, "reason": "not <needed>"}).headers["location"]
     task = service.get(f"/v1/tasks/{task_id}").json

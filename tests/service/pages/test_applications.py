@@ -17,7 +17,8 @@ def test_a_step_shows_its_input_and_runs_again(service, queue, ui_client):
         store.record_steps(task_id, token, steps)
         store.append_streams([{"task_id": task_id, "fencing_token": token, "key": "k", "parts": chunks}])
         store.submit(task_id, token, None, task_id)
-    ui, path = ui_client(service.admin), f"/admin/tasks/{task_id}"
+    ui = ui_client(service.admin)
+    path = f"/admin/tasks/{task_id}"
 
     text = ui.get(path).text
     assert "No price for homemade" in text
@@ -52,7 +53,9 @@ def test_a_task_shows_that_it_waits_for_its_budget(service, queue, ui_client):
         store.record_steps(*lease, [{"key": "a", "name": "ask", "model": "large", "cost_usd": 1.5}])
         store.update_waits(*lease, suspend=True, await_budget=True)
         question = f"/work/questions/{store.workflow_cost(task_id).budget.question_id}"
-    ui, path, questions = ui_client(service.admin), f"/admin/tasks/{task_id}", f"/work?queue={queue}"
+    ui = ui_client(service.admin)
+    path = f"/admin/tasks/{task_id}"
+    questions = f"/work?queue={queue}"
 
     page = ui.get(path)
     assert "waiting for budget" in page.text
@@ -77,7 +80,8 @@ def test_a_workflow_shows_a_child_that_awaits_messages_as_waiting(service, queue
 
 
 def test_tokens_per_minute(service, queue, ui_client):
-    ui, path = ui_client(service.admin), f"/admin/queues/{queue}/limits"
+    ui = ui_client(service.admin)
+    path = f"/admin/queues/{queue}/limits"
     limit = {"resource": f"provider:{queue}", "tokens_per_minute": "90000"}
     assert "share it with all queues" in ui.send(path, path, 400, **limit).text
     ui.send(path, path, all_queues="on", **limit)
@@ -95,7 +99,9 @@ def test_an_idle_conversation_is_waiting_in_every_view(service, queue, ui_client
             *lease, [{"key": "a", "name": "reply", "error": "CancelledError", "detail": detail}]
         )
         store.update_waits(*lease, suspend=True, mailboxes=[{"name": "inbox"}])
-        ui, path, tab = ui_client(service.admin), f"/admin/tasks/{chat}", f"/admin/tasks?queue={queue}&state="
+        ui = ui_client(service.admin)
+        path = f"/admin/tasks/{chat}"
+        tab = f"/admin/tasks?queue={queue}&state="
 
         for state in ("", "ready", "waiting"):
             page = ui.get(tab + state)

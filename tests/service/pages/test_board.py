@@ -102,7 +102,8 @@ def test_a_board_with_200_queues_is_small(own_service: RunningService) -> None:
 
 def test_the_board_refreshes_automatically(ui_client: UiClientFactory) -> None:
     """The board refreshes by script, or else by meta refresh. `?still` turns off both."""
-    live, still = ui_client().http.get("/board").text, ui_client().http.get("/board?still=1").text
+    live = ui_client().http.get("/board").text
+    still = ui_client().http.get("/board?still=1").text
 
     assert '<noscript><meta http-equiv="refresh" content="15"></noscript>' in live
     assert Page(live).named("script") != []

@@ -96,7 +96,9 @@ def test_a_key_sees_nothing_of_other_queues(
 def test_every_form_needs_its_token_and_permission(
     service: RunningService, values: Values, ui_client: Callable[..., UiClient]
 ) -> None:
-    admin, reader, guest = ui_client(service.admin), ui_client(service.key(**OWN)), ui_client()
+    admin = ui_client(service.admin)
+    reader = ui_client(service.key(**OWN))
+    guest = ui_client()
     token = reader.get("/work").form("/work/sign-out")["form"]
     with tessera.open(str(service.store)) as store:
         asked = [each.question_id for each in store.questions().questions if each.queue.startswith("secret")]

@@ -73,7 +73,8 @@ def test_a_browser_holds_three_waits_until_the_service_stops(own_service: Runnin
     with closing(UiClient(own_service)) as ui:
         assert ui.http.get("/admin/live").status_code == 401
         ui.sign_in(own_service.admin, "/admin")
-        version, returned = next_version(ui, "0"), SimpleQueue[str]()
+        version = next_version(ui, "0")
+        returned = SimpleQueue[str]()
         calls = [BackgroundCall(lambda: returned.put(next_version(ui, version))) for _ in range(4)]
 
         assert returned.get(timeout=120) == version

@@ -16,7 +16,8 @@ def test_no_page_shows_a_partial_total_as_complete(service, queue, ui_client):
         store.enqueue(queue=queue, kind="k", brief={}, depends_on=[task_id])
         store.record_steps(task_id, store.claim(queue, "w").fencing_token, steps)
         store.update_statistics()
-    ui, task = ui_client(service.admin), f"/tasks/{task_id}"
+    ui = ui_client(service.admin)
+    task = f"/tasks/{task_id}"
 
     for page in (task, f"{task}/workflow", f"/tasks?queue={queue}", "/queues", "/costs"):
         assert set(re.findall(r"\$0\.32 ?(.)", ui.get(f"/admin{page}").text)) == {"+"}, page

@@ -73,7 +73,8 @@ def test_model_becomes_a_form_in_its_own_order(
     service: RunningService, queue: str, ui_client: Callable[..., UiClient], schema: dict[str, Any]
 ) -> None:
     task_id = parked(service, queue, input_schema=schema)
-    ui, path = ui_client(service.admin), f"/work/tasks/{task_id}"
+    ui = ui_client(service.admin)
+    path = f"/work/tasks/{task_id}"
     names = {name: f"field-{sorted(Refund.model_fields).index(name)}" for name in Refund.model_fields}
     ids = [attributes.get("id") for _, attributes in ui.get(path).tags]
     assert [name for name in ids if name in names.values()] == list(names.values())
@@ -106,7 +107,8 @@ def test_list_answers_only_the_whole_question_that_it_shows(
     schema = {"properties": {"ship": {"type": "boolean"}, "note": {"type": "string"}}, "required": ["ship"]}
     task_id = parked(service, queue, "Ship it?", input_schema=schema, title="Release 2.0")
     long = parked(service, queue, "Run this?\n" + "x" * 600, input_schema={"enum": ["allow", "refuse"]})
-    ui, path = ui_client(service.admin), f"/work/tasks/{task_id}"
+    ui = ui_client(service.admin)
+    path = f"/work/tasks/{task_id}"
     listed = ui.get(f"/work?queue={queue}")
     assert "Release 2.0" in listed.text
     assert [button["value"] for button in listed.named("button") if "value" in button] == ["true", "false"]

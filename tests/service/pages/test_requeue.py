@@ -35,8 +35,10 @@ def test_a_workflow_retries_its_failed_branches(service, ui_client):
     parts = [fail(service, queue, "no") for _ in range(2)]
     total = fail(service, queue, "no parts", depends_on=parts)
     path = f"/admin/tasks/{total}/workflow"
-    ui, reader = ui_client(service.admin, "/admin"), ui_client(service.key(queues=[queue]), "/admin")
-    page, read_only = ui.get(path), reader.get(path)
+    ui = ui_client(service.admin, "/admin")
+    reader = ui_client(service.key(queues=[queue]), "/admin")
+    page = ui.get(path)
+    read_only = reader.get(path)
     token = page.form("/admin/sign-out")
     assert "Retry all 2" in page.text
     assert [each["value"] for each in page.named("input") if each.get("name") == "task"] == parts * 2
@@ -71,8 +73,10 @@ def test_warnings_are_shown(service, ui_client):
 def test_a_plain_retry_follows_the_warning(service, ui_client, tmp_path):
     with tessera.open(service.store) as store:
         invoices = Invoices(store, tmp_path)
-        handle, ui = invoices.fail(), ui_client(service.admin, "/admin")
-        path, token = f"/admin/tasks/{handle.task_id}/requeue", ui.get("/admin").form("/admin/sign-out")
+        handle = invoices.fail()
+        ui = ui_client(service.admin, "/admin")
+        path = f"/admin/tasks/{handle.task_id}/requeue"
+        token = ui.get("/admin").form("/admin/sign-out")
 
         assert "will replay the failure" in ui.post(path, token, 409).text
         ui.post(path, {**token, "start": "plain"})

@@ -22,9 +22,11 @@ def test_a_second_review_opens_with_the_changes(
 ) -> None:
     with tessera.open(str(service.store)) as store:
         question_id = park_for_review(store, queue, f"{queue}-task", **SECOND_ROUND)
-    path, ui = f"/work/reviews/{question_id}", ui_client(service.admin)
+    path = f"/work/reviews/{question_id}"
+    ui = ui_client(service.admin)
 
-    page, html = ui.get(path), ui.http.get(path).text
+    page = ui.get(path)
+    html = ui.http.get(path).text
     assert all(
         part in page.text for part in ("<empty> files", "Use `not`.", "since ann reviewed commit aaaa")
     )
@@ -50,13 +52,17 @@ def test_a_second_review_opens_with_the_changes(
 def test_a_person_comments_on_lines_and_decides_once(
     service: RunningService, queue: str, ui_client: Callable[..., UiClient], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    task, url, author_key = f"{queue}-task", f"http://{HOST}:{service.port}", service.key(name="bot")
+    task = f"{queue}-task"
+    url = f"http://{HOST}:{service.port}"
+    author_key = service.key(name="bot")
     with tessera.open(str(service.store)) as store, Client(url, author_key) as author:
         question_id = park_for_review(store, queue, task, author)
         with pytest.raises(Forbidden, match="this API key submitted"):
             author.resume(f"land:{task}", {"commit": COMMIT, "decision": "approve"})
     key = service.key(name="maintainer")
-    path, ui, as_author = f"/work/reviews/{question_id}", ui_client(key), ui_client(author_key)
+    path = f"/work/reviews/{question_id}"
+    ui = ui_client(key)
+    as_author = ui_client(author_key)
     shown = CliRunner().invoke(main, ["review", "show", task, "--store", url], env={"TESSERA_KEY": key})
     assert "11 +    if not lines:" in shown.output
 

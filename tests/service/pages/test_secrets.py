@@ -9,7 +9,8 @@ SECRET = "q7Zr81mWx04Lp2"
 
 
 def test_no_page_or_command_shows_a_secret(service, ui_client, default_signals):
-    settings, error = {"openai_key": SECRET, "auth": ["ann", SECRET]}, f"refused: password={SECRET}"
+    settings = {"openai_key": SECRET, "auth": ["ann", SECRET]}
+    error = f"refused: password={SECRET}"
     with tessera.open(str(service.store)) as store:
         store.define_queue("q", max_attempts=1)
         store.enqueue(queue="q", kind="sync", brief=settings, task_id="t", title=f"sync ({SECRET})")
@@ -17,7 +18,8 @@ def test_no_page_or_command_shows_a_secret(service, ui_client, default_signals):
         returned = {"key": "a", "name": "load", "input": json.dumps(settings), "output": settings}
         store.record_steps("t", token, [returned, {"key": "b", "name": "connect", "error": error}])
         store.submit("t", token, None, "key", ok=False, error=error)
-    ui, cli = ui_client(service.admin, "/admin"), Cli(str(service.store))
+    ui = ui_client(service.admin, "/admin")
+    cli = Cli(str(service.store))
 
     pages = (
         "",

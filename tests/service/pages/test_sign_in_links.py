@@ -36,7 +36,8 @@ def test_link_signs_in_once_and_reuses_one_revocable_key(
 ) -> None:
     task_id = parked(service, queue, effect_class="write-repo")
     address, _, token = run(service, "work").stdout.strip().partition("#")
-    ui, other = ui_client(), ui_client()
+    ui = ui_client()
+    other = ui_client()
     other.get(address)  # a preview
     assert ui.send(address, "/sign-in", key=token).headers["location"] == "/work"
     assert "already used" in other.send(address, "/sign-in", 401, key=token).text
@@ -64,14 +65,16 @@ def test_link_signs_in_once_and_reuses_one_revocable_key(
 
 
 def test_link_expires_and_is_only_for_its_recipient(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    world, recipient = World(), Recipient("maintainer", 1000)
+    world = World()
+    recipient = Recipient("maintainer", 1000)
     with tessera.open(tmp_path / "tessera.db", runtime=world.runtime()) as store:
 
         def redeem(token: str, uid: int) -> str:
             attempt = Redemption(token, frozenset({uid}))
             return store.door._engine.submit(sign_in_links.redeem, attempt).result()[1]
 
-        first, second = store.door.sign_in_token(recipient), store.door.sign_in_token(recipient)
+        first = store.door.sign_in_token(recipient)
+        second = store.door.sign_in_token(recipient)
         with pytest.raises(Unauthorized, match="another user"):
             redeem(first, 1001)
         assert redeem(first, 1000) == "maintainer (web UI)"
@@ -98,7 +101,8 @@ def test_serve_prints_a_link_only_to_a_terminal(
     assert "run `tessera sign-in`" in service.log.read_text()
     assert "#link_" not in service.log.read_text()
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    store, (screen, terminal) = str(tmp_path / "tessera.db"), pty.openpty()
+    store = str(tmp_path / "tessera.db")
+    (screen, terminal) = pty.openpty()
     with (
         open(screen) as lines,
         subprocess.Popen([*SERVE, "--store", store, "--port", "0"], stdout=terminal) as process,

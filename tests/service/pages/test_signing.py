@@ -121,7 +121,8 @@ def test_signing_in_returns_to_the_requested_page(
 def test_forms_require_a_csrf_token(service: RunningService, queue: str, ui_client: UiClientFactory) -> None:
     """A missing or wrong CSRF token, or a cross-site request, gives 403. This also applies to signing in."""
     task_id = parked(service, queue)
-    ui, other = ui_client(service.admin), ui_client(service.admin)
+    ui = ui_client(service.admin)
+    other = ui_client(service.admin)
     path = f"/work/tasks/{task_id}"
     form = ui.get(path).form(path)
     theirs = other.get(path).form(path)["form"]
@@ -155,7 +156,8 @@ def test_a_revoked_key_ends_its_sessions(
     path = f"/work/tasks/{task_id}"
     with tessera.open(str(service.store)) as store:
         issued = store.issue_key(name="brief")
-        reader, writer = ui_client(issued.key), ui_client(issued.key)
+        reader = ui_client(issued.key)
+        writer = ui_client(issued.key)
         form = writer.get(path).form(path)
         store.revoke_key(issued.grant.key_id)
     assert "expired or been revoked" in reader.get("/work", status=401).text

@@ -53,7 +53,8 @@ def test_versions_and_feed_items_are_paged_newest_first(store, ui):
         store.put_record("history", "download", f"value {number}", expected_version=number - 1 or None)
         store.put_object("nouns", "download", b"%d" % number, expected_version=number - 1 or None)
         store.publish_feed("history", number)
-    record, file = f"{ROOT}/records/history/download", f"{ROOT}/buckets/nouns/download"
+    record = f"{ROOT}/records/history/download"
+    file = f"{ROOT}/buckets/nouns/download"
     for path in (record, file, f"{ROOT}/feeds/history"):
         assert collect(ui, path, r">(?:Version|Item) (\d+)<") == [str(n) for n in range(22, 0, -1)]
     assert '"value 3"' in ui.get(f"{record}?version=3").text
@@ -130,7 +131,8 @@ def test_search_shows_reflexes_and_only_the_keys_dead_ends(service, store, queue
 
 
 def test_every_page_needs_the_store_scope(service, ui_client):
-    admin, guest = ui_client(service.key(scopes=["admin"])), ui_client()
+    admin = ui_client(service.key(scopes=["admin"]))
+    guest = ui_client()
     for route in routes():
         for path in paths(route, STORED) if route.template.startswith(ROOT) else ():
             assert "store" in admin.get(path, 403).text

@@ -49,7 +49,8 @@ def test_each_task_has_one_card_in_its_stage(
     fill(store, queue, 30)
     ui = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
 
-    page, found = ui.get("/admin/swarm"), columns(ui, queue)
+    page = ui.get("/admin/swarm")
+    found = columns(ui, queue)
     assert "11 of 30 landed" in page.text
     assert "1 review needs you" in page.text
     assert "2 in review (1 needs you)" in " ".join(ui.get("/admin").text.split())
@@ -98,7 +99,8 @@ def test_each_task_has_one_card_in_its_stage(
 def test_a_landing_that_is_worth_reading(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    swarm, ui = SampleSwarm(store, queue), ui_client(service.admin, "/admin")
+    swarm = SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
     excerpt = Excerpt("Changes a test", "test_tax.py", "-assert tax == 2\n+assert tax <b> 3")
     task_id = swarm.start(swarm.add("Fix it"))
     swarm.submit(swarm.finish(task_id), Landed("abc", "main", "b", worth_reading=(excerpt,)))
@@ -110,8 +112,10 @@ def test_a_landing_that_is_worth_reading(
 def test_a_card_shows_its_issue_its_branch_and_what_it_waits_for(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    swarm, ui = SampleSwarm(store, queue), ui_client(service.admin, "/admin")
-    issue, task_id = {"repository": "acme/app", "number": 7, "url": "https://forge.example/7"}, f"{queue}-1"
+    swarm = SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
+    issue = {"repository": "acme/app", "number": 7, "url": "https://forge.example/7"}
+    task_id = f"{queue}-1"
     store.enqueue(
         queue=queue,
         kind="code",
@@ -132,7 +136,8 @@ def test_a_card_shows_its_issue_its_branch_and_what_it_waits_for(
         queue=queue, kind="code", title="Other", brief={"forge_issue": issue | {"url": "javascript:x"}}
     )
 
-    board, page = ui.get(f"/admin/swarm?queue={queue}"), ui.get(f"{ADD}/{task_id}")
+    board = ui.get(f"/admin/swarm?queue={queue}")
+    page = ui.get(f"{ADD}/{task_id}")
     for each in (board, page):
         assert "waiting for CI: ci/test has not reported" in each.text
         assert [link for link in links(each) if not link.startswith(("/", "#"))] == [issue["url"], record.url]
@@ -178,7 +183,8 @@ def test_a_task_is_added_once_as_the_cli_would_add_it(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
     SampleSwarm(store, queue)
-    ui, board = ui_client(service.admin, "/admin"), f"/admin/swarm?queue={queue}"
+    ui = ui_client(service.admin, "/admin")
+    board = f"/admin/swarm?queue={queue}"
     form = {**ui.get(board).form(ADD), "text": "Fix the <b>build</b>\r\nIt fails on main."}
     ui.post(ADD, form)
     ui.post(ADD, form)
@@ -199,7 +205,8 @@ def test_a_task_is_added_once_as_the_cli_would_add_it(
 def test_a_task_without_changes_is_decided_on_its_page(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    swarm, ui = SampleSwarm(store, queue), ui_client(service.admin, "/admin")
+    swarm = SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
     tasks = {decision: swarm.start(swarm.add(decision)) for decision in ("accept", "refuse")}
     landings = {decision: swarm.ask_for_acceptance(task_id) for decision, task_id in tasks.items()}
     for decision, task_id in tasks.items():
@@ -214,7 +221,8 @@ def test_a_task_without_changes_is_decided_on_its_page(
 def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    swarm, ui = SampleSwarm(store, queue), ui_client(service.admin, "/admin")
+    swarm = SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
     failed = swarm.fail(swarm.start(swarm.add("Fail")), "out of memory")
     blocked = swarm.block(swarm.add("Follow", [failed]), failed)
     assert "needs a task that failed" not in ui.get(f"/work?queue={queue}").text
@@ -243,9 +251,11 @@ def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(
 def test_an_agent_gets_a_message_and_a_landed_task_is_redone(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    swarm, ui = SampleSwarm(store, queue), ui_client(service.admin, "/admin")
+    swarm = SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
     task_id = swarm.start(swarm.add("Indent it"))
-    path, task_page = f"{ADD}/{task_id}", f"/admin/tasks/{task_id}"
+    path = f"{ADD}/{task_id}"
+    task_page = f"/admin/tasks/{task_id}"
     token = store.task(task_id).fencing_token
     store.ask(task_id, token, "No output", purpose="problem", subject={"kind": "idle", "seconds": "600"})
     assert "10 min" in columns(ui, queue)["needs-you"][0]

@@ -76,7 +76,8 @@ def test_the_overview_offers_to_resume_a_queue_and_to_open_a_workflow(
 def test_children_are_listed_only_without_their_parent(
     service: RunningService, ui_client: UiClientFactory
 ) -> None:
-    queue, other = service.queue("parents"), service.queue("children")
+    queue = service.queue("parents")
+    other = service.queue("children")
     with tessera.open(str(service.store)) as store:
         parent = store.enqueue(queue=queue, kind="k", brief={"title": "Catalogue"})
         store.claim(queue, "w")

@@ -61,7 +61,8 @@ def test_dead_tasks_are_called_failed(service: RunningService, ui_client: UiClie
 def test_waits_do_not_look_like_failures(
     service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
-    task_id, ui = service.enqueue(queue), ui_client(service.admin, "/admin")
+    task_id = service.enqueue(queue)
+    ui = ui_client(service.admin, "/admin")
     with tessera.open(str(service.store)) as store:
         for token in (1, 2):
             store.claim(queue, "w")

@@ -198,7 +198,8 @@ def test_a_parked_task_is_answered_only_once(
 ) -> None:
     """A form that is submitted twice or belongs to an earlier park gives 409 and changes nothing."""
     task_id = parked(service, queue)
-    first, second = ui_client(service.admin), ui_client(service.admin)
+    first = ui_client(service.admin)
+    second = ui_client(service.admin)
     path = f"/work/tasks/{task_id}"
     late = second.get(path).form(path)
     first.send(path, path, input="yes")
@@ -283,7 +284,8 @@ def test_a_non_blocking_question_can_be_answered(
     service: RunningService, queue: str, ui_client: UiClientFactory, schema: dict[str, str] | None
 ) -> None:
     """A non-blocking question is listed, can be answered once, and the answer reaches the worker's lease."""
-    task_id, key = service.enqueue(queue), service.key(queues=[queue])
+    task_id = service.enqueue(queue)
+    key = service.key(queues=[queue])
     service.call("POST", "/v1/tasks/claim", {"queue": queue, "worker": "curious"}, key=key)
     body = {"task_id": task_id, "fencing_token": 1, "question": "Tabs or spaces?", "answer_schema": schema}
     question = service.call("POST", "/v1/questions", body, key=key).json["question_id"]

@@ -16,7 +16,8 @@ from tests.service.running import RunningService, serving
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService]:
     """Serve a store whose worker `killed` was last heard from two minutes ago."""
-    directory, then = tmp_path_factory.mktemp("service"), real_runtime().now_us() - 120_000_000
+    directory = tmp_path_factory.mktemp("service")
+    then = real_runtime().now_us() - 120_000_000
     runtime = replace(real_runtime(), now_us=lambda: then, scripted=True)
     with tessera.open(str(directory / "store.db"), runtime=runtime) as store:
         store.define_queue("q", miss_limit=10)

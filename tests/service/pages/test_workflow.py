@@ -22,7 +22,8 @@ def links(page: Page) -> list[str]:
 
 def test_a_workflow_leads_to_its_failures(service: RunningService, ui_client: UiClientFactory) -> None:
     """Any member links to the whole graph, which names the failure and opens its fold as a paged list."""
-    queue, other = service.queue("study", max_attempts=1), service.queue("study-secret")
+    queue = service.queue("study", max_attempts=1)
+    other = service.queue("study-secret")
     with tessera.open(str(service.store)) as store:
         root = store.enqueue(queue=queue, kind="study", brief={}, title="The <i>study</i>")
         after = store.enqueue(queue=other, kind="publish", brief={}, title="Embargoed", depends_on=[root])
@@ -33,7 +34,8 @@ def test_a_workflow_leads_to_its_failures(service: RunningService, ui_client: Ui
         store.submit(good.task_id, good.fencing_token, 1, f"{root}-1")
         store.submit(bad.task_id, bad.fencing_token, None, f"{root}-2", ok=False, error="Torn page")
         store.park(asking.task_id, asking.fencing_token, reason="May I skip it?")
-    ui, path = ui_client(service.admin, "/admin"), f"/admin/tasks/{ids[-1]}/workflow"
+    ui = ui_client(service.admin, "/admin")
+    path = f"/admin/tasks/{ids[-1]}/workflow"
     assert path in links(ui.get(f"/admin/tasks/{ids[-1]}"))
     page = ui.get(path)
 
@@ -62,8 +64,10 @@ def test_a_workflow_leads_to_its_failures(service: RunningService, ui_client: Ui
 
 def test_a_task_begins_with_its_outcome(service: RunningService, ui_client: UiClientFactory) -> None:
     """An error appears once, with its traceback. An agent's output is an answer and a diff."""
-    queue, ui = service.queue("outcomes", max_attempts=1), ui_client(service.admin, "/admin")
-    error, trace = "ValueError: no ink", 'Traceback (most recent call last):\n  File "press.py"\n'
+    queue = service.queue("outcomes", max_attempts=1)
+    ui = ui_client(service.admin, "/admin")
+    error = "ValueError: no ink"
+    trace = 'Traceback (most recent call last):\n  File "press.py"\n'
     with tessera.open(str(service.store)) as store:
         dead = store.enqueue(queue=queue, kind="k", brief={"pages": 2})
         lease = dead, store.claim(queue, "w").fencing_token

@@ -86,7 +86,8 @@ class UiClient:
 
 def parked(service: RunningService, queue: str, reason: str = "may I?", **extra: Any) -> str:
     """Enqueue a task, park it with a separate key, and return its id."""
-    schema, within = extra.pop("input_schema", None), extra.pop("resume_within", None)
+    schema = extra.pop("input_schema", None)
+    within = extra.pop("resume_within", None)
     key = extra.pop("key", None) or service.key(
         name="worker", effect_classes=[extra.get("effect_class", "read"), "read"]
     )

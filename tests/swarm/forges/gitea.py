@@ -172,7 +172,8 @@ class GiteaTeam(Team):
             return bool(self._jobs.get(commit))
 
         until(has_started)
-        job, now = self._jobs[commit].pop(), datetime.now(UTC).isoformat()
+        job = self._jobs[commit].pop()
+        now = datetime.now(UTC).isoformat()
         rows = [{"time": now, "content": line} for line in log.splitlines()]
         self._as_runner("UpdateLog", taskId=job, rows=rows, noMore=True)
         result = f"RESULT_{conclusion.upper()}"

@@ -23,7 +23,9 @@ class LossyProxy:
         self.after: Callable[[str], None] = lambda _: None
         self._forge = httpx.URL(team.origin)
         self._patterns: list[str] = []
-        self._random, self._reads, self._writes = random.Random(0), 0.0, 0.0
+        self._random = random.Random(0)
+        self._reads = 0.0
+        self._writes = 0.0
         self._lock = threading.Lock()
         self._http = httpx.Client(trust_env=False, verify=False, timeout=120)
         self._server = Server(self._forward)
@@ -35,7 +37,9 @@ class LossyProxy:
 
     def drop_randomly(self, seed: int, *, reads: float, writes: float) -> None:
         """Drop the given shares of the responses to GET requests and to other requests."""
-        self._random, self._reads, self._writes = random.Random(seed), reads, writes
+        self._random = random.Random(seed)
+        self._reads = reads
+        self._writes = writes
 
     def close(self) -> None:
         """Stop the proxy."""
@@ -47,7 +51,8 @@ class LossyProxy:
         request.url = request.url.copy_with(port=self._forge.port)
         response = self._http.send(request)
         if "link" in response.headers:
-            ours, theirs = self._server.origin, str(self._forge)
+            ours = self._server.origin
+            theirs = str(self._forge)
             response.headers["link"] = response.headers["link"].replace(theirs, ours)
         self.after(described)
         with self._lock:

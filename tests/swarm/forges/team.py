@@ -31,7 +31,8 @@ class Team(ABC):
     api_path: str
 
     def __init__(self, origin: str, name: str, tokens: Mapping[str, str], directory: Path) -> None:
-        self.origin, self.tokens = origin, tokens
+        self.origin = origin
+        self.tokens = tokens
         self.repository = f"maintainer/{name}"
         self.url = f"{origin}/{self.repository}"
         self.env = {TOKEN_VARIABLE: tokens["bot"]}

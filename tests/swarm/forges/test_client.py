@@ -67,7 +67,8 @@ def comment(number: int, body: str = "") -> dict[str, object]:
 def test_every_page_is_revalidated_and_stays_on_the_host(
     server: Scripted, elsewhere: Scripted, forge: Forge
 ) -> None:
-    comments, statuses = [comment(number) for number in range(1, 101)], []
+    comments = [comment(number) for number in range(1, 101)]
+    statuses = []
 
     def respond(request: Request) -> Response:
         start = int(request.url.params.get("after", 0))
@@ -215,7 +216,8 @@ def test_a_refusal_includes_its_details(server: Scripted, forge: Forge) -> None:
 def test_threads_share_one_renewal_of_a_rejected_token(
     server: Scripted, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    runs, valid = tmp_path / "runs", "value-2"
+    runs = tmp_path / "runs"
+    valid = "value-2"
     command = f'echo "$PWD" >> {runs}; echo value-$(grep -c . {runs}); ! test -e {tmp_path}/broken'
     server.script = lambda sent: (
         Response(200, json=[])
@@ -361,7 +363,8 @@ def test_a_log_ends_at_the_failure(ending: list[str], shown: str) -> None:
 def test_a_certificate_must_come_from_an_authority_of_the_user(
     server: Scripted, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    authority, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority = trustme.CA()
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     authority.issue_cert("127.0.0.1").configure_cert(tls)
     monkeypatch.setattr(
         server, "get_request", lambda: (tls.wrap_socket(server.socket.accept()[0], server_side=True), "")

@@ -74,7 +74,8 @@ def _use_issues(team: Team, forge: Forge) -> int:
     assert forge.open_issues("undefined") == []
     assert forge.blocked_by(second) == [IssueLink(team.repository, first, True)]
 
-    status, extra = forge.add_comment(first, "Started"), forge.add_comment(first, "Extra")
+    status = forge.add_comment(first, "Started")
+    extra = forge.add_comment(first, "Extra")
     team.edit_comment(team.comment(first, "Helo", by="outsider"), "Hello")
     forge.edit_comment(status.id, "Done")
     forge.delete_comment(extra.id)

@@ -52,8 +52,10 @@ def test_only_an_administrator_can_merge_past_the_queue(make_team: Callable[...,
 
 
 def test_only_unchanged_responses_are_free(github_team: GitHubTeam) -> None:
-    team, server = github_team, github_team.server
-    server.page_size_max, server.hourly_limit = 2, 10
+    team = github_team
+    server = github_team.server
+    server.page_size_max = 2
+    server.hourly_limit = 10
     for title in "abc":
         team.open_issue(title)
     assert [issue["title"] for issue in team.issues()] == ["a", "b", "c"]

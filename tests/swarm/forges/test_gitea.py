@@ -95,7 +95,8 @@ def test_lists_span_pages_and_survive_a_new_name(empty: Team, monkeypatch: pytes
 
 
 def test_a_token_that_can_only_read_is_refused(empty: Team) -> None:
-    team, password = empty, secrets.token_hex()
+    team = empty
+    password = secrets.token_hex()
     team.call("POST", "/user/repos", name=team.repository.partition("/")[2])
     account = {"username": "reader", "email": "reader@example.org", "must_change_password": False}
     team.call("POST", "/admin/users", "operator", **account, password=password)
@@ -123,7 +124,8 @@ def test_jobs_rules_and_threads_are_read_as_gitea_means_them(
     team = make_team("gitea", {".github/workflows/ci.yml": _WORKFLOW}, ci=False, protected=False)
     head = team.push("fix", {"a": "1\n"})
     number = team.open_pull("fix")
-    pattern, name = r"*/{lint,test} \[?\]", "other/ci/test [1]"
+    pattern = r"*/{lint,test} \[?\]"
+    name = "other/ci/test [1]"
     protection = dict(enable_status_check=True, status_check_contexts=[pattern], required_approvals=1)
     team.call("POST", "branch_protections", rule_name="m*", **protection)
     team.call("PATCH", "", has_pull_requests=True, allow_rebase=False)

@@ -52,7 +52,8 @@ def _requests(team, text):
 
 @pytest.mark.parametrize("token", ["classic", "fine-grained"])
 def test_ci_is_finished_only_when_every_workflow_is(team, connect, token):
-    forge, repository = connect(token), team.server.repository
+    forge = connect(token)
+    repository = team.server.repository
     commit = repository.branches["main"]
     team.report_job(commit, "lint", "neutral")
     run = team.queue_workflow(commit, "ci")
@@ -74,7 +75,8 @@ def test_ci_is_finished_only_when_every_workflow_is(team, connect, token):
 
 @pytest.mark.parametrize("token", ["classic", "fine-grained"])
 def test_jobs_that_did_not_run_are_not_failures_and_polling_them_is_free(team, connect, token):
-    forge, commit = connect(token), team.server.repository.branches["main"]
+    forge = connect(token)
+    commit = team.server.repository.branches["main"]
     states = dict(failure="failed", timed_out="failed", cancelled="cancelled", skipped="skipped")
     states |= dict(waiting="held", action_required="held", spending_limit="not started")
     for conclusion in states:
@@ -187,7 +189,8 @@ def test_an_administrators_token_does_not_bypass_the_branchs_rules(team, forge, 
 
 def test_a_slow_merge_is_requested_once_and_its_commit_is_found(team, forge):
     repository = team.server.repository
-    repository.merges_slowly, repository.reports_merge_commits = True, False
+    repository.merges_slowly = True
+    repository.reports_merge_commits = False
     number, head = _open_pull(team)
     assert [forge.merge(number, head, "merge", "Fix") for _ in range(2)] == [False, False]
     assert _requests(team, "merge-async")[-1] == 409

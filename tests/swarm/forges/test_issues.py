@@ -38,7 +38,10 @@ class Source:
     """An issue source whose clock advances by one poll interval for each poll."""
 
     def __init__(self, team, store, stack, url=None):
-        self.team, self.store, self.messages, self.now_us = team, store, [], real_runtime().now_us()
+        self.team = team
+        self.store = store
+        self.messages = []
+        self.now_us = real_runtime().now_us()
         for queue in (QUEUE, landing_tasks.queue_for(QUEUE)):
             store.define_queue(queue, max_attempts=1)
         settings = team.settings(url=url or team.url, issues=config.Issues(LABEL))
@@ -321,7 +324,8 @@ def test_an_issue_that_is_reopened_after_its_merge_gets_a_new_task(issues, store
     team.protect(admins=False)
     team.merge(pull)
     team.reopen(number)
-    lease, url = store.claim("tasks.landing", "lander"), team.pull(pull)["html_url"]
+    lease = store.claim("tasks.landing", "lander")
+    url = team.pull(pull)["html_url"]
     state = {"pull_request": {"record": {"branch": "fix", "number": pull, "url": url}}}
     store.heartbeat(lease.task_id, lease.fencing_token, checkpoint=state)
     issues.submit(lease, output=dict(landed=COMMIT, into="main", branch="b", pushed_to="origin"))
@@ -395,7 +399,8 @@ def test_one_lander_polls_and_another_takes_over(github_team, tmp_path, monkeypa
     with tessera.open(tmp_path / "store.db") as store, ExitStack() as first:
         for queue in (QUEUE, "tasks.landing"):
             store.define_queue(queue)
-        offers, enqueue = [], store.enqueue
+        offers = []
+        enqueue = store.enqueue
         monkeypatch.setattr(store, "enqueue", lambda *task, **more: offers.append(enqueue(*task, **more)))
         started_at = store.counts().as_of
         first.enter_context(polling(store, "a"))
@@ -512,7 +517,8 @@ def test_undoing_a_mass_withdrawal_one_issue_at_a_time_cancels_nothing(issues):
 
 
 def test_the_poller_asks_before_it_cancels_many_tasks_and_reports_a_rejected_token(github_team, tmp_path):
-    team, settings = github_team, github_team.settings(issues=config.Issues(LABEL), poll_seconds=0.02)
+    team = github_team
+    settings = github_team.settings(issues=config.Issues(LABEL), poll_seconds=0.02)
     numbers = [team.open_issue(f"Issue {n}", label=LABEL) for n in range(source.CANCELLATIONS_MAX + 1)]
     runtime = dataclasses.replace(real_runtime(), sleep=lambda _: None)
     with (

@@ -11,7 +11,8 @@ from tests.swarm.forges.team import Team
 
 
 def test_main_is_protected_and_a_lost_response_hides_a_write(team: Team, proxy: LossyProxy) -> None:
-    first, second = team.open_issue("First", label="agent"), team.open_issue("Second", by="outsider")
+    first = team.open_issue("First", label="agent")
+    second = team.open_issue("Second", by="outsider")
     team.add_dependency(second, blocked_by=first)
     with pytest.raises(AssertionError, match=r"(?i)protected branch"):
         team.push("main", {"a.txt": "direct\n"}, by="bot")

@@ -98,7 +98,8 @@ def test_the_api_is_derived_from_the_url(kind: str, url: str, api: str) -> None:
 
 
 def test_a_misplaced_token_is_refused_without_repeating_it(env: dict[str, str]) -> None:
-    secret, url = "ab" * 20, "https://server.example/team/project"
+    secret = "ab" * 20
+    url = "https://server.example/team/project"
     for section in (
         f'url = "https://bot:{secret}@server.example/team/project"',
         f'url = "{url}?token={secret}"',

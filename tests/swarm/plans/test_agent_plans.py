@@ -85,7 +85,8 @@ def instructions(text):
     ],
 )
 def test_numbered_sections_are_ordered_tasks(heading):
-    first, second = f"{heading.format(1)}: Cache", f"{heading.format(2)}: Use"
+    first = f"{heading.format(1)}: Cache"
+    second = f"{heading.format(2)}: Use"
     text = (
         f"# Plan\n## Context\n- Startup is slow\n## Work\n### {first}\n- File: a\n### {second}\n- File: b\n"
     )

@@ -45,7 +45,8 @@ def test_order_follows_dependencies_and_then_priorities() -> None:
 
 
 def test_skipped_dependencies_pass_on_what_they_wait_for() -> None:
-    done, dropped = item("B", "A", skipped=DONE), item("X", skipped=DROPPED)
+    done = item("B", "A", skipped=DONE)
+    dropped = item("X", skipped=DROPPED)
     old_cycle = item("Y", "Z", "gone", skipped=DONE), item("Z", "Y", skipped=DONE)
     plan = plan_of(item("A"), done, dropped, *old_cycle, item("C", "B", "X", "Y"))
     assert waits(plan) == ["A:", "C: A"]

@@ -178,7 +178,8 @@ _LINES = st.tuples(
 @given(st.lists(_LINES, max_size=9))
 def test_bullets_are_the_items_that_markdown_it_finds(lines: list[str]) -> None:
     text = "\n".join(lines) + "\n"
-    expected, depth = [], 0
+    expected = []
+    depth = 0
     for token in MarkdownIt().parse(text):
         if token.type == "list_item_open" and not depth:
             expected.append(token.map[0] + 1)

@@ -120,7 +120,8 @@ def test_an_id_is_recognized_in_the_task_of_an_earlier_release(lists: Lists) -> 
 
 
 def test_identical_items_are_matched_by_order(lists: Lists) -> None:
-    ticked, unticked = bump("", box="x"), bump("")
+    ticked = bump("", box="x")
+    unticked = bump("")
     lists.up(ticked + unticked)
     lists.work()
     assert (lists.up(ticked + unticked), lists.warnings) == ({"done": 1}, [])
@@ -214,7 +215,8 @@ def test_a_restricted_key_adds_tasks_but_does_not_edit_them(lists: Lists) -> Non
 
 def test_an_interrupted_run_is_completed(lists: Lists, monkeypatch: pytest.MonkeyPatch) -> None:
     lists.up("- [ ] A id=a\n- [ ] B id=b\n")
-    edited, enqueue = "- [ ] A id=a after=c\n- [ ] B id=b after=a\n- [ ] C id=c\n", Tessera.enqueue
+    edited = "- [ ] A id=a after=c\n- [ ] B id=b after=a\n- [ ] C id=c\n"
+    enqueue = Tessera.enqueue
 
     def enqueue_one(store: Tessera, request: Any) -> None:
         enqueue(store, request)

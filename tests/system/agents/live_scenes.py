@@ -36,7 +36,9 @@ class Swarm:
     """`tessera up` with one live session."""
 
     def __init__(self, home: Home, store: Tessera, program: str) -> None:
-        self.home, self.store, self.program = home, store, program
+        self.home = home
+        self.store = store
+        self.program = program
         self.name = f"{program}-1"
 
     @property
@@ -163,7 +165,8 @@ class LiveScenes:
             swarm.until(lambda: swarm.home.model.times_seen("For the repository"), "the wake to arrive")
 
     def test_a_message_reaches_a_busy_session(self, swarm: Swarm) -> None:
-        model, sent = swarm.home.model, threading.Event()
+        model = swarm.home.model
+        sent = threading.Event()
 
         def script() -> Steps:
             assert sent.wait(600)

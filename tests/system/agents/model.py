@@ -109,7 +109,8 @@ class Model:
         if isinstance(step, Call):
             name = next((tool for tool in request.tools if re.search(rf"(^|[_./-]){step.tool}$", tool)), None)
             if name is not None:
-                step, turn = Call(name, step.arguments), replace(turn, searches=0)
+                step = Call(name, step.arguments)
+                turn = replace(turn, searches=0)
             elif SEARCH in request.tools and turn.searches < SEARCHES_MAX:
                 # Tessera's tool names are lowercase. A search for just `note` would find NotebookEdit before
                 # Tessera's server has connected.

@@ -23,7 +23,8 @@ def registry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     with ThreadingHTTPServer(
         ("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)
     ) as server:
-        url, version = f"http://127.0.0.1:{server.server_port}", npm_packages.NODE_VERSION
+        url = f"http://127.0.0.1:{server.server_port}"
+        version = npm_packages.NODE_VERSION
         for name in npm_packages._NODE_PACKAGES.values():
             manifest = {"name": name, "version": version, "dist": {"tarball": f"{url}/{name}.tgz"}}
             (tmp_path / name).write_text(json.dumps({"name": name, "versions": {version: manifest}}))

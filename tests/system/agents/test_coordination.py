@@ -81,7 +81,8 @@ def test_idle_agents_work_and_talk(model, tmp_path, backend):
         home.configure(".claude/settings.json", permissions={"allow": CLAUDE_RULES})
         home.start("tessera", "wake", "serve")
         home.start("tessera", "wake", "bridge", "--queue", "work")
-        client, terminals = Client(home.path / "run/tessera-wake/wake.sock", seconds=120), []
+        client = Client(home.path / "run/tessera-wake/wake.sock", seconds=120)
+        terminals = []
         for program in ("claude", "codex"):
             home.run("tessera", "mcp", "install", program, "--yes")
             home.run("tessera", "message", "agents", "add", f"dev.{program}")
@@ -108,7 +109,8 @@ def test_idle_agents_work_and_talk(model, tmp_path, backend):
 def test_the_readme_quick_start(model):
     section = re.search(r"## Quick start: a queue.*?\n## ", (ROOT / "README.md").read_text(), re.DOTALL)[0]
     install, start, enqueue = (line.split("  #")[0].strip() for line in re.findall("(?m)^    .*", section))
-    model.script, model.script_for = work("jobs"), None
+    model.script = work("jobs")
+    model.script_for = None
     with closing(Home(model)) as home, closing(Terminal(home)) as terminal:
         (home.path / ".config/gita/repos.csv").unlink()
         terminal.enter(install)

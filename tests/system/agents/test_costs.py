@@ -67,7 +67,8 @@ def test_an_endless_turn_stops_at_the_budget(
         assert [(item.error, item.output and item.output["answer"]) for item in store.results(name)] == [
             (None, "Finished.")
         ]
-        requests, costs = len(model.requests) - before, store.costs(name)
+        requests = len(model.requests) - before
+        costs = store.costs(name)
         if program == "claude":
             # title requests may arrive late
             assert requests - 2 <= round(costs.total_usd / REQUEST_USD) <= requests

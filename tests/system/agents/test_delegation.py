@@ -43,7 +43,8 @@ def test_claude_delegates_and_codex_does_the_work(home: Home, model: Model) -> N
 
     results = document(home.run("claude", "--allowedTools", "mcp__tessera", "-p", "Delegate the greeting."))
 
-    result, reported = results["change"], results["report"]
+    result = results["change"]
+    reported = results["report"]
     assert (reported["status"], reported["answer"]) == ("finished without changes", "Wrote hello.txt.")
     assert result["status"] == "landed", (result, (home.path / "log").read_text())
     assert (result["answer"], result["files"]) == ("Wrote hello.txt.", ["hello.txt"])

@@ -181,7 +181,8 @@ def test_a_single_run_with_the_plain_tools_outlasts_the_hard_cap(home, model, st
         until(was_renewed, "a renewal")
         yield Call("submit", {name: lease[name] for name in ("task_id", "fencing_token")})
 
-    model.script, model.script_for = script, None
+    model.script = script
+    model.script_for = None
     home.run("tessera", "mcp", "install", command.split()[0], "--yes")
     with (home.path / ".codex/config.toml").open("a") as config:
         # On a busy machine, `codex exec` would start its turn before any MCP server has responded.

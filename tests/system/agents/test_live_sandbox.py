@@ -55,7 +55,8 @@ def sandboxed(program: str, sandbox: str, *options: str) -> Iterator[Swarm]:
 def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
     """The agent sees no tmux and no secrets. Its commands end with the task, and it ends with the worker."""
     with sandboxed(program, sandbox, "--live") as swarm:
-        home, store = swarm.home, swarm.store
+        home = swarm.home
+        store = swarm.store
 
         def first() -> Steps:
             (session,) = listing.entries(home.project)

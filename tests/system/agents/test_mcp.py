@@ -27,7 +27,10 @@ class McpAgent:
     """An agent program with the MCP tools of a new service installed."""
 
     def __init__(self, service: RunningService, home: Home, model: Model, program: str) -> None:
-        self.service, self.home, self.model, self.program = service, home, model, program
+        self.service = service
+        self.home = home
+        self.model = model
+        self.program = program
         self.queue = service.queue("review")
         self.key = service.key(name=program, queues=[self.queue])
         url = f"http://127.0.0.1:{service.port}"

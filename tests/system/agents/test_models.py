@@ -29,7 +29,8 @@ def test_requests_name_the_configured_model(home: Home, model: Model, program: s
     work = ("tessera", "work", program, "--worker", "w", "--agent", program, "--once", "--model")
     identity = ("-c", "user.name=Ann", "-c", "user.email=ann@example.org")
     home.run("git", *identity, "commit", "--allow-empty", "-m", "Start")
-    model.script, before = say("Finished.\nDONE"), len(model.turns)
+    model.script = say("Finished.\nDONE")
+    before = len(model.turns)
     with tessera.open(str(home.project / "tessera.db")) as store:
         store.define_queue(program)
         store.enqueue(queue=program, kind="code", brief={"do": "Reply"}, task_id=program)

@@ -25,7 +25,8 @@ def swarm(request: pytest.FixtureRequest) -> Iterator[Swarm]:
     with closing(Model()) as model, closing(Home(model)) as home:
         home.env["TESSERA_PORT"] = "0"
         home.configure(".claude/settings.json", env={"CLAUDE_CODE_MAX_RETRIES": "1"})
-        codex, retries = home.path / ".codex/config.toml", "request_max_retries = 0\nstream_max_retries = 1\n"
+        codex = home.path / ".codex/config.toml"
+        retries = "request_max_retries = 0\nstream_max_retries = 1\n"
         codex.write_text(codex.read_text().replace("wire_api", f"{retries}wire_api"))
         home.run("tessera", "init", "--agent", request.param, "--count", "1", "--check", "true")
         with tessera.open(str(home.project / "tessera.db")) as store:
@@ -91,7 +92,8 @@ def test_a_file_lands_only_after_its_background_command(swarm: Swarm) -> None:
 @pytest.mark.parametrize("status", [529, *(pytest.param(code, marks=pytest.mark.slow) for code in (500, 0))])
 def test_an_outage_pauses_the_task(swarm: Swarm, status: int) -> None:
     """The program's own retry is shown. Then the conversation resumes with its files, and nothing fails."""
-    name, refusals = f"outage{status}", []
+    name = f"outage{status}"
+    refusals = []
 
     def is_retrying() -> bool:
         return outages.RETRYING in str(swarm.store.handover(name).progress)

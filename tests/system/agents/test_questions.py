@@ -74,7 +74,8 @@ def assert_recorded(store: tessera.Tessera, task_id: str) -> None:
 @pytest.mark.parametrize("program", ["claude", "codex", "opencode"])
 def test_only_unusual_requests_need_a_person(home: Home, model: Model, outside: Path, program: str) -> None:
     """Prompt answers continue the same lease, and the agent finishes its task after a refusal."""
-    allowed, refused = outside / "allowed.txt", outside / "refused.txt"
+    allowed = outside / "allowed.txt"
+    refused = outside / "refused.txt"
 
     def script_for(request: Request) -> Script:
         directory = re.findall(r"git worktree of your own: (\S+),", "\n".join(request.prompts))[-1]

@@ -91,7 +91,8 @@ def test_tasks_land_without_questions(
     It follows the settings of the user and the project, but can neither change the user's nor read the user's
     conversations. Claude Code's own sandbox, which the project turns on, does not interfere.
     """
-    home, seen = own_home, {}
+    home = own_home
+    seen = {}
     home.model.requests.clear()
 
     def script_for(request: Request) -> Script:
@@ -131,7 +132,8 @@ def test_tasks_land_without_questions(
             store.enqueue(queue=program, kind="code", brief={"do": f"Test with {program}"}, task_id=program)
     as_user = ordinary_user.prefix(home.path) if user == "ordinary" else []
 
-    swarm, log = home.start(*as_user, "tessera", "up", "--drain"), home.path / "log"
+    swarm = home.start(*as_user, "tessera", "up", "--drain")
+    log = home.path / "log"
     with suppress(AssertionError):
         until(lambda: swarm.poll() is not None or NEEDS_ANSWER in log.read_text(), "the swarm to exit")
     assert swarm.returncode == 0, log.read_text()
@@ -194,7 +196,8 @@ def test_resume(own_home: Home, program: str) -> None:
     with tessera.open(str(home.project / "tessera.db")) as store:
         store.define_queue("tasks")
         store.enqueue(queue="tasks", kind="code", brief={"do": "Paint"}, task_id="a")
-        home.model.script, home.model.script_for = parks, None
+        home.model.script = parks
+        home.model.script_for = None
         home.run(*work)
         session = store.handover("a").checkpoint["session"]
         store.resume("a", "Blue.")
@@ -217,7 +220,8 @@ def test_opencode_asks_without_a_sandbox(own_home: Home) -> None:
 
     rules = {"bash": {"cp * denied": "deny", "cp * allowed": "allow"}}
     home.configure(".config/opencode/opencode.json", permission=rules, tools={"webfetch": False})
-    home.model.script, home.model.script_for = script, None
+    home.model.script = script
+    home.model.script_for = None
     with tessera.open(str(home.project / "tessera.db")) as store:
         store.define_queue("tasks")
         store.enqueue(queue="tasks", kind="code", brief={"do": "Copy a file"}, task_id="a")

@@ -36,7 +36,8 @@ def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_pa
     The checkout's settings apply in the worktree. Only a live Claude Code needs the user's trust again.
     test_sandbox.py checks the same settings in a sandbox.
     """
-    home, program = own_home, agent.split()[0]
+    home = own_home
+    program = agent.split()[0]
     files = ["local.txt", "shared.txt"] if program == "claude" else []
 
     def notes() -> Steps:

@@ -45,7 +45,8 @@ class Migration:
         self.repeated: list[str] = []
 
     def script_for(self, request: Request) -> Script:
-        prompts, program = "\n".join(request.prompts), program_of(request)
+        prompts = "\n".join(request.prompts)
+        program = program_of(request)
         task = re.findall(r"git worktree of your own: \S+/(\S+)\+\d+,", prompts)[-1]
         module = "".join(re.findall(r"# Your task: Port (\w+)", prompts)[-1:])
 
@@ -107,8 +108,11 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
     request: pytest.FixtureRequest,
 ) -> None:
     """No finished agent run repeats, and each change lands exactly once."""
-    home, rng, log = own_home, random.Random(engine), own_home.write("log", "")
-    model, migration = home.model, Migration(log)
+    home = own_home
+    rng = random.Random(engine)
+    log = own_home.write("log", "")
+    model = home.model
+    migration = Migration(log)
     model.script_for = migration.script_for
     url = request.getfixturevalue("dsn") if engine == "postgres" else str(home.project / "tessera.db")
     # Only a subscription has usage limits.
@@ -122,7 +126,9 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
     def result() -> list[str]:
         return re.findall(r'^\[".*\]$', log.read_text(), re.MULTILINE)
 
-    swarm, seen, kills = home.start(*MIGRATE), 0, []
+    swarm = home.start(*MIGRATE)
+    seen = 0
+    kills = []
     if not long_runs.LONG:
         until(lambda: PAUSED in log.read_text() or swarm.poll() is not None, "the usage limit")
     for victim in rng.sample(VICTIMS * 3, 15) if long_runs.LONG else [""]:
@@ -131,7 +137,8 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
         if swarm.poll() is not None:
             break
         kill(swarm, victim, rng)
-        seen, kills = len(model.turns), [*kills, victim]
+        seen = len(model.turns)
+        kills = [*kills, victim]
         if swarm.poll() is not None and not result():
             swarm = home.start(*MIGRATE)
     with suppress(subprocess.TimeoutExpired):
@@ -166,7 +173,8 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
 @pytest.mark.parametrize("program", ["claude", "codex"])
 def test_follow_ups_and_corrections_resume_the_conversation(own_home: Home, program: str) -> None:  # noqa: F811
     """Each request is charged once, and a read-only call sees earlier work but leaves nothing."""
-    home, model = own_home, own_home.model
+    home = own_home
+    model = own_home.model
     model.requests.clear()
 
     def script_for(request: Request) -> Script:

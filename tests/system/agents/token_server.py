@@ -35,8 +35,11 @@ class TokenServer:
 
     def __init__(self, home: Home, program: str) -> None:
         self.redeemed: list[int] = []
-        self._home, self._program, self._number = home, program, 0
-        authority, self._tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self._home = home
+        self._program = program
+        self._number = 0
+        authority = trustme.CA()
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         authority.issue_cert(*HOSTS).configure_cert(self._tls)
         trusted = str(home.write("ca.pem", authority.cert_pem.bytes().decode()))
         home.env |= {
@@ -54,8 +57,10 @@ class TokenServer:
 
     def expire_in(self, seconds: float) -> None:
         """Write the user's login, with the current tokens and this much time left."""
-        tokens, at = self._tokens(seconds), int((time.time() + seconds) * 1000)
-        access, refresh = tokens["access_token"], tokens["refresh_token"]
+        tokens = self._tokens(seconds)
+        at = int((time.time() + seconds) * 1000)
+        access = tokens["access_token"]
+        refresh = tokens["refresh_token"]
         claude = {
             "accessToken": access,
             "refreshToken": refresh,
@@ -78,7 +83,8 @@ class TokenServer:
         return {"access_token": token, "id_token": token, "refresh_token": f"refresh-{self._number}"}
 
     def _serve(self) -> None:
-        server, http = self, self._home.model._server
+        server = self
+        http = self._home.model._server
 
         class Handler(http.RequestHandlerClass):
             def do_CONNECT(self) -> None:  # noqa: N802

@@ -38,7 +38,10 @@ class TerminalAgent:
     """An agent in a terminal, with a client for the wake service of the same home."""
 
     def __init__(self, home: Home, model: Model, program: str, mode: str) -> None:
-        self.home, self.model, self.program, self.mode = home, model, program, mode
+        self.home = home
+        self.model = model
+        self.program = program
+        self.mode = mode
         self.terminal = Terminal(home, plain=mode != "tmux")
         self.wakes: list[str] = []
         self.client = Client(home.path / "run" / "tessera-wake" / "wake.sock")

@@ -74,15 +74,19 @@ class Messages:
     """Anthropic's Messages API."""
 
     def request(self, payload: Document) -> Request:
-        prompts, call_id, answer = [], None, ""
+        prompts = []
+        call_id = None
+        answer = ""
         for message in payload["messages"]:
             if message["role"] == "assistant":
-                call_id, answer = None, ""
+                call_id = None
+                answer = ""
                 continue
             content = message["content"]
             for block in [{"type": "text", "text": content}] if isinstance(content, str) else content:
                 if block["type"] == "tool_result":
-                    call_id, answer = block["tool_use_id"], text_of(block.get("content", ""))
+                    call_id = block["tool_use_id"]
+                    answer = text_of(block.get("content", ""))
                 elif block["type"] == "text":
                     prompts.append(block["text"])
         tools = tuple(tool["name"] for tool in payload.get("tools", []))
@@ -115,7 +119,8 @@ class Messages:
         response = self.response(payload, call_id, step)
         (block,) = response["content"]
         if isinstance(step, Say):
-            empty, delta = {"type": "text", "text": ""}, {"type": "text_delta", "text": step.text}
+            empty = {"type": "text", "text": ""}
+            delta = {"type": "text_delta", "text": step.text}
         else:
             empty = {**block, "input": {}}
             delta = {"type": "input_json_delta", "partial_json": json.dumps(block["input"])}
@@ -148,17 +153,22 @@ class Responses:
         return found
 
     def request(self, payload: Document) -> Request:
-        prompts, call_id, answer = [], None, ""
+        prompts = []
+        call_id = None
+        answer = ""
         for item in payload["input"]:
             kind = item.get("type", "message")
             if kind.endswith("call_output"):
-                call_id, answer = item["call_id"], text_of(item["output"])
+                call_id = item["call_id"]
+                answer = text_of(item["output"])
             elif kind == "message" and item["role"] == "user":
                 prompts.append(text_of(item["content"]))
                 if prompts[-1].startswith("<turn_aborted>"):  # what follows is a new prompt
-                    call_id, answer = None, ""
+                    call_id = None
+                    answer = ""
             elif item.get("role") != "developer":  # Codex's own notices can follow a tool's result
-                call_id, answer = None, ""
+                call_id = None
+                answer = ""
         return Request("responses", tuple(self._tools(payload)), tuple(prompts), call_id, answer, payload)
 
     def response(self, payload: Document, call_id: str, step: Step) -> Document:
@@ -207,12 +217,16 @@ class ChatCompletions:
     """OpenAI's Chat Completions API."""
 
     def request(self, payload: Document) -> Request:
-        prompts, call_id, answer = [], None, ""
+        prompts = []
+        call_id = None
+        answer = ""
         for message in payload["messages"]:
             if message["role"] == "tool":
-                call_id, answer = message["tool_call_id"], text_of(message["content"])
+                call_id = message["tool_call_id"]
+                answer = text_of(message["content"])
             else:
-                call_id, answer = None, ""
+                call_id = None
+                answer = ""
             if message["role"] == "user":
                 prompts.append(text_of(message["content"]))
         tools = tuple(tool["function"]["name"] for tool in payload.get("tools", []))

@@ -31,7 +31,8 @@ class CrashableStore:
 
         After a crash, the harness uses the files as they were at that point, and the response is discarded.
         """
-        self._left, self._snapshot = nth, None
+        self._left = nth
+        self._snapshot = None
         attempt(action)
         self._left = 0
         if self._snapshot is None:

@@ -76,7 +76,8 @@ class RandomWalk:
             attempt(action)
 
     def _actions(self) -> list[Callable[[], Any]]:
-        store, rng = self.harness.store, self.rng
+        store = self.harness.store
+        rng = self.rng
         task_id, token = rng.choice(self.held or [("none", 1)])
         any_id = rng.choice(self.ids or ["none"])
         name = self.harness.name

@@ -83,7 +83,9 @@ def test_c06_message_size_limits(store: Tessera) -> None:
 
     A larger message is rejected before it is sent, and one chunk of a multi-chunk message is not a claim.
     """
-    workspace_id, agent, queue = "ws_" + "w" * 64, "agt_" + "a" * 64, "q" * 64
+    workspace_id = "ws_" + "w" * 64
+    agent = "agt_" + "a" * 64
+    queue = "q" * 64
     set_up_workspace(store, workspace_id, queue, agent)
     put(store, workspace_id, queue, task_id="t" * 128)
     response = store.claim_next(queue, agent, "k" * 255, lease_seconds=3_600)

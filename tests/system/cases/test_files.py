@@ -102,7 +102,8 @@ def put(harness: StoreHarness, data: bytes) -> Any:
 def test_b14_put_is_atomic_under_crashes(harness: StoreHarness) -> None:
     """B14: a put that crashes is stored completely or not at all, is cleaned up, and can be retried."""
     data = hashlib.shake_256(b"b14").digest(2 * MIB + 5)
-    crashable, nth = CrashableStore(harness), 1
+    crashable = CrashableStore(harness)
+    nth = 1
     outcomes = set()
     while crashable.crash_during(lambda: put(harness, data), nth):
         with closing(open_sqlite(harness.path)) as file:
@@ -158,7 +159,8 @@ def test_b15_rejected_writes_leave_nothing(harness: StoreHarness) -> None:
     """B15: a version conflict or an upload one byte over 16 MiB changes no version, blob, total or event."""
     harness.store.put_object("nouns", "k", b"first")
     full = bytes(16 * MIB)
-    before, log = dump(harness.path), harness.log()
+    before = dump(harness.path)
+    log = harness.log()
     refused(harness, "version_conflict", harness.store.put_object, "nouns", "k", full, 7)
     refused(harness, "invalid_request", harness.store.put_object, "nouns", "k", full + b"x", 1)
     with pytest.raises(Exception, match="larger"):

@@ -123,7 +123,8 @@ def test_c14_lost_and_hidden_candidates(store: Tessera) -> None:
         ann.take()
     assert ann.finish() == NoTasks("agt_ann", "drafts", 1)
 
-    before, key = len(messages(store)), agents_key(store)
+    before = len(messages(store))
+    key = agents_key(store)
     last = put(store)
     response = key.claim_next("drafts", "agt_ann", fresh(), ["role_other"])
     assert response == Rejected("role_not_assigned", retryable=False)

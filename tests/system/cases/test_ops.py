@@ -37,7 +37,8 @@ def test_o01_no_lock_errors_under_contention(harness: StoreHarness) -> None:
     """
     tasks = [harness.enqueue() for _ in rounds(160, 4_000)]
     processes = [start_python(DRAIN, str(harness.path), f"p{n}") for n in range(8)]
-    stop, failed = threading.Event(), []
+    stop = threading.Event()
+    failed = []
 
     def page() -> None:
         after = 0
@@ -101,7 +102,8 @@ def test_o03_migration_is_applied_once(tmp_path: Path) -> None:
 
     The data is intact, and the older version rejects the upgraded store with a clear error.
     """
-    path, directory = str(tmp_path / "s.db"), tmp_path / "migrations"
+    path = str(tmp_path / "s.db")
+    directory = tmp_path / "migrations"
     with tessera.open(path) as store:
         store.define_queue("q")
         store.enqueue(queue="q", kind="k", brief={"kept": True}, task_id="t")

@@ -198,7 +198,8 @@ def test_o13_slow_responses(served_store) -> None:
     """
     owner, service, key = served_store
     owner.define_queue("q", heartbeat_seconds=2, miss_limit=10)
-    task_id, seen = owner.enqueue(queue="q", kind="k", brief={}), []
+    task_id = owner.enqueue(queue="q", kind="k", brief={})
+    seen = []
     with delayed(service.url, 0.5) as url, tessera.Client(url, key) as client:
         worker = Worker("q", client)
 
@@ -223,7 +224,8 @@ def _seconds(earlier: str, later: str) -> float:
 @contextmanager
 def delayed(url: str, seconds: float) -> Iterator[str]:
     """Yield the URL of a proxy to the service that delays each response by `seconds`."""
-    parts, listener = urlsplit(url), socket.create_server(("127.0.0.1", 0))
+    parts = urlsplit(url)
+    listener = socket.create_server(("127.0.0.1", 0))
     sockets: list[socket.socket] = [listener]
     threads: list[threading.Thread] = []
 

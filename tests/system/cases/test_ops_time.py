@@ -147,7 +147,8 @@ ACTIONS = (
 
 def test_o14_counts_never_drift(harness: StoreHarness) -> None:
     """O14: counts match a recount after any sequence of operations, and a new queue starts with six zeros."""
-    rng, store = random.Random(20261130), harness.store
+    rng = random.Random(20261130)
+    store = harness.store
     store.define_queue("new")
     new = store.counts().queues["new"]
     assert {getattr(new, name) for name in new.__struct_fields__} == {0}

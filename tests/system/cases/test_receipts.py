@@ -71,7 +71,8 @@ def test_i03_replay_returns_first_receipt(harness: StoreHarness) -> None:
 
     An API key without access to the task gets `forbidden` instead.
     """
-    key, stranger = harness.key(), harness.key(queues=["other"])
+    key = harness.key()
+    stranger = harness.key(queues=["other"])
     harness.enqueue(task_id="t")
     assert key.claim("q", "w") is not None
     first = key.submit("t", 1, {"first": 1}, "k", ok=False, error="e")
@@ -98,7 +99,8 @@ def test_i04_one_key_for_two_tasks(harness: StoreHarness) -> None:
 
     The error reveals nothing about the first task, and the second lease stays valid.
     """
-    first, second = harness.leased(task_id="first-task"), harness.leased(task_id="second-task")
+    first = harness.leased(task_id="first-task")
+    second = harness.leased(task_id="second-task")
     harness.store.submit(first.task_id, 1, {"same": "output"}, "shared")
     error = refused(
         harness, "idempotency_conflict", harness.store.submit, second.task_id, 1, {"same": "output"}, "shared"

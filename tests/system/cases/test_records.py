@@ -18,7 +18,8 @@ PATHS = (
     "..", ".", "%2e%2e", "a%2Fb", "a/../b", "a/b", "/", "//", "a/", "%00", "\x00", "a\x00", "a%0Ab", "a\n",
     "\na", "%252e", "k%3Ak", "%61", "a\\b", "a?version=1", "a#b", "a b", "~", "-a",
 )  # fmt: skip
-COMPOSED, DECOMPOSED = "caf\u00e9", "cafe\u0301"
+COMPOSED = "caf\u00e9"
+DECOMPOSED = "cafe\u0301"
 
 
 def test_b09_prefix_is_literal(harness: StoreHarness) -> None:
@@ -98,7 +99,8 @@ def test_b11_versions_never_decrease(harness: StoreHarness) -> None:
     stable.
     """
     harness.store.put_record("s", "k", {"n": 1})
-    last, finished = 150, threading.Event()
+    last = 150
+    finished = threading.Event()
 
     def read(_: int) -> list[int]:
         seen = []
@@ -129,7 +131,8 @@ def test_b12_batch_is_atomic(harness: StoreHarness) -> None:
 
     A key written twice gets two versions in order, and a conflict identifies the write that failed.
     """
-    first, second = dict(store="s", key="k", value=1), dict(store="s", key="k", value=2, expected_version=1)
+    first = dict(store="s", key="k", value=1)
+    second = dict(store="s", key="k", value=2, expected_version=1)
     assert [record.version for record in harness.store.put_records([first, second])] == [1, 2]
     fresh = [dict(store="s", key=f"new-{n}", value=n) for n in range(3)]
     for bad, code in (
@@ -226,10 +229,13 @@ def test_b19_paging_through_event_burst(harness: StoreHarness) -> None:
     spec = dict(queue="q", kind="k", brief={})
     for _ in range(25):
         harness.store.enqueue_batch([spec] * 1_000)
-    seqs, after, pages = [], start, 0
+    seqs = []
+    after = start
+    pages = 0
     while events := harness.store.events(after, 10_000):
         seqs += [event.seq for event in events]
-        after, pages = seqs[-1], pages + 1
+        after = seqs[-1]
+        pages = pages + 1
     assert (seqs, pages) == (list(range(start + 1, start + 25_001)), 3)
     assert [event.seq for event in harness.store.events(start, 1)] == [start + 1]
     for limit in (10_001, 0, -1):
@@ -242,7 +248,8 @@ def test_b19_following_a_feed(harness: StoreHarness) -> None:
 
     An empty page leaves the cursor unchanged.
     """
-    publishers, each = 8, 60
+    publishers = 8
+    each = 60
     seen: list[int] = []
     after = 0
 
@@ -275,7 +282,8 @@ def test_b19_paging_with_mostly_hidden_tasks(harness: StoreHarness) -> None:
         task_id = harness.enqueue(queue)
         shown += [task_id] if queue == "q" else []
     keyed = harness.key(queues=["q"])
-    page, found = keyed.tasks(limit=3), []
+    page = keyed.tasks(limit=3)
+    found = []
     while page.next:
         assert len(page.tasks) == 3
         found += [task.task_id for task in page.tasks]

@@ -174,7 +174,8 @@ def test_d13_resume_applies_only_to_named_park(harness: StoreHarness) -> None:
 def test_d15_parks_survive_restart(harness: StoreHarness) -> None:
     """D15: parked tasks, their timeouts and the order of their inputs survive a restart."""
     timed = harness.parked(resume_within=60).task_id
-    first, second = harness.parked().task_id, harness.parked(input_schema={"type": "string"}).task_id
+    first = harness.parked().task_id
+    second = harness.parked(input_schema={"type": "string"}).task_id
     harness.reopened()
     assert {harness.store.task(id_).wait_reason for id_ in (timed, first, second)} == {"input"}
     assert harness.store.task(timed).resume_at == harness.after(60)
@@ -200,7 +201,8 @@ def test_d17_permissions_are_checked_per_request(harness: StoreHarness) -> None:
     A missing effect class is reported as `scope_denied`.
     """
     parked = harness.parked(effect_class="write-internal").task_id
-    narrow, resumer = harness.key(), harness.key(effect_classes=["write-internal"])
+    narrow = harness.key()
+    resumer = harness.key(effect_classes=["write-internal"])
     refused(harness, "scope_denied", narrow.resume, parked, 1)
     harness.store.revoke_key(harness.key_id())
     refused(harness, "unauthorized", resumer.resume, parked, 1)

@@ -36,7 +36,8 @@ def assert_consistent(deployment: Deployment) -> None:
         _check_event_reader(store, deployment)
         _check_tallies(store, deployment)
         bench = Bench(OpenStoreBackend(store), "storm")
-        bench.began_after, bench.queues = 0, [QUEUE]
+        bench.began_after = 0
+        bench.queues = [QUEUE]
         audit(bench)
     for node in deployment.nodes:
         assert "Traceback" not in node.log.read_text(), node.log

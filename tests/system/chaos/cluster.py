@@ -87,7 +87,8 @@ def cluster() -> Iterator[tuple[Cluster, str]]:
 def pair() -> Iterator[tuple[Cluster, Cluster, str]]:
     """Yield a primary, a synchronous standby, and the DSN of an empty database on the current primary."""
     with ExitStack() as stack:
-        primary, standby = Cluster(settings=SETTINGS), Cluster(settings=SETTINGS)
+        primary = Cluster(settings=SETTINGS)
+        standby = Cluster(settings=SETTINGS)
         stack.callback(standby.throw_away)
         stack.enter_context(primary)
         primary.ask(f"create database {DATABASE}")

@@ -116,7 +116,8 @@ class Deployment:
 
         Timing out fails the test, unless `seconds` is shorter than the default.
         """
-        goal, end = self.receipts() + receipts, time.monotonic() + seconds
+        goal = self.receipts() + receipts
+        end = time.monotonic() + seconds
         while self.receipts() < goal:
             for member in (*self._background, *self.workers):
                 member.check()
@@ -168,7 +169,8 @@ class Deployment:
             self.enqueued.append(self._producer.call(lambda node, spec=spec: node.enqueue(**spec)))
 
     def _spec(self) -> dict[str, object]:
-        plan, task_id = self._rng.choice(PLANS), f"task-{next(self._names)}"
+        plan = self._rng.choice(PLANS)
+        task_id = f"task-{next(self._names)}"
         after = self._rng.sample(self.enqueued, 2) if plan == "dependent" and len(self.enqueued) > 1 else []
         return {
             "queue": QUEUE,

@@ -92,7 +92,8 @@ def test_n07_postgres_concurrent_duplicates_apply_once(nodes: list[Tessera]) -> 
     """N07: an enqueue, claim or submit sent to both nodes simultaneously takes effect once."""
     nodes[0].define_queue("twice", **LONG_LEASE)
     for number in range(10):
-        task_id, key = f"twice-{number}", f"twice:{number}"
+        task_id = f"twice-{number}"
+        key = f"twice:{number}"
         spec = {"queue": "twice", "kind": "k", "brief": {}, "task_id": task_id}
         assert run_in_threads(4, lambda n, spec=spec: nodes[n % 2].enqueue(spec)) == [task_id] * 4
         nodes[0].enqueue(queue="twice", kind="k", brief={}, priority=-1)  # must stay unclaimed

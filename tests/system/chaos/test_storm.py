@@ -62,7 +62,8 @@ def test_n01_postgres_beside_a_node_of_the_last_release(tmp_path: Path, seed: in
         older = Node("older", dsn, tmp_path, released_source(tmp_path))
         try:
             with running_deployment(dsn, tmp_path, 2, 4, server, older) as deployment:
-                client, keys = FailoverClient([older.url], deployment.key), []
+                client = FailoverClient([older.url], deployment.key)
+                keys = []
 
                 def write() -> None:
                     with suppress(VersionConflict):  # the first try's response was lost

@@ -125,7 +125,8 @@ class ChaosWorker:
 
 def main(name: str, journal: str, urls: list[str]) -> None:
     """Process tasks until stdin is closed."""
-    worker, number = ChaosWorker(name, Path(journal), urls), 0
+    worker = ChaosWorker(name, Path(journal), urls)
+    number = 0
     while not select.select([sys.stdin], [], [], 0)[0]:
         number += 1
         if lease := worker.claim(number):

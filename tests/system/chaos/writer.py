@@ -17,7 +17,8 @@ THREADS = 4
 
 def write(store: tessera.Tessera, name: str, events: int) -> None:
     """Generate at least `events` events by enqueuing, claiming and submitting tasks."""
-    rng, written = random.Random(zlib.crc32(name.encode())), 0
+    rng = random.Random(zlib.crc32(name.encode()))
+    written = 0
     while written < events:
         size = rng.choice((1, 1, 3, 10))
         store.enqueue_batch([{"queue": "log", "kind": "k", "brief": {}}] * size)

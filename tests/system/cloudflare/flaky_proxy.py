@@ -24,9 +24,12 @@ class FlakyProxy:
         """Start the proxy. `cut` and `late` are the fractions of writes that lose their response or arrive
         late.
         """
-        target, rng, lock = url.replace("d1://", "http://"), random.Random(seed), threading.Lock()
+        target = url.replace("d1://", "http://")
+        rng = random.Random(seed)
+        lock = threading.Lock()
         self.dropped = self.delayed = 0
-        proxy, http = self, httpx.Client(timeout=30)
+        proxy = self
+        http = httpx.Client(timeout=30)
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"

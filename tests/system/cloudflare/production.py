@@ -83,7 +83,8 @@ class Production:
 @contextmanager
 def production(url: str) -> Iterator[Production]:
     """Run the proxy in front of the store at `url`. Fails at the end if a limit was exceeded."""
-    state, target = Production(), url.replace("d1://", "http://") + "/batch"
+    state = Production()
+    target = url.replace("d1://", "http://") + "/batch"
 
     def forward(body: bytes, authorization: str) -> Response:
         statements = json.loads(body)["statements"]

@@ -32,7 +32,8 @@ from tests.system.cloudflare.flaky_proxy import FlakyProxy
 
 pytestmark = pytest.mark.slow
 
-TASKS, WORKERS = 400, 8
+TASKS = 400
+WORKERS = 8
 TEXT_BYTES_MAX, PARAMETERS_MAX = 100_000, 100  # D1's limits for one statement
 STATEMENTS_PER_BATCH = 50
 COLUMNS = """select m.name, i.name as field, i.type, i."notnull" as needed, i.dflt_value, i.pk
@@ -84,7 +85,8 @@ def test_two_nodes_share_tasks_despite_lost_responses(databases: Iterator[str]) 
         enqueued = nodes[0].enqueue_batch([spec] * TASKS)
 
         def work(number: int) -> list[str]:
-            store, done = nodes[number % 2], []
+            store = nodes[number % 2]
+            done = []
             while (lease := store.claim("race", f"worker-{number}")) is not None:
                 receipt = store.submit(
                     lease.task_id, lease.fencing_token, number, idempotency_key=lease.task_id
@@ -120,7 +122,9 @@ def test_a_store_migrates_to_d1_and_back(databases: Iterator[str], tmp_path: Pat
     """A SQLite store is migrated to D1, checked and backed up. The backup is restored on D1 and migrated
     back.
     """
-    local, remote, restored = str(tmp_path / "home.db"), next(databases), next(databases)
+    local = str(tmp_path / "home.db")
+    remote = next(databases)
+    restored = next(databases)
     with tessera.open(local) as store:
         _fill(store)
         before = store.counts().queues
@@ -160,7 +164,9 @@ def test_a_store_is_copied_while_others_write(
 ) -> None:
     """A backup is a consistent snapshot, despite concurrent writes and the remains of a crashed backup."""
     monkeypatch.setattr(copying, "_BLOCKING_CHANGES_MAX", 5)
-    url, steps, done = next(databases), itertools.count(), list[str]()
+    url = next(databases)
+    steps = itertools.count()
+    done = list[str]()
     with tessera.open(url) as store, closing(Database(url, real_runtime())) as database:
 
         def work(what: str, _done: int, _of: int) -> None:
@@ -192,12 +198,15 @@ def test_a_blob_is_read_once_despite_concurrent_writes(
     databases: Iterator[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A blob's chunks are requested one at a time, because together they are too large for a Worker."""
-    url, runtime, data = next(databases), real_runtime(), bytes(range(256)) * 9_000
+    url = next(databases)
+    runtime = real_runtime()
+    data = bytes(range(256)) * 9_000
     engine = D1Engine(url, runtime)
     with Tessera(LocalTransport(engine, runtime)) as store, tessera.open(url) as other:
         other.define_queue("work")
         blob = store.put_blob(data)
-        ask, before = engine.database.ask, engine.database.spent.round_trips
+        ask = engine.database.ask
+        before = engine.database.spent.round_trips
 
         def run_after_a_write(batch: Sequence[BoundStatement]) -> Answer:
             other.enqueue(queue="work", kind="k", brief={})
@@ -240,7 +249,8 @@ def test_writes_wait_while_a_store_is_moved(databases: Iterator[str]) -> None:
 
 def test_an_older_store_is_upgraded(databases: Iterator[str]) -> None:
     """Migrations run on D1 one at a time and produce the same schema as a new store."""
-    old, new = next(databases), next(databases)
+    old = next(databases)
+    new = next(databases)
     database = Database(old, real_runtime())
     version, name, text = migrations()[0]
     statements = [*statements_of(text), *OWN]

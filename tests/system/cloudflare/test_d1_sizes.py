@@ -144,7 +144,8 @@ def test_long_texts_are_moved_in_small_pages(cloudflare: Production, tmp_path: P
 def test_many_dependents_are_released_in_few_round_trips(store: Tessera, cloudflare: Production) -> None:
     first = store.enqueue(queue="q", kind="k", brief={})
     store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}, "depends_on": [first]}] * 1_000)
-    lease, writes = claim(store), list[int]()
+    lease = claim(store)
+    writes = list[int]()
     cloudflare.requests = 0
     cloudflare.intercept = lambda body: writes.append(len(body)) if is_write(body) else None
 
@@ -195,7 +196,8 @@ def test_one_changed_row_among_many_is_noticed(store: Tessera, url: str) -> None
 
 def test_a_change_in_a_long_comparison_is_noticed(store: Tessera, url: str) -> None:
     """The rows of one read are compared in several parts, and a row is added after the last of them."""
-    description, counts = "d" * 8_000, list[int]()
+    description = "d" * 8_000
+    counts = list[int]()
     for number in range(60):
         store.define_bucket(f"b{number:02}", description)
 
@@ -216,7 +218,8 @@ def test_reap_scans_the_queues_once_for_all_that_are_due(store, cloudflare, worl
         store.define_queue(f"q{number}")
     store.enqueue_batch({"queue": f"q{n}", "kind": "k", "brief": {}, "delay_seconds": 1} for n in range(12))
     world.pass_seconds(2)
-    scan, scans = b"h.queue = q.queue and h.expires_at", list[bool]()
+    scan = b"h.queue = q.queue and h.expires_at"
+    scans = list[bool]()
     cloudflare.intercept = lambda body: scans.append(scan in body and not is_write(body))
 
     assert store.reap() == 12

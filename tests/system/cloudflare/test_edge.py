@@ -132,12 +132,14 @@ def test_large_objects_pass_through_the_edge(edge: RunningService) -> None:
     """An object of maximum size is uploaded in chunks, then read in full, by range and conditionally by
     ETag.
     """
-    data, path = os.urandom(BLOB_BYTES_MAX), "/v1/buckets/files/objects/data.png"
+    data = os.urandom(BLOB_BYTES_MAX)
+    path = "/v1/buckets/files/objects/data.png"
     assert edge.post("/v1/buckets/define", {"name": "files"}).status == 200
     chunks = (data[start : start + 100_000] for start in range(0, len(data), 100_000))
     key = {"authorization": f"Bearer {edge.admin}"}
     stored = httpx.post(f"http://{HOST}:{edge.port}{path}", content=chunks, headers=key, timeout=60)
-    whole, part = edge.get(path), edge.get(path, headers={"range": "bytes=5-9"})
+    whole = edge.get(path)
+    part = edge.get(path, headers={"range": "bytes=5-9"})
 
     assert (stored.status_code, whole.body == data) == (201, True)
     assert (part.status, part.body) == (206, data[5:10])

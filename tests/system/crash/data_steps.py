@@ -30,7 +30,8 @@ class DataSteps(ResumableScript):
 
     def documents(self) -> None:
         """Write record versions, a batch across stores, a conflicting batch, and feed items."""
-        store, put = self.store, self.store.put_record
+        store = self.store
+        put = self.store.put_record
         again = [dict(store="facts", key="k", value=3, expected_version=2)]
         new = dict(store="more", key="n", value="new")
         self.step("write first", lambda: put("facts", "k", {"n": 1}), self.record_version_is(1))
@@ -43,7 +44,8 @@ class DataSteps(ResumableScript):
 
     def files(self) -> None:
         """Store a multi-chunk blob, object versions and a conflicting upload, then clean up."""
-        store, put = self.store, self.store.put_object
+        store = self.store
+        put = self.store.put_object
         self.step("store blob", lambda: store.put_blob(io.BytesIO(BYTES)))
         self.step("define bucket", lambda: store.define_bucket("b", "first"))
         self.step("describe bucket", lambda: store.define_bucket("b", "second"))

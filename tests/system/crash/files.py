@@ -37,7 +37,8 @@ def _blobs(connection: Raw) -> dict[str, int]:
     for upload, number, data in connection.execute("select * from chunks order by upload, chunk"):
         assert number == len(chunks[upload])
         chunks[upload].append(data)
-    sizes, owners = {}, set()
+    sizes = {}
+    owners = set()
     for sha256, size, upload in connection.execute(
         "select sha256, size, upload from blobs"
         " union all select sha256, size, upload from step_blobs where is_used = 1"

@@ -48,7 +48,8 @@ def crashing_scenarios() -> Iterator[Callable[..., None]]:
 
 def _run_until(point: str, arguments: list[str]) -> None:
     os.environ["TESSERA_CRASH_AT"], _, step = point.partition("@")
-    crash, scenario = real_runtime().reach, None
+    crash = real_runtime().reach
+    scenario = None
 
     def reach(name: str) -> None:
         if not step or int(step) == (len(scenario.responses) if scenario else 0):

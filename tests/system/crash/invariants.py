@@ -118,7 +118,8 @@ def _check_events(connection: Raw, tasks: dict[int, Row]) -> dict[str, Counter[s
     possible_states: dict[str, set[str]] = defaultdict(lambda: {"nothing"})
     event_counts: dict[str, Counter[str]] = defaultdict(Counter)
     for event in events:
-        task_id, event_type = event["task_id"], EVENT_TYPES[event["type"]]
+        task_id = event["task_id"]
+        event_type = EVENT_TYPES[event["type"]]
         if task_id is None or event_type in INFORMATIONAL:
             continue
         before, after = TRANSITIONS[event_type]
@@ -137,7 +138,8 @@ def _check_events(connection: Raw, tasks: dict[int, Row]) -> dict[str, Counter[s
 def _check_results(connection: Raw, tasks: dict[int, Row], log: dict[str, Counter[str]]) -> None:
     """Check that each submit has a result with a valid receipt, and each done task exactly one success."""
     results = rows(connection, "select * from results")
-    stored, good = Counter(), Counter()
+    stored = Counter()
+    good = Counter()
     for result in results:
         task = tasks[result["serial"]]
         stored[task["task_id"]] += 1

@@ -47,7 +47,8 @@ class Scenario(DataSteps):
 
     def reclaiming(self) -> None:
         """Lose a lease in an outage, and take it back."""
-        store, settings = self.store, dict(heartbeat_seconds=1, max_crashes=2)
+        store = self.store
+        settings = dict(heartbeat_seconds=1, max_crashes=2)
         self.step("crash budget", lambda: store.define_queue("outage", **settings))
         self.step("announce", lambda: store.announce_worker("w", ["outage"], 1))
         self.step("enqueue o1", lambda: store.enqueue(queue="outage", kind="k", brief={}, task_id="o1"))
@@ -61,7 +62,8 @@ class Scenario(DataSteps):
         """Run two tasks on a resource with a concurrency limit of one, pausing and unpausing it between
         them.
         """
-        store, use = self.store, dict(queue="limited", kind="k", brief={}, uses=["account:a"], alone=["src"])
+        store = self.store
+        use = dict(queue="limited", kind="k", brief={}, uses=["account:a"], alone=["src"])
         self.step("limited queue", lambda: store.define_queue("limited"))
         self.step("limit", lambda: store.define_limit("limited", resource="account:*", at_once=1))
         self.step("share", lambda: store.define_shared_limit("account:a", at_once=1))
@@ -80,7 +82,8 @@ class Scenario(DataSteps):
 
     def waiting(self) -> None:
         """Suspend task w until the group of its new child has ended."""
-        store, child = self.store, {"task_id": "w.x", "brief": {}, "group": "g"}
+        store = self.store
+        child = {"task_id": "w.x", "brief": {}, "group": "g"}
         self.step("enqueue w", lambda: store.enqueue(queue="limited", kind="k", brief={}, task_id="w"))
         token = self.claim("w", "limited")
         self.step(
@@ -92,7 +95,8 @@ class Scenario(DataSteps):
 
     def chatting(self) -> None:
         """Let task m stream, receive a message and spend its budget. Then run it again."""
-        store, part = self.store, {"step": "s", "name": "say", "chunks": '["a"]'}
+        store = self.store
+        part = {"step": "s", "name": "say", "chunks": '["a"]'}
         task = dict(queue="limited", kind="k", brief={}, task_id="m", budget_usd=1)
         self.step("enqueue m", lambda: store.enqueue(task))
         token = self.claim("m", "limited")
@@ -123,7 +127,8 @@ class Scenario(DataSteps):
 
     def keys(self) -> None:
         """Issue a key with the `public` effect class, a plain key, and a key that is then revoked."""
-        store, public = self.store, ["read", "public"]
+        store = self.store
+        public = ["read", "public"]
         self.step("approval", lambda: store.issue_approval(effect_classes=public))
 
         def issue_public() -> Any:
@@ -234,7 +239,8 @@ class Scenario(DataSteps):
 
     def cancelling(self) -> None:
         """Cancel and edit requeued tasks, then cancel a parent that has a leased child and a dependent."""
-        store, again = self.store, self.responses["requeue b.y"]
+        store = self.store
+        again = self.responses["requeue b.y"]
         self.step("cancel again", lambda: store.cancel(again, "no need"), self.is_cancelled(again))
         self.step("renew", lambda: store.requeue_tasks(["b.y"]).requeued)
         new = [task.task_id for task in store.find_tasks(state="ready", queue="q").tasks]
@@ -281,7 +287,8 @@ class Scenario(DataSteps):
 
     def importing(self) -> None:
         """Import a task from another store and finish it."""
-        store, at = self.store, "2026-01-01T00:00:00.000000Z"
+        store = self.store
+        at = "2026-01-01T00:00:00.000000Z"
         entry = dict(
             type="task",
             task_id="moved",

@@ -40,7 +40,8 @@ def baseline_run(engine: str) -> tuple[Counter[str], dict[str, Any], list[tuple[
 
     Return the hit count of each crash point, the final state, and every hit with the number of its step.
     """
-    hits, scenario = [], None
+    hits = []
+    scenario = None
 
     def reach(point: str) -> None:
         hits.append((point, len(scenario.responses) if scenario else 0))
@@ -57,7 +58,8 @@ def baseline_run(engine: str) -> tuple[Counter[str], dict[str, Any], list[tuple[
 def final_state(path: str) -> dict[str, Any]:
     """Return the parts of the store's final state that do not depend on which steps were retried."""
     with tessera.open(path, runtime=World(now_us=BEGIN_US).runtime()) as store:
-        tasks, keys = store.tasks(limit=1_000).tasks, store.keys()
+        tasks = store.tasks(limit=1_000).tasks
+        keys = store.keys()
         position = {task.task_id: index for index, task in enumerate(tasks)}  # requeued tasks have random ids
         return {
             "queues": store.queues(),
@@ -145,7 +147,8 @@ def crash_series() -> list[list[str]]:
 
     An operation crashes after the writes of its last call, when there is most to roll back.
     """
-    hits, by_step = baseline_run("direct")[2], defaultdict(list)
+    hits = baseline_run("direct")[2]
+    by_step = defaultdict(list)
     for point, step in sorted(dict(hits).items(), key=lambda hit: hit[1]):
         if not (point.startswith("commit.") or point.endswith(".read")):
             by_step[step].append(f"{point}:{hits.count((point, step))}@{step}")
@@ -180,7 +183,8 @@ def test_crash(die_at: Callable[..., None], scratch_directory: Path, crash_point
     """A crash at this point loses no acknowledged write and leaves no partial or duplicate write."""
     directory = scratch_directory / "now"
     directory.mkdir()
-    store, responses = str(directory / "store.db"), str(directory / "responses")
+    store = str(directory / "store.db")
+    responses = str(directory / "responses")
     die_at(crash_point, store, responses, engine)
     later = shutil.copytree(directory, scratch_directory / "later")
 
@@ -201,7 +205,8 @@ def test_every_operation_crashes(
     die_at: Callable[..., None], scratch_directory: Path, series: list[str]
 ) -> None:
     """One store survives a crash in one operation after another."""
-    store, responses = str(scratch_directory / "store.db"), str(scratch_directory / "responses")
+    store = str(scratch_directory / "store.db")
+    responses = str(scratch_directory / "responses")
     for crash_point in series:
         print("crashing at", crash_point)  # noqa: T201
         die_at(crash_point, store, responses)
@@ -218,7 +223,8 @@ def test_every_operation_crashes(
 
 def assert_others_can_finish(directory: Path) -> None:
     """Assert that other workers can drain a crashed store a day later, without losing anything."""
-    store, responses = str(directory / "store.db"), str(directory / "responses")
+    store = str(directory / "store.db")
+    responses = str(directory / "responses")
     others = Scenario(store, responses, later_us=DAY_SECONDS * SECOND_US)
     drain_store(others)
     assert_no_acknowledged_write_lost(others)

@@ -20,7 +20,8 @@ SCRIPT = str(Path(threaded_workload.__file__))
 @pytest.mark.parametrize("point", ["commit.before", "commit.written", "commit.synced"])
 def test_crash_in_shared_commit(tmp_path: Path, point: str, nth: int) -> None:
     """Acknowledged operations survive the crash, and unacknowledged ones are safe to retry."""
-    path, directory = str(tmp_path / "store.db"), str(tmp_path)
+    path = str(tmp_path / "store.db")
+    directory = str(tmp_path)
     die_at(f"{point}:{nth}", [sys.executable, SCRIPT, path, directory])
     with tessera.open(path) as store:
         assert_consistent(path)

@@ -21,7 +21,8 @@ NEXT = ("alter table queues add column colour text;", "create table shapes (name
 @pytest.mark.parametrize("nth", range(1, len(NEXT) + 2))
 def test_crash_during_upgrade(tmp_path: Path, nth: int) -> None:
     """An interrupted upgrade resumes, applies each migration once and loses no data."""
-    path, directory = str(tmp_path / "store.db"), tmp_path / "migrations"
+    path = str(tmp_path / "store.db")
+    directory = tmp_path / "migrations"
     with tessera.open(path) as store:
         store.define_queue("q")
         task_id = store.enqueue(queue="q", kind="k", brief={"kept": True})

@@ -19,7 +19,8 @@ import msgspec
 
 import tessera
 
-THREADS, TASKS_EACH = 8, 12
+THREADS = 8
+TASKS_EACH = 12
 TASKS = {f"t-{number}-{n}" for number in range(THREADS) for n in range(TASKS_EACH)}
 
 

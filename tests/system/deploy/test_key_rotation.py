@@ -23,11 +23,13 @@ from tests.features.alerts.receiver import Receiver
 from tests.features.alerts.rules import poll_once, written
 from tests.service.running import serving
 
-ROOT, DAY = Path(__file__).parents[3], 86_400
+ROOT = Path(__file__).parents[3]
+DAY = 86_400
 
 
 def test_every_monitor_warns(tmp_path, caplog, default_signals, request):
-    path, then = str(tmp_path / "store.db"), real_runtime().now_us() - 12 * DAY * 1_000_000
+    path = str(tmp_path / "store.db")
+    then = real_runtime().now_us() - 12 * DAY * 1_000_000
     with tessera.open(path, runtime=replace(real_runtime(), now_us=lambda: then, scripted=True)) as store:
         store.define_queue("q")
         issued = store.issue_key(name="mailer")
@@ -76,7 +78,8 @@ def test_the_recipe_rotates_keys_under_a_running_task(tmp_path, is_remote):
     section = (ROOT / "docs/guides/production.md").read_text().partition("## Rotate API keys")[2]
     issue, rotate = [line for line in section.splitlines() if line.startswith("    ")][:2]
     shutil.copy(ROOT / "deploy/rotate_key.py", tmp_path)
-    file, calls = tmp_path / "workers.key", []
+    file = tmp_path / "workers.key"
+    calls = []
     env = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}"}
 
     def shell(command):
@@ -113,7 +116,8 @@ def test_the_recipe_rotates_keys_under_a_running_task(tmp_path, is_remote):
 def test_an_agents_tool_takes_over_the_lease_of_a_revoked_key(store):
     store.define_queue("q")
     store.enqueue(queue="q", kind="k", brief={}, task_id="t")
-    old, new = store.issue_key(), store.as_key(store.issue_key().key)
+    old = store.issue_key()
+    new = store.as_key(store.issue_key().key)
     arguments = {"task_id": "t", "fencing_token": store.as_key(old.key).claim("q", "w").fencing_token}
 
     async def execute(tool, arguments):

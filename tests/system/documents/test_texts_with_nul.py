@@ -44,7 +44,9 @@ def test_nul_in_an_error_message_does_not_fail_the_submit(store_url: str) -> Non
 
 def test_stored_nul_survives_migration_between_engines(tmp_path: Path, postgres: str) -> None:
     """An error already stored with U+0000 is unchanged on each engine, and its receipt still verifies."""
-    first, last, error = str(tmp_path / "a.db"), str(tmp_path / "b.db"), "no\0t \\ü kept"
+    first = str(tmp_path / "a.db")
+    last = str(tmp_path / "b.db")
+    error = "no\0t \\ü kept"
     with tessera.open(first) as store:
         store.define_queue("q", max_attempts=1)
         task = store.enqueue(queue="q", kind="k", brief={})

@@ -42,7 +42,8 @@ def browser() -> Iterator[Browser]:
 def log(browser: Browser, tmp_path: Path) -> Iterator[Path]:
     """Start the example without an API key, and yield its log. It must stop cleanly while a page is open."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("OPENAI_")}
-    env["TESSERA_STORE"], path = str(tmp_path / "store.db"), tmp_path / "log"
+    env["TESSERA_STORE"] = str(tmp_path / "store.db")
+    path = tmp_path / "log"
     command = [sys.executable, "-c", CHAT, "--port=0"]
     with (
         path.open("w") as file,
@@ -89,7 +90,8 @@ def test_two_tenants_with_a_stop_a_crash_children_and_budgets(page: Page, log: P
     with tessera.open(tmp_path / "store.db") as store:
         store.define_queue("chat", heartbeat_seconds=30, miss_limit=10)
         send(page, "Tell me a story")
-        chat_id, expected = page.url.partition("chat=")[2], ["Tell me a story", "Once upon a time"]
+        chat_id = page.url.partition("chat=")[2]
+        expected = ["Tell me a story", "Once upon a time"]
         expect_conversation(page, expected)
         page.get_by_role("button", name="Stop").click()
         expect(page.locator(".stopped")).to_have_text("Once upon a time", timeout=WAIT_MS)

@@ -30,7 +30,10 @@ class Fleet:
     """Workers with an ordinary role, and an operator whose connections do not count towards its limit."""
 
     def __init__(self, server, role, store, research):
-        self.server, self.role, self.store, self.research = server, role, store, research
+        self.server = server
+        self.role = role
+        self.store = store
+        self.research = research
         self.workflows = self.most_connections = 0
 
     def enqueue(self, count):
@@ -106,7 +109,8 @@ def fleet(tmp_path, monkeypatch, at_once):
 )
 def test_a_fleet_finishes_while_budgets_run_out_and_are_raised(fleet, processes, count):
     """Half of the tenants get a larger amount, and an operator allows the others more."""
-    store, raised = fleet.store, set()
+    store = fleet.store
+    raised = set()
 
     def raise_spent_budgets():
         for name in TENANTS:

@@ -12,7 +12,10 @@ import psutil
 from tests.system.forges.scenario import Scenario
 
 # Text in a command line. The lander's process also runs the poller. The empty string matches every process.
-UP, LANDER, WORKER, EVERYTHING = "tessera up", "worker_process land", "worker_process work", ""
+UP = "tessera up"
+LANDER = "worker_process land"
+WORKER = "worker_process work"
+EVERYTHING = ""
 # A kill follows one of the first N requests of a kind, of which an undisturbed scenario has at least N.
 _WRITES = {"/pulls": 5, "/merge": 4, "/comments": 5, "/git-receive-pack": 15}
 _PROMPTS = 7
@@ -23,7 +26,9 @@ class Faults:
 
     def __init__(self, scenario: Scenario, seed: int) -> None:
         self.killed: list[str] = []
-        self._scenario, self._random, self._lock = scenario, random.Random(seed), threading.Lock()
+        self._scenario = scenario
+        self._random = random.Random(seed)
+        self._lock = threading.Lock()
         self._countdowns = {end: self._random.randint(1, count) for end, count in _WRITES.items()}
         self._countdowns["prompt"] = self._random.randint(1, _PROMPTS)
         victims = self._random.sample([UP, LANDER, LANDER, EVERYTHING], len(_WRITES))
@@ -54,7 +59,9 @@ class Faults:
 
     def _kill(self, event: str) -> None:
         """Kill the matching processes. If an earlier kill has left none, wait for the restart."""
-        victim, deadline, found = self._victims[event], time.monotonic() + 60, []
+        victim = self._victims[event]
+        deadline = time.monotonic() + 60
+        found = []
         while not found and time.monotonic() < deadline:
             for process in self._scenario.home.processes():
                 with suppress(psutil.Error):

@@ -64,7 +64,9 @@ class Scenario:
     """The token is in the forge's usual variable and in git's credential store, as for many users."""
 
     def __init__(self, team: Team, proxy: LossyProxy, home: Home) -> None:
-        self.team, self.proxy, self.home = team, proxy, home
+        self.team = team
+        self.proxy = proxy
+        self.home = home
         self.people = work.People(team)
         self.prompts: list[Prompt] = []
         self.reviewed: list[str] = []  # the reviewer's prompts
@@ -112,7 +114,8 @@ class Scenario:
         )
         self.home.write("api/swarm.toml", settings)
         self.people.merges = not merge
-        progress, deadline = None, 0.0
+        progress = None
+        deadline = 0.0
         while not self._is_done():
             if self.up is None or self._was_interrupted(self.up):
                 self.up = self.home.start("tessera", "up")
@@ -180,7 +183,8 @@ class Scenario:
         self._verify_secrecy()
 
     def _verify_forge(self) -> None:
-        team, pulls = self.team, self.team.pulls()
+        team = self.team
+        pulls = self.team.pulls()
         assert sorted(map(work.issue_of, pulls)) == list(TITLES)
         assert [issue["state"] for issue in team.issues()] == [*["closed"] * 5, "open"]
         assert team.comments(6) == []
@@ -192,7 +196,8 @@ class Scenario:
         assert len(history) == 2 + len(pulls)
         places = {}
         for pull in pulls:
-            issue, commit = work.issue_of(pull), pull["merge_commit_sha"]
+            issue = work.issue_of(pull)
+            commit = pull["merge_commit_sha"]
             assert pull["merged_at"]
             assert (pull["title"], pull["user"]["login"]) == (TITLES[issue], "bot")
             assert "Made the change." in pull["body"]

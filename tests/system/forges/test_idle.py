@@ -29,7 +29,8 @@ from tests.swarm.shell_swarm import Reporter
 pytestmark = pytest.mark.slow
 
 PULL_REQUESTS = 20
-QUEUE, LANDINGS = "fixes", "fixes.landing"
+QUEUE = "fixes"
+LANDINGS = "fixes.landing"
 
 
 def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> None:
@@ -38,7 +39,9 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
     Each pull request has passed CI and waits for a review, and its issue has a status comment. The count
     includes the landings whose delay ends.
     """
-    team, real, skipped_us = make_team("github", protected=False), real_runtime(), 0
+    team = make_team("github", protected=False)
+    real = real_runtime()
+    skipped_us = 0
     server = team.server
 
     def skip(seconds: float) -> None:

@@ -45,7 +45,8 @@ def test_an_issue_with_a_question_a_ci_failure_and_a_review_is_merged(project, m
     project.git("checkout", "--quiet", "origin/main", "--", ".")
     project.write("swarm.toml", SETTINGS.format(url=team.url))
     project.env["GITEA_TOKEN"] = team.tokens["bot"]
-    issue, heads = team.open_issue("Add a greeting", label="agents"), []
+    issue = team.open_issue("Add a greeting", label="agents")
+    heads = []
 
     def await_post(number, text):
         def is_posted():

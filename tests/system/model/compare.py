@@ -39,7 +39,8 @@ def compare_tasks(model: Model, read_again: Callable[[str], dict[str, Any]] | No
     """Compare all tasks. If the observed ones may be outdated, `read_again` fetches those that differ."""
     expect("task ids", list(model.observed.tasks), list(model.tasks))
     for task_id, task in model.tasks.items():
-        actual, expected = model.observed.tasks[task_id], task_view(task, model.now)
+        actual = model.observed.tasks[task_id]
+        expected = task_view(task, model.now)
         if list(map(actual.get, expected)) == list(expected.values()):
             continue
         if read_again:
@@ -127,7 +128,8 @@ def _compare_results(model: Model, store: Tessera) -> None:
 def _compare_steps(model: Model, store: Tessera) -> None:
     for task_id, task in model.tasks.items():
         if task.attempts or task.requeued_from:
-            steps, expected = plain(store.steps(task_id, limit=PAGE).steps), list(task.steps.values())
+            steps = plain(store.steps(task_id, limit=PAGE).steps)
+            expected = list(task.steps.values())
             expect("steps", steps, [Fields(step) for step in expected], task_id)
             texts = [json.dumps([step["output"] for step in each]) for each in (steps, expected)]
             expect("outputs of steps are verbatim", *texts, task_id)

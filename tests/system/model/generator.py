@@ -338,7 +338,8 @@ class Generator:
             case "queue":
                 return call("note", text=self.text(), queue=self.queue())
             case "instructions":
-                text, kind = self.pick(["", PRIVATE, self.text()]), self.optional(0.4, kind=KINDS)
+                text = self.pick(["", PRIVATE, self.text()])
+                kind = self.optional(0.4, kind=KINDS)
                 return call("set_instructions", queue=self.queue(), text=text, **kind)
             case "answer" if question:
                 name = self.runner.name_of(question.question_id)

@@ -87,8 +87,11 @@ class Runner:
         return next((name for name, known_id in self.ids.items() if known_id == generated_id), generated_id)
 
     def run(self, step: Step) -> None:
-        model, arguments = self.model, self._resolve(step.arguments)
-        model.observed, model.queue_events, self.outcome = Observed(), [], ""
+        model = self.model
+        arguments = self._resolve(step.arguments)
+        model.observed = Observed()
+        model.queue_events = []
+        self.outcome = ""
         model.events.clear()
         if step.name in ON_A_LEASE:
             arguments = self._with_token(arguments)
@@ -102,13 +105,15 @@ class Runner:
     # Library calls
 
     def _call(self, step: Step, arguments: dict[str, Any]) -> None:
-        model, observed = self.model, self.model.observed
+        model = self.model
+        observed = self.model.observed
         removed_before = set(model.removed)
         try:
             observed.result = plain(getattr(self.store, METHODS.get(step.name, step.name))(**arguments))
             self.calls[step.name] += 1
         except TesseraError as error:
-            observed.error, self.outcome = error.code, f"refused, {error.code}: {error.detail[:80]}"
+            observed.error = error.code
+            self.outcome = f"refused, {error.code}: {error.detail[:80]}"
         applies_retention = step.name in APPLY_RETENTION and bool(model.retention)
         everything = applies_retention or step.number % self.engine.full_read_interval == 0
         self._observe(everything=everything)
@@ -142,7 +147,8 @@ class Runner:
         return {"fencing_token": max(1, task.token) if task else 1} | arguments
 
     def _name_new_ids(self, step: Step) -> None:
-        model, result = self.model, self.model.observed.result
+        model = self.model
+        result = self.model.observed.result
         created = [task_id for task_id in model.observed.tasks if task_id not in model.tasks]
         for index, task_id in enumerate(
             task_id for task_id in created if task_id.startswith("t_") or ":now_" in task_id
@@ -185,7 +191,8 @@ class Runner:
         return self._tasks[task_id]
 
     def _observe_retention(self) -> None:
-        model, observed = self.model, self.model.observed
+        model = self.model
+        observed = self.model.observed
         rules = {what for what, _ in model.retention}
         for task in model.tasks.values():
             if (
@@ -211,11 +218,13 @@ class Runner:
 
     def _check_clock(self, now: int) -> None:
         """Check that the store follows the wall clock, or its own past if the wall clock was set back."""
-        wall, elapsed = self.world.now_us, self.world.elapsed_us
+        wall = self.world.now_us
+        elapsed = self.world.elapsed_us
         self._clock_offset = max(self._clock_offset, wall - elapsed)
         earliest = max(wall, parse_time(self._log[-1]["at"]) if self._log else 0)
         require(earliest <= now <= self._clock_offset + elapsed, "time never runs backwards", now)
-        self.model.now, self.model.wall = now, wall
+        self.model.now = now
+        self.model.wall = wall
 
     def _open(self, url: str) -> None:
         self.url = url

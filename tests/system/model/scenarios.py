@@ -221,7 +221,8 @@ class History(Generator):
         yield call("requeue_tasks", task_ids=[name])
 
     def key_taken_over(self) -> Calls:
-        queue, key = self.pick(QUEUES), f"key-{self.number}"
+        queue = self.pick(QUEUES)
+        key = f"key-{self.number}"
         first = yield from self.add(queue, unique_key=key)
         yield from self.kill(first)
         second = yield from self.add(queue, unique_key=key)
@@ -241,7 +242,8 @@ class History(Generator):
         yield from self.succeed(wide)
 
     def full_account(self) -> Calls:
-        queue, number = self.pick(QUEUES), self.pick(["at_once", "per_minute"])
+        queue = self.pick(QUEUES)
+        number = self.pick(["at_once", "per_minute"])
         yield call("define_limit", queue=queue, resource="account:*", **{number: 1})
         for _ in range(2):
             yield from self.add(queue, uses=[ACCOUNTS[0]])
@@ -261,7 +263,8 @@ class History(Generator):
         yield call("requeue", task_id=join)
 
     def overlapping_schedule(self) -> Calls:
-        name, overlap = self.pick(QUEUES), self.pick(["wait", "skip", "cancel", "allow"])
+        name = self.pick(QUEUES)
+        overlap = self.pick(["wait", "skip", "cancel", "allow"])
         task = {"queue": name, "kind": KINDS[0], "brief": {PRIVATE: 0}, "priority": URGENT}
         yield call("define_schedule", name=name, task=task, every_seconds=30, overlap=overlap, paused=False)
         yield call("run_schedule", name=name)
@@ -334,7 +337,8 @@ class History(Generator):
         yield call("answer", question_id=question, answer="allow")
 
     def many_jobs(self) -> Calls:
-        queue, names = self.pick(QUEUES), [f"job-task-{self.number}-{index}" for index in range(8)]
+        queue = self.pick(QUEUES)
+        names = [f"job-task-{self.number}-{index}" for index in range(8)]
         spec = {"queue": queue, "kind": KINDS[1], "brief": {PRIVATE: 0}, "priority": URGENT + 1}
         yield call("enqueue_batch", tasks=[spec | {"task_id": name} for name in names])
         yield call("claim_batch", queue=queue, worker="bob", limit=len(names))

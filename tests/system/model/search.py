@@ -47,7 +47,8 @@ def explore(engine: Sqlite, *, runs: int, long_runs: int, length: int, must_reac
     A change to the product can change the histories. So if a situation is still missing, a few more run.
     """
     first = int(os.environ.get("TESSERA_MODEL_SEED", random.randrange(10**9) if LONG else 0))
-    runs, missing = long_runs if LONG else runs, set(must_reach)
+    runs = long_runs if LONG else runs
+    missing = set(must_reach)
     for seed in range(first, first + runs + EXTRA_RUNS_MAX):
         jitter = seed % 3 / 2
         run = _run(engine, jitter, lambda runner, seed=seed: History(runner, seed).steps(length))
@@ -99,7 +100,8 @@ def _shrink(engine: Sqlite, jitter: float, run: Run) -> tuple[Sqlite, Run]:
                 return engine, run
             steps = remove(run.steps)
             if steps != run.steps and (shorter := _replay(engine, jitter, steps)).failure == run.failure:
-                run, shrunk = shorter, True
+                run = shorter
+                shrunk = True
     return engine, run
 
 

@@ -103,7 +103,8 @@ class Files(RuleBasedStateMachine):
         known = self.objects.get(bucket, {}).get(key, [])
         expected = len(known) + offset or None
         code = "not_found" if bucket not in self.objects else "version_conflict" if offset else None
-        data, number = BODIES[body], len(known) + 1
+        data = BODIES[body]
+        number = len(known) + 1
         given = io.BytesIO(data) if as_file else data
         meta = self.check_outcome(
             code, lambda: self.store.put_object(bucket, key, given, expected, content_type=kind)
@@ -131,7 +132,8 @@ class Files(RuleBasedStateMachine):
     def get_object(self, bucket: str, key: str, version: int | None, start: int | None) -> None:
         known = self.objects.get(bucket, {}).get(key, [])
         number = len(known) if version is None else version
-        code, body = "not_found", b""
+        code = "not_found"
+        body = b""
         if 0 < number <= len(known):
             sha256 = known[number - 1][0]
             body = self.blobs[sha256]

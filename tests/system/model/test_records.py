@@ -93,11 +93,13 @@ class Records(RuleBasedStateMachine):
         Return the actual result as JSON and the expected result. Both are None after an error.
         """
         try:
-            result, actual_error = msgspec.to_builtins(call()), None
+            result = msgspec.to_builtins(call())
+            actual_error = None
         except TesseraError as error:
             result, actual_error = None, (error.code, error.extra)
         try:
-            expected, expected_error = expect(), None
+            expected = expect()
+            expected_error = None
         except Refused as error:
             expected, expected_error = None, error.args
         assert actual_error == expected_error

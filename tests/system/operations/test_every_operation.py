@@ -63,7 +63,8 @@ def test_the_sample_requests_are_well_formed(populated: StoreHarness, operation:
 def test_invalid_keys_are_rejected(populated: StoreHarness) -> None:
     """Unknown, revoked and expired keys are rejected, whatever the request contains."""
     everything = {"scopes": ["admin"], "effect_classes": ["read", "write-repo"]}
-    revoked, expired = populated.key(**everything), populated.key(**everything, days=1)
+    revoked = populated.key(**everything)
+    expired = populated.key(**everything, days=1)
     populated.store.revoke_key(populated.store.keys()[0].key_id)
     populated.world.pass_seconds(DAY_SECONDS)
     for key in (populated.store.as_key("nobody's"), revoked, expired):

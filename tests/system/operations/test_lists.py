@@ -75,7 +75,8 @@ def test_pages_contain_every_item_once(harness: StoreHarness, operation: str) ->
     created = {MAKERS[operation](harness, n) for n in range(5)}
     page_of = getattr(harness.store, f"{operation}_page")
 
-    found, after = [], None
+    found = []
+    after = None
     while True:
         page = page_of(limit=2, after=after)
         names = _names(operation, getattr(page, operation))

@@ -42,7 +42,8 @@ def call(store: Any, operation: str, task_id: str, token: object, *, bad: bool =
 @pytest.mark.parametrize("operation", LEASE_OPERATIONS)
 def test_the_key_then_the_body_then_the_task(populated: StoreHarness, operation: str) -> None:
     """The key is checked first, then the body, then that the task exists, then the key's grant."""
-    unknown_key, wrong_queue = populated.store.as_key("nobody's"), populated.key(queues=["other"])
+    unknown_key = populated.store.as_key("nobody's")
+    wrong_queue = populated.key(queues=["other"])
     refused(populated, "unauthorized", call, unknown_key, operation, "none", 9, bad=True)
     refused(populated, "invalid_request", call, wrong_queue, operation, "none", 9, bad=True)
     refused(populated, "invalid_request", call, wrong_queue, operation, "t", 1, bad=True)
@@ -52,7 +53,8 @@ def test_the_key_then_the_body_then_the_task(populated: StoreHarness, operation:
 @pytest.mark.parametrize("operation", LEASE_OPERATIONS)
 def test_the_grant_then_the_lease(populated: StoreHarness, operation: str) -> None:
     """Queue and kind access is checked before the fencing token, and the token before the lease holder."""
-    wrong_queue, wrong_kind = populated.key(queues=["other"]), populated.key(kinds=["x"])
+    wrong_queue = populated.key(queues=["other"])
+    wrong_kind = populated.key(kinds=["x"])
     for key in (wrong_queue, wrong_kind):
         refused(populated, "forbidden", call, key, operation, "t", 1)
         refused(populated, "forbidden", call, key, operation, "t", 9)
@@ -75,7 +77,8 @@ def test_order_of_resume_checks(populated: StoreHarness) -> None:
     """
     populated.store.park("t", 1, "r", input_schema={"type": "string"})
     reader = populated.key(effect_classes=["write-internal"])
-    wrong_queue, plain = populated.key(queues=["other"]), populated.key()
+    wrong_queue = populated.key(queues=["other"])
+    plain = populated.key()
     refused(populated, "invalid_request", wrong_queue.resume, "none", float("nan"))
     refused(populated, "not_found", wrong_queue.resume, "none", 1)
     refused(populated, "forbidden", wrong_queue.resume, "t", 1)
@@ -89,7 +92,8 @@ def test_order_of_resume_checks(populated: StoreHarness) -> None:
 
 def test_order_of_enqueue_checks(populated: StoreHarness) -> None:
     """The order is: body, queue exists, queue and kind access, effect class, task id, dependencies."""
-    wrong_queue, plain = populated.key(queues=["other"]), populated.key(queues=["q"], kinds=["k"])
+    wrong_queue = populated.key(queues=["other"])
+    plain = populated.key(queues=["q"], kinds=["k"])
     populated.enqueue("other", task_id="far")
     task = {"queue": "q", "kind": "k", "brief": {}}
     refused(populated, "invalid_request", wrong_queue.enqueue, **{**task, "queue": "none", "brief": []})

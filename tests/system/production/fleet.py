@@ -23,8 +23,11 @@ class Fleet(ExitStack):
     def __init__(self, kind, directory):
         super().__init__()
         directory.mkdir(exist_ok=True)
-        self.kind, self.log, self.key_file = kind, directory / "workers.log", directory / "key"
-        self._effects, self._path = directory / "effects", str(directory / "store.db")
+        self.kind = kind
+        self.log = directory / "workers.log"
+        self.key_file = directory / "key"
+        self._effects = directory / "effects"
+        self._path = str(directory / "store.db")
         self._effects.touch()
         self._server = self.enter_context(Server()) if kind == "postgres" else None
         url = self._server.dsn if self._server else self._path

@@ -27,7 +27,8 @@ def ended(fleet, task_id):
 
 def survive(fleet):
     # One process at first: a rival could take the tasks of one that is paused after the outage.
-    healthy, workers = [], [fleet.start("--processes", "1")]
+    healthy = []
+    workers = [fleet.start("--processes", "1")]
 
     def wave():
         first = len(healthy)
@@ -64,7 +65,8 @@ def survive(fleet):
         assert ended(fleet, bad[workload.segfault]).state == "dead"
         assert [worker.wait(300) for worker in workers[:-1]] == [0] * stopped
 
-    steps, dead = fleet.effects("step"), {pid for (pid,) in fleet.effects("death")}
+    steps = fleet.effects("step")
+    dead = {pid for (pid,) in fleet.effects("death")}
     repeated = [
         step for index, step in enumerate(steps) if step[1:] in (each[1:] for each in steps[index + 1 :])
     ]
@@ -94,7 +96,8 @@ def test_pipelines_survive_on_other_stores(kind, tmp_path):
 @pytest.mark.parametrize("kind", ["http", "file"])
 def test_a_key_is_rotated_during_a_step(kind, tmp_path, monkeypatch):
     with Fleet(kind, tmp_path) as fleet:
-        old, task_id = fleet.issue_key(), enqueue(fleet, workload.pipeline, 1)
+        old = fleet.issue_key()
+        task_id = enqueue(fleet, workload.pipeline, 1)
         monkeypatch.setenv("TESSERA_KEY_FILE", str(fleet.key_file))
         producer = fleet.enter_context(tessera.open(fleet.env["TESSERA_STORE"]))
         worker = fleet.start()

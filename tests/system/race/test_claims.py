@@ -25,7 +25,8 @@ def test_eight_threads_share_the_tasks(handles: list[tessera.Tessera], used: lis
     ids = fill(handles[used[0]], "q", TASKS)
 
     def work(number: int) -> list[Lease]:
-        store, leases = handles[used[number % len(used)]], []
+        store = handles[used[number % len(used)]]
+        leases = []
         while lease := store.claim("q", f"w{number}"):
             leases.append(lease)
             store.submit(lease.task_id, lease.fencing_token, {}, lease.task_id)

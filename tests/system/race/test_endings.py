@@ -80,7 +80,8 @@ def test_siblings_ending_concurrently_wake_parent_once(handles: list[tessera.Tes
             handles[0].claim("q", "w")
 
         def end(n: int) -> str:
-            task_id, store = children[n], handles[n % 2]
+            task_id = children[n]
+            store = handles[n % 2]
             if n < 4:
                 return store.submit(task_id, 1, {"from": task_id}, task_id).state
             return store.cancel(task_id, "no more").state

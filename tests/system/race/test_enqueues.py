@@ -48,7 +48,8 @@ def test_enqueue_while_dependencies_end(handles: list[tessera.Tessera]) -> None:
             handles[0].claim("q", "w")
 
         def action(n: int) -> Any:
-            store, which = handles[n % 2], n // 3
+            store = handles[n % 2]
+            which = n // 3
             if n % 3 == 0:  # end a dependency
                 ok = which < 3
                 return (

@@ -82,7 +82,8 @@ def test_two_services_race(path: str) -> None:
 
 def chain_breaks(rows: list[Any]) -> list[int]:
     """Return the sequence numbers whose running hash does not follow from the previous row."""
-    broken, previous = [], GENESIS
+    broken = []
+    previous = GENESIS
     for number, row in enumerate(rows, 1):
         previous = running_hash(
             previous,

@@ -175,7 +175,8 @@ async def run_callers(path: str, receipts: dict[str, str]) -> None:
 
 def test_many_callers_on_one_loop(tmp_path: Path) -> None:
     """No acknowledged result is lost or duplicated, and the store stays consistent."""
-    path, receipts = str(tmp_path / "s.db"), {}
+    path = str(tmp_path / "s.db")
+    receipts = {}
     asyncio.run(run_callers(path, receipts))
 
     connection = open_sqlite(path)

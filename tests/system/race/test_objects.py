@@ -43,7 +43,8 @@ def test_versions_never_decrease(handles: list[tessera.Tessera]) -> None:
     handles[0].put_object("kits", "k", b"1")
 
     def action(n: int) -> list[int]:
-        store, seen = handles[n % 2], [1]
+        store = handles[n % 2]
+        seen = [1]
         for _ in range(25):
             if n < 4:
                 try:

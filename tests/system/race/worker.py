@@ -40,7 +40,8 @@ class Worker:
         """Claim and submit until nothing is ready."""
         while lease := self._call(lambda: self._store.claim(queue, self._name)):
             self._write(lease)
-            held, key = (lease["task_id"], lease["fencing_token"]), f"{lease['task_id']}-{self._name}"
+            held = (lease["task_id"], lease["fencing_token"])
+            key = f"{lease['task_id']}-{self._name}"
             self._write(self._call(lambda held=held, key=key: self._store.submit(*held, {}, key)))
             _print_line("submitted")
 

@@ -138,7 +138,8 @@ def session(page: Path, folder: Path, port: str) -> str:
     A Python block that begins with `# NAME.py` is saved under that name for the shell to run. Other
     consecutive Python blocks run as one program. A command must succeed, unless it ends in `# exits with N`.
     """
-    script, python = [f"export TESSERA_PORT={port}"], ""
+    script = [f"export TESSERA_PORT={port}"]
+    python = ""
     text = page.read_text(encoding="utf-8").replace("8787", port).replace("9464", free_port())
     for number, (language, block) in enumerate(BLOCK.findall(text)):
         if named := re.match(r"# (\w+\.py)\n", block):

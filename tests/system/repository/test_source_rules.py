@@ -99,7 +99,13 @@ def test_every_module_follows_the_rules() -> None:
 
 @pytest.mark.parametrize(
     "line",
-    ["import time", "real_runtime().sleep(1)", "sql = 'select 1 from tasks'", "def public(): pass"],
+    [
+        "import time",
+        "real_runtime().sleep(1)",
+        "sql = 'select 1 from tasks'",
+        "def public(): pass",
+        "a, b = 1, f()",
+    ],
 )
 def test_a_violation_is_found(line: str) -> None:
     docstring = '"""A docstring may mention real_runtime(), and select words from SQL."""'
@@ -170,11 +176,22 @@ def _violations(path: str, text: str) -> Iterator[str]:
             yield f"{name} has no docstring"
     if re.search(r"# *type: *ignore", text):
         yield "a type error is suppressed"
+    for node in filter(_packs_assignments, ast.walk(tree)):
+        yield f"line {node.lineno} makes several assignments: write one per statement"
     for pattern, allowed in BANNED.items():
         # Search the text first, because removing the docstrings is slow. A string can span lines there.
         is_suspect = not any(f"/{name}" in path for name in allowed) and re.search(pattern, text, re.M | re.S)
         if is_suspect and re.search(pattern, _without_docstrings(tree), re.M):
             yield f"{pattern} is banned"
+
+
+def _packs_assignments(node: ast.AST) -> bool:
+    """Return True for `a, b = x, y`. An exchange, such as `taken, pending = pending, []`, is one action."""
+    match node:
+        case ast.Assign([ast.Tuple(targets)], ast.Tuple(values)) if len(targets) == len(values):
+            exchanged = set(map(ast.unparse, targets)) & set(map(ast.unparse, values))
+            return len(targets) > 2 or not exchanged
+    return False
 
 
 def _without_docstrings(tree: ast.Module) -> str:

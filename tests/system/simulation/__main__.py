@@ -11,7 +11,8 @@ PROGRESS_SEEDS = 100
 
 def check_range(seeds: range) -> int:
     """Print each failure and some progress. Return the number of failures."""
-    failures, seconds = 0, 0.0
+    failures = 0
+    seconds = 0.0
     for done, seed in enumerate(seeds, 1):
         outcome = simulate(seed)
         seconds += outcome.seconds

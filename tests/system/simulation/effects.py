@@ -32,7 +32,8 @@ class Effects:
     """The effects by name, in order."""
 
     def __init__(self, cluster: Cluster, history: History) -> None:
-        self._cluster, self._history = cluster, history
+        self._cluster = cluster
+        self._history = history
         self.log: dict[str, list[Effect]] = {}
 
     @contextmanager

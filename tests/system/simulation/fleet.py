@@ -38,7 +38,9 @@ class Fleet:
         create_worker: Callable[..., Worker],
         ledger: Ledger | None = None,
     ) -> None:
-        self._cluster, self._history, self._random = cluster, history, cluster.random
+        self._cluster = cluster
+        self._history = history
+        self._random = cluster.random
         self._create_worker = partial(create_worker, parallel=self._random.choice([1, 3, 16, 16]))
         self._size = self._random.choice([1, 2, 2, 3])
         self._has_watchdogs = self._random.random() < 0.1
@@ -77,7 +79,8 @@ class Fleet:
     def strike(self, fault: str) -> None:
         """Inject a fault now, or just before or after one of a worker's next requests."""
         self.supervise()
-        node, requests_left = self._random.choice(self._serving), self._random.randrange(-3, 8)
+        node = self._random.choice(self._serving)
+        requests_left = self._random.randrange(-3, 8)
 
         def count_down(operation: str) -> None:
             nonlocal requests_left

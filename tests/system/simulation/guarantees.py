@@ -87,7 +87,8 @@ def _check_death(scenario: Scenario, task: models.TaskView) -> None:
             _check_death(scenario, child)
             return
     effects = scenario.effects.log.get(f"{task.brief['name']}/a", [])
-    failures, lapses = sum(each.has_failed for each in effects), scenario.ledger.lapses(task.task_id)
+    failures = sum(each.has_failed for each in effects)
+    lapses = scenario.ledger.lapses(task.task_id)
     if scenario.workload is durable_workload:
         has_reason = failures >= FAILURES_MAX or lapses >= CRASHES_MAX
     else:

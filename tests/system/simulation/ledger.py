@@ -32,7 +32,8 @@ class Ledger:
     """Watches the store's responses, and notes each that breaks a rule about leases or receipts."""
 
     def __init__(self, cluster: Cluster, history: History) -> None:
-        self._now_us, self._history = cluster.runtime.now_us, history
+        self._now_us = cluster.runtime.now_us
+        self._history = history
         self.violations: list[str] = []
         self.grants: dict[str, list[Grant]] = defaultdict(list)  # by task
         self.receipts: dict[str, tuple[models.Receipt, Any]] = {}  # with their outputs, by idempotency key
@@ -91,7 +92,8 @@ class Ledger:
         grants.append(Grant(lease))
 
     def _written(self, operation: str, request: dict[str, Any], outcome: Any) -> None:
-        task_id, token = request["task_id"], request["fencing_token"]
+        task_id = request["task_id"]
+        token = request["fencing_token"]
         what = f"{operation} {task_id}, token {token}"
         if isinstance(outcome, Exception | dict):
             self._history.write(f"{what}: {outcome['code'] if isinstance(outcome, dict) else outcome.code}")

@@ -23,10 +23,13 @@ class Scenario:
     """Users enqueue tasks, answer their questions and cancel some, while faults strike the workers."""
 
     def __init__(self, cluster: Cluster, history: History) -> None:
-        self._cluster, self._history, self._random = cluster, history, cluster.random
+        self._cluster = cluster
+        self._history = history
+        self._random = cluster.random
         self.store = cluster.store
         self.workload = plain_workload if self._random.random() < 0.3 else durable_workload
-        self.ledger, self.effects = Ledger(cluster, history), Effects(cluster, history)
+        self.ledger = Ledger(cluster, history)
+        self.effects = Effects(cluster, history)
         self.fleet = Fleet(cluster, history, partial(self.workload.create_worker, self.effects), self.ledger)
         self.enqueued: list[str] = []
         self.cancelled: list[str] = []
@@ -36,7 +39,8 @@ class Scenario:
 
     def play(self) -> None:
         """Run until every task has ended, and every worker is back to try its stale writes."""
-        cluster, random = self._cluster, self._random
+        cluster = self._cluster
+        random = self._random
         self.workload.set_up(self.store)
         for number in range(self._users):
             self._client.spawn(partial(self._use, random.choice(self.workload.KINDS), number))
@@ -54,7 +58,8 @@ class Scenario:
             self._answer()
 
     def _use(self, kind: str, number: int) -> None:
-        store, task_id = self._client.store, f"{kind}-{number}"
+        store = self._client.store
+        task_id = f"{kind}-{number}"
 
         def send(function, *args, **kwargs) -> None:
             self._cluster.sleep(self._random.choice([0, 0, 3, 8]))

@@ -16,14 +16,19 @@ from tests.support.simulation.scheduler import current_process
 from tests.system.simulation.fleet import Fleet
 from tests.system.simulation.history import History
 
-AT_ONCE, BUDGET_USD, CALL_USD_MAX = 2, 12, 9
+AT_ONCE = 2
+BUDGET_USD = 12
+CALL_USD_MAX = 9
 
 
 class Provider:
     """Bills a dollar for each second of a reply."""
 
     def __init__(self, random):
-        self.random, self.bills, self.running, self.peak = random, Counter(), 0, 0
+        self.random = random
+        self.bills = Counter()
+        self.running = 0
+        self.peak = 0
 
     @contextmanager
     def request(self, customer):
@@ -99,7 +104,9 @@ def create_worker(provider, node, parallel):
 
 def play(url, seed):
     with simulated(url, seed) as cluster:
-        random, store, provider = cluster.random, cluster.store, Provider(cluster.random)
+        random = cluster.random
+        store = cluster.store
+        provider = Provider(cluster.random)
         tasks = declare(store)[1]
         handles = {name: random.choice(tasks).enqueue(name) for name in "abcd"}
         fleet = Fleet(cluster, History(cluster), partial(create_worker, provider))

@@ -50,7 +50,9 @@ def test_a_loop_that_stays_blocked_fails_only_the_culprit(cluster, store, node, 
     async def blocker(context: tessera.TaskContext):
         await context.options(timeout=10 if limit == "timed out" else None).step("sdk", block)
 
-    innocent, culprit, stuck = healthy.enqueue().task_id, blocker.enqueue().task_id, []
+    innocent = healthy.enqueue().task_id
+    culprit = blocker.enqueue().task_id
+    stuck = []
     store.define_queue("default", lease_seconds=40 if "lease" in limit else 3_600)
     start_app()
     cluster.sleep(5)

@@ -59,7 +59,8 @@ def test_a_late_result_is_charged_and_keeps_its_permit(cluster, app, start_app):
     async def chat(context):
         await context.options(timeout=1, uses=provider).step("ask", ask)
 
-    first, second = chat.enqueue(), chat.options(delay=3).enqueue()
+    first = chat.enqueue()
+    second = chat.options(delay=3).enqueue()
     start_app()
     cluster.sleep(95)
 

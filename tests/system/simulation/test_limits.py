@@ -53,7 +53,9 @@ def node(cluster):
 
 @pytest.mark.parametrize("function", [single, gathered, blocking, pooled, on_own_loop])
 def test_waiting_steps_give_up_their_workers(cluster, app, start_app, function):
-    store, task, other = cluster.store, app.task(function), app.task(urgent)
+    store = cluster.store
+    task = app.task(function)
+    other = app.task(urgent)
     app.limit("llm", per_minute=6)
     handles = [task.enqueue() for _ in range(24)]
     start_app()
@@ -68,7 +70,8 @@ def test_waiting_steps_give_up_their_workers(cluster, app, start_app, function):
 
 
 def test_a_slow_store_does_not_prolong_the_polling(cluster, node, app, start_app):
-    store, requests = cluster.store, []
+    store = cluster.store
+    requests = []
     task = app.task(single)
     app.limit("llm", at_once=1)
     task.enqueue(1_000)
@@ -107,7 +110,8 @@ def test_a_long_line_keeps_the_limit_busy_with_few_replays(cluster, app, start_a
 
 @pytest.mark.parametrize("change", ["cancel", "raise", "remove"])
 def test_a_line_moves_on_after_a_change(cluster, app, start_app, change):
-    store, task = cluster.store, app.task(single)
+    store = cluster.store
+    task = app.task(single)
     app.limit("llm", at_once=1)
     first = task.enqueue(1_000)
     handles = [task.options(delay=2 + number).enqueue() for number in range(5)]
@@ -133,7 +137,8 @@ def test_a_suspended_step_can_be_stopped(cluster, app, start_app, event):
     async def chat(context):
         await single(context)
         await context.sleep(3)
-        reply, stop = asyncio.create_task(single(context)), asyncio.ensure_future(context.receive(str))
+        reply = asyncio.create_task(single(context))
+        stop = asyncio.ensure_future(context.receive(str))
         await asyncio.wait([reply, stop], timeout=20, return_when=asyncio.FIRST_COMPLETED)
         reply.cancel()
 

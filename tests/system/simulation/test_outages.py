@@ -80,7 +80,8 @@ def enqueue_two_steps(app, is_async, effects):
 
 def let_the_claim_win(cluster, store, node, response="prompt", meanwhile=lambda: None):
     """Expire the node's lease, and delay `reclaim` until the node's own claim has got the task."""
-    claimed, delayed = [], []
+    claimed = []
+    delayed = []
 
     def observe(operation, request, outcome):
         if operation == "claim_batch" and getattr(outcome, "leases", None):

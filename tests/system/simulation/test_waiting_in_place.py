@@ -87,7 +87,8 @@ def test_temporary_files_outlast_the_wait(cluster, app, start_app, function):
 
 @pytest.mark.parametrize("function", [captured, blocking, pooled, gathered])
 def test_a_backlog_is_bounded_and_leaves_room_for_other_functions(cluster, app, start_app, function):
-    task, other = app.task(function), app.task(urgent)
+    task = app.task(function)
+    other = app.task(urgent)
     app.limit("llm", per_minute=1)
     for _ in range(30):
         task.enqueue()
@@ -110,7 +111,8 @@ def test_the_waiting_tasks_of_all_functions_are_bounded(cluster, app, start_app)
 
 @pytest.mark.parametrize("gives_up", [False, True])
 def test_no_more_tasks_run_steps_than_there_are_slots(cluster, app, start_app, gives_up):
-    running, counts = [], []
+    running = []
+    counts = []
 
     async def work(seconds: float):
         running.append(seconds)
@@ -150,7 +152,8 @@ def test_tasks_that_cannot_be_claimed_do_not_stall_the_line(cluster, app, start_
 
 
 def test_a_long_line_keeps_the_limit_busy_with_few_requests(cluster, app, start_app):
-    task, requests = app.task(prepared), []
+    task = app.task(prepared)
+    requests = []
     app.limit("llm", at_once=2)
     handles = [task.enqueue(0.5) for _ in range(100)]
     cluster.observers.append(lambda operation, *_: requests.append(operation))

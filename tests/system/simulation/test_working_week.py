@@ -12,7 +12,8 @@ from tests.support import long_runs
 from tests.support.simulation.cluster import simulated
 from tests.support.simulation.joined import Machine
 
-MINUTE, HOUR = 60, 3_600
+MINUTE = 60
+HOUR = 3_600
 AGENTS = 2
 DAY_HOURS = 6
 IDLE_SECONDS_MAX = 4 * MINUTE  # one before the reminder and one after it, and the slow polling of this test
@@ -37,7 +38,10 @@ class Week:
     """Each task's kind is the behaviour of the first agent that claims it, or of all if it is `declined`."""
 
     def __init__(self, cluster, machine, random):
-        self._cluster, self._machine, self._random, self._store = cluster, machine, random, cluster.store
+        self._cluster = cluster
+        self._machine = machine
+        self._random = random
+        self._store = cluster.store
         self._agents = []
         self._working = {}  # task id: the agent that is in the middle of it
         self._idle_since = {}  # task id: when its holder stopped, with nothing to wait for

@@ -31,17 +31,23 @@ class WakeScenario:
     """Each name in `ACTIONS` is a method. Nothing but the bridge and the agents' claims expires a lease."""
 
     def __init__(self, cluster: Cluster, history: History, host: WakeHost) -> None:
-        self._cluster, self._history, self._host = cluster, history, host
-        self._random, self._store, self._ledger = cluster.random, cluster.store, Ledger(cluster, history)
+        self._cluster = cluster
+        self._history = history
+        self._host = host
+        self._random = cluster.random
+        self._store = cluster.store
+        self._ledger = Ledger(cluster, history)
         self._at_once = self._random.choice([1, 2, None])
         self._tasks: list[str] = []
         self._ignoring: set[Agent] = set()  # since their last claim
         self._paused_until = self._outage_until = 0.0
         self._had_work_at = self._served_at = -NOTICE_SECONDS - 1
-        host.loss, host.on_request = self._random.choice([0, 0.03]), self._check_wake
+        host.loss = self._random.choice([0, 0.03])
+        host.on_request = self._check_wake
 
     def play(self) -> None:
-        cluster, random = self._cluster, self._random
+        cluster = self._cluster
+        random = self._random
         self._store.define_queue("q", heartbeat_seconds=5, miss_limit=3, backoff_base_seconds=10)
         if self._at_once:
             self._store.define_limit("q", at_once=self._at_once)
@@ -73,7 +79,8 @@ class WakeScenario:
         self._paused_until = self._cluster.now + self._random.choice([3, 40])
 
     def outage(self) -> None:
-        seconds, is_silent = self._next_outage(), self._random.random() < 0.3
+        seconds = self._next_outage()
+        is_silent = self._random.random() < 0.3
         for node in self._cluster.nodes:
             node.disconnect(seconds, is_silent=is_silent)
         self._cluster.restart_store()
@@ -106,7 +113,8 @@ class WakeScenario:
 
     def _turn(self, agent: Agent) -> None:
         """Ignore a wake, or work on some tasks, of which some fail or outlast their leases."""
-        random, store = self._random, agent.node.store
+        random = self._random
+        store = agent.node.store
         self._history.write("is woken")
         self._ignoring.add(agent)
         self._cluster.sleep(random.choice([0, 1, 5]))
@@ -115,12 +123,14 @@ class WakeScenario:
                 self._ignoring.discard(agent)
                 self._served_at = self._cluster.now
                 self._cluster.sleep(random.choice([0, 3, 8, 20]))
-                ids, error = (lease.task_id, lease.fencing_token), random.choice([None, None, "failed"])
+                ids = (lease.task_id, lease.fencing_token)
+                error = random.choice([None, None, "failed"])
                 store.submit(*ids, None, "{}:{}".format(*ids), ok=error is None, error=error)
 
     def _has_work(self) -> bool:
         """Decide from the tasks' fields, independently of the store's search, whether one is claimable."""
-        tasks, now_us = [*map(self._store.task, self._tasks)], self._cluster.runtime.now_us()
+        tasks = [*map(self._store.task, self._tasks)]
+        now_us = self._cluster.runtime.now_us()
         if self._paused_until or sum(task.state == "leased" for task in tasks) == self._at_once:
             return False
         ready = (task for task in tasks if task.state == "ready")

@@ -45,7 +45,8 @@ def write_and_replace_records(fixture: QueueFixture, size: int) -> None:
 )
 def append_to_a_transcript(fixture: QueueFixture, size: int) -> None:
     """Every entry is stored once, also if the request is repeated. Retention removes them all."""
-    (lease,), texts = fixture.leased(1), fixture.names(size)
+    (lease,) = fixture.leased(1)
+    texts = fixture.names(size)
     entries = [{"kind": "output", "text": text} for text in texts]
     for _ in range(2):
         fixture.store.append_transcript(lease.task_id, lease.fencing_token, 1, entries)
@@ -65,7 +66,8 @@ def append_to_a_transcript(fixture: QueueFixture, size: int) -> None:
 @case("append_streams", "streams", minimum=1, maximum=limits.STREAMS_PER_REQUEST_MAX, error="appends")
 def append_to_many_streams(fixture: QueueFixture, size: int) -> None:
     """Each reader gets its own task's chunk once, also if the request is repeated."""
-    leases, padding = fixture.leased(size), " " * 30_000
+    leases = fixture.leased(size)
+    padding = " " * 30_000
     appends = [
         {"task_id": lease.task_id, "fencing_token": lease.fencing_token, "key": "k"}
         | {"parts": [{"step": "s", "name": "say", "chunks": f'["{lease.task_id}"{padding}]'}]}
@@ -79,7 +81,8 @@ def append_to_many_streams(fixture: QueueFixture, size: int) -> None:
 @case("start_step", maximum=limits.RESOURCES_PER_TASK_MAX, error="uses")
 def start_a_step_with_many_resources(fixture: QueueFixture, size: int) -> None:
     """The step takes a permit for each resource."""
-    (lease,), uses = fixture.leased(1), fixture.names(size, "provider")
+    (lease,) = fixture.leased(1)
+    uses = fixture.names(size, "provider")
     start = partial(fixture.store.start_step, lease.task_id, lease.fencing_token)
     fixture.store.define_shared_limit(pattern := f"{fixture.queue}-provider*", at_once=1)
     try:
@@ -92,10 +95,8 @@ def start_a_step_with_many_resources(fixture: QueueFixture, size: int) -> None:
 @case("record_costs", maximum=limits.STEPS_PER_RECORD_MAX, error="costs")
 def record_many_costs(fixture: QueueFixture, size: int) -> None:
     """Each cost is charged once."""
-    (lease,), costs = (
-        fixture.leased(1),
-        [{"key": f"c{n}", "cost_usd": 1, "permit": f"p{n}"} for n in range(size)],
-    )
+    (lease,) = fixture.leased(1)
+    costs = [{"key": f"c{n}", "cost_usd": 1, "permit": f"p{n}"} for n in range(size)]
     for _ in range(2):
         fixture.store.record_costs(lease.task_id, lease.fencing_token, costs)
     assert fixture.store.workflow_cost(lease.task_id).usd == size
@@ -104,7 +105,8 @@ def record_many_costs(fixture: QueueFixture, size: int) -> None:
 @case("answer")
 def wake_many_tasks_with_more_budget(fixture: QueueFixture, size: int) -> None:
     """One answer wakes all children that wait for their parent's budget."""
-    store, (parent,) = fixture.store, fixture.leased(1, budget_usd=1)
+    store = fixture.store
+    (parent,) = fixture.leased(1, budget_usd=1)
     held = parent.task_id, parent.fencing_token
     store.record_steps(*held, [{"key": "a", "name": "a", "cost_usd": 1}])
     store.start_step(*held)
@@ -120,7 +122,8 @@ def wake_many_tasks_with_more_budget(fixture: QueueFixture, size: int) -> None:
 @case("record_steps", "steps", minimum=1, maximum=limits.STEPS_PER_RECORD_MAX, error="steps")
 def record_steps(fixture: QueueFixture, size: int) -> None:
     """Every step is stored and charged once, also if the request is repeated."""
-    (lease,), keys = fixture.leased(1), fixture.names(size)
+    (lease,) = fixture.leased(1)
+    keys = fixture.names(size)
     steps = [{"key": key, "name": "n", "output": "x" * 30_000, "cost_usd": 1} for key in keys]
     for existing in ([], keys):
         assert fixture.store.record_steps(lease.task_id, lease.fencing_token, steps).existing == existing
@@ -194,7 +197,8 @@ def import_and_export(fixture: QueueFixture, size: int) -> None:
         )
         _put_records(store, name, ids)
         fixture.store.import_lines(store.export())
-        expected, transcripts = _tasks_in(store, name), _lines_in(store, name, "transcript")
+        expected = _tasks_in(store, name)
+        transcripts = _lines_in(store, name, "transcript")
     assert _lines_in(fixture.store, name, "transcript") == transcripts
     assert len(expected) == 2 * size
     assert _tasks_in(fixture.store, name) == expected
@@ -292,7 +296,8 @@ def _workspace(fixture: QueueFixture) -> str:
 @case("define_agent", "define_lite_task", maximum=limits.CAPABILITIES_MAX, error="capabilities")
 def capabilities_of_an_agent(fixture: QueueFixture, size: int) -> None:
     """A task that needs every capability and depends on as many tasks is claimed."""
-    workspace, capabilities = _workspace(fixture), fixture.names(size)
+    workspace = _workspace(fixture)
+    capabilities = fixture.names(size)
     fixture.store.define_agent(workspace, "agt_ann", [ROLE], capabilities)
     ids = fixture.each(lambda _: put(fixture.store, workspace, fixture.queue), range(size))
     task_id = put(fixture.store, workspace, fixture.queue, required_capabilities=capabilities, depends_on=ids)
@@ -304,7 +309,8 @@ def capabilities_of_an_agent(fixture: QueueFixture, size: int) -> None:
 @case("define_agent", "claim_next", "claim_task", maximum=limits.ROLES_PER_AGENT_MAX, error="role_ids")
 def roles_of_an_agent(fixture: QueueFixture, size: int) -> None:
     """An agent claims the task of its last role, and nothing without a role."""
-    workspace, roles = _workspace(fixture), [f"role_{number}" for number in range(size)]
+    workspace = _workspace(fixture)
+    roles = [f"role_{number}" for number in range(size)]
     for role in roles if size <= limits.ROLES_PER_AGENT_MAX else ():
         fixture.store.define_role(workspace, role, role)
     fixture.store.define_agent(workspace, "agt_ann", roles)

@@ -227,7 +227,8 @@ def many_children(fixture: QueueFixture, size: int) -> None:
 @case("update_waits", "group_results", maximum=10_000, slow_from={"postgres": 10_000, "d1": 10_000})
 def groups_of_children(fixture: QueueFixture, size: int) -> None:
     """Children with a group each are awaited, revived with their dead parent, cancelled and listed."""
-    store, names = fixture.store, fixture.names(size)
+    store = fixture.store
+    names = fixture.names(size)
     (parent,) = fixture.leased(1, "parent")
     held = parent.task_id, parent.fencing_token
     batches = [names[first : first + 1_000] for first in range(0, size, 1_000)]

@@ -36,7 +36,8 @@ def rows_read_on_postgres(dsn: str) -> int:
 
 def cost_of(url: str, world: World, act: Callable[[tessera.Tessera], object], expected: object) -> int:
     """The cost of `act`: instructions on SQLite, rows read on PostgreSQL and D1."""
-    on_postgres, on_d1 = url.startswith("postgres"), url.startswith("d1:")
+    on_postgres = url.startswith("postgres")
+    on_d1 = url.startswith("d1:")
     before = rows_read_on_postgres(url) if on_postgres else 0
     steps: list[None] = []
     with tessera.open(url, runtime=world.runtime()) as store:

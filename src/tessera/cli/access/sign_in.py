@@ -41,7 +41,8 @@ def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_us
     if address is not None and not is_service(address):
         raise InvalidRequest("--url must start with http:// or https://")
     with options.opened(url, None, makes=False) as store:
-        if (address := address or service_address.find(url)) is None:
+        address = address or service_address.find(url)
+        if address is None:
             raise InvalidRequest(
                 "found no running service for this store: start `tessera serve` or `tessera up`, "
                 "or pass the web UI's address with --url"

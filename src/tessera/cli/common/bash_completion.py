@@ -37,7 +37,8 @@ class WholeWords(ShellComplete):
     def get_completion_args(self) -> tuple[list[str], str]:
         """Return the words before the cursor and the incomplete word at the cursor."""
         if "COMP_REPLACED" not in os.environ:
-            words, cursor = split_arg_string(os.environ["COMP_WORDS"]), int(os.environ["COMP_CWORD"])
+            words = split_arg_string(os.environ["COMP_WORDS"])
+            cursor = int(os.environ["COMP_CWORD"])
             return words[1:cursor], words[cursor] if cursor < len(words) else ""
         _, *words, incomplete = split_arg_string(os.environ["COMP_LINE"] + _CURSOR)
         return [os.path.expanduser(os.path.expandvars(word)) for word in words], incomplete.removesuffix(

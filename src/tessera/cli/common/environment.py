@@ -66,7 +66,8 @@ _SHORT: Final = 4  # names up to this long may have one wrong letter, longer one
 def clean(environ: MutableMapping[str, str]) -> None:
     """Strip the quotes and whitespace that an `.env` file may have left around each value."""
     for name, value in _tessera_variables(environ):
-        if (cleaned := setting(value)) != value:
+        cleaned = setting(value)
+        if cleaned != value:
             environ[name] = cleaned
 
 

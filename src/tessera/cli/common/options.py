@@ -107,7 +107,8 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
             except NotFound as error:  # nothing has changed, so the command can run again with full ids
                 from tessera.cli.common.task_ids import expand_params
 
-                if not (expanded := expand_params(store, options, TASK_ID)):
+                expanded = expand_params(store, options, TASK_ID)
+                if not expanded:
                     if error.detail == "the task does not exist":
                         raise NotFound(
                             f"{error.detail}: find its id with `tessera tasks find WORD`"
@@ -204,7 +205,8 @@ def complete_queues(ctx: click.Context, _param: click.Parameter, prefix: str) ->
 def _store_for_completion(ctx: click.Context) -> Tessera:
     """Open the store that the partly typed command would use."""
     sources = click.core.ParameterSource
-    source, url = ctx.get_parameter_source("url"), ctx.params["url"]
+    source = ctx.get_parameter_source("url")
+    url = ctx.params["url"]
     if source is not sources.COMMANDLINE and (top_level := ctx.find_root().params.get("store")):
         url = top_level
     elif source is sources.DEFAULT:

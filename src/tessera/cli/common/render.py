@@ -47,7 +47,8 @@ _CHUNKED: Final = frozenset(("NounText", "LeaseText"))
 def show(result: object) -> None:
     """Print a result on standard output. The cursor for the next page goes to standard error."""
     text_layout.write(view(result))
-    name, cursor = type(result).__name__, getattr(result, "next", None)
+    name = type(result).__name__
+    cursor = getattr(result, "next", None)
     if name in _PAGES and cursor is not None:
         click.echo(f"More: --after {cursor}", err=True)
     if name == "ChildResults" and getattr(result, "more", False):

@@ -230,7 +230,8 @@ def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> Renderab
     If there are no rows, return the message in the `none` argument instead. A column whose name ends in `?`
     is omitted if all its cells are empty.
     """
-    names, cells = columns.split(", "), [tuple(row) for row in rows]
+    names = columns.split(", ")
+    cells = [tuple(row) for row in rows]
     if not cells:
         return Text(none)
     kept = [i for i, name in enumerate(names) if not name.endswith("?") or any(row[i] for row in cells)]

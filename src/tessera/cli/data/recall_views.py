@@ -62,7 +62,8 @@ def recalled(dated: DatedMatches) -> Renderable:
 
     If similar tasks have failed, a second table lists them as a warning.
     """
-    response, date_of = dated.response, dated.date_of
+    response = dated.response
+    date_of = dated.date_of
     steps = (
         (
             match.key,

@@ -58,7 +58,8 @@ def answer_command(question: models.Question) -> str:
         return acceptance.command_for(task_id)
     schema = None if question.answer_schema is None else json_text(question.answer_schema)
     shape = template(schema)
-    answer, remark = shlex.quote(shape), ""
+    answer = shlex.quote(shape)
+    remark = ""
     if shape in ("true|false", '"allow"|"refuse"'):
         answer, other = shape.replace('"', "").split("|")
         remark = f"  # or {other}"

@@ -301,7 +301,8 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
         task = store.resume(task_id, value, park)
     except InvalidState:
         with suppress(TesseraError):  # the successor may be in a queue that this key cannot read
-            if (latest := store.task(task_id, follow=True).task_id) != task_id:
+            latest = store.task(task_id, follow=True).task_id
+            if latest != task_id:
                 options.hint(
                     f"The task was requeued. To answer its successor: tessera answer {latest} ANSWER"
                 )

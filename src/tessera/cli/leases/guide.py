@@ -34,7 +34,8 @@ def change_skill(client: str, name: str, path: Path | None, *, remove: bool, yes
     from tessera.core.guide import skill
 
     if path is None:
-        path, root = (SKILLS[client] / name / "SKILL.md").absolute(), Path.cwd()
+        path = (SKILLS[client] / name / "SKILL.md").absolute()
+        root = Path.cwd()
     else:
         path = path.absolute()
         root = path.parent.parent

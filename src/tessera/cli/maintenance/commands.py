@@ -224,7 +224,8 @@ def doctor(url: str, emit: Any) -> None:
     Example:
       tessera doctor
     """
-    diagnosis, here = tessera.doctor(url), Path.cwd()
+    diagnosis = tessera.doctor(url)
+    here = Path.cwd()
     if any((directory / "swarm.toml").exists() for directory in (here, *here.parents)):
         from tessera.cli.maintenance import swarm_advice
 

@@ -197,7 +197,8 @@ def _without_table(text: str, name: str) -> str:
     If the table was the last in the file, also remove the blank line that Tessera inserted before it.
     """
     ours = re.compile(rf'\s*\[\s*{_TABLE}\s*\.\s*"?{re.escape(name)}"?\s*[.\]]')
-    kept, cutting = [], False
+    kept = []
+    cutting = False
     for line in text.splitlines(keepends=True):
         if line.lstrip().startswith("["):
             cutting = bool(ours.match(line))

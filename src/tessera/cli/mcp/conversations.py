@@ -53,7 +53,8 @@ class Conversations:
     """The conversations of this MCP server's client. `backend` returns what runs operations with a key."""
 
     def __init__(self, launch: Launch, backend: Callable[[str | None], Execute]) -> None:
-        self._launch, self._backend = launch, backend
+        self._launch = launch
+        self._backend = backend
         self._runtime = real_runtime()
         self._tools: dict[str, _Tools] = {}  # by thread
         self._opening = asyncio.Lock()
@@ -129,7 +130,8 @@ class Conversations:
         )
 
     def _team(self, agent: own_agent.Agent) -> Team:
-        url, here = self._launch.url, Path.cwd()
+        url = self._launch.url
+        here = Path.cwd()
         registry = gita_registry.Registry(gita_registry.registry_path(agent.environ), self._runtime)
 
         def open_store(thread: str) -> Tessera:

@@ -49,7 +49,9 @@ class Session(ExitStack):
 
     def __init__(self, directory: Path, url: str, key: str | None) -> None:
         super().__init__()
-        self._directory, self._url, self._key = directory, url, key
+        self._directory = directory
+        self._url = url
+        self._key = key
         self._lock = Lock()
         self._issuer: Tessera | None = None
         self._restricted: Tessera | None = None

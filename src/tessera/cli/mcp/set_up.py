@@ -64,9 +64,12 @@ def current_repository() -> Repository:
 def install(request: Request, queues: list[str], url: str, key_file: str | None, *, wide: bool) -> None:
     """Set up the current repository. `url` is the value of `--store`."""
     repository = current_repository()
-    url, key = _store_to_record(repository, url), key_file and options.read_key(key_file)
+    url = _store_to_record(repository, url)
+    key = key_file and options.read_key(key_file)
     entry = joining_entry(request.client, url, key_file, request.name, queues, wide=wide)
-    client, name, before = request.client, request.name, set_up_record.read(repository)
+    client = request.client
+    name = request.name
+    before = set_up_record.read(repository)
     paths = (
         [request.settings.absolute()]
         if request.settings
@@ -108,7 +111,9 @@ def is_installed(client: str, name: str) -> bool:
 def remove(request: Request) -> None:
     """Undo the set-up of one server. The store stays, and commands still find it."""
     repository = current_repository()
-    client, name, before = request.client, request.name, set_up_record.read(repository)
+    client = request.client
+    name = request.name
+    before = set_up_record.read(repository)
     installed = before.server(client, name)
     if installed is None:
         request.emit({"paths": [], "changed": False}, f"This repository is not set up for {client}.")

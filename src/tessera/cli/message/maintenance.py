@@ -41,11 +41,14 @@ def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
     from tessera.cli.message import views
     from tessera.messages.verify import Report
 
-    chosen, total, faults = None, 1, list[str]()
+    chosen = None
+    total = 1
+    faults = list[str]()
     if address is None and id_ is None:
         book = mail.agents()
         _warn_about(book.foreign)
-        total, faults = len(book.subjects), book.faults
+        total = len(book.subjects)
+        faults = book.faults
     else:
         chosen = options.subject(address, id_, None)
     quiet = not sys.stderr.isatty()

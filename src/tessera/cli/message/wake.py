@@ -22,14 +22,16 @@ CLIENT_ID: Final = "message"
 
 def announce(mail: Mail, recipient: str, filename: str) -> None:
     """Wake the endpoint whose name or alias is the recipient's address. Print a warning if that fails."""
-    address, message = mail.shown(recipient), mail.read(recipient, filename).row
+    address = mail.shown(recipient)
+    message = mail.read(recipient, filename).row
     if any(member.name == address for member in Presence(state_directory()).running(Member)):
         return  # a joined agent's MCP server wakes it for all mail
     catalog = f"--catalog {shlex.quote(str(Path(mail.catalog.path).absolute()))}"
     about = f": {message.subject}" if message.subject else ""
     try:
         client = Client()
-        if (endpoint := addressing.find(client, address)) is None:
+        endpoint = addressing.find(client, address)
+        if endpoint is None:
             raise Unavailable(
                 f"no running agent is named {address}: run `tessera wake alias {address}` in its repository"
             )

@@ -185,7 +185,8 @@ def costs(
     else:
         emit(found)
     if since or until:
-        start, end = _local_time(since, "the beginning"), _local_time(until, "now")
+        start = _local_time(since, "the beginning")
+        end = _local_time(until, "now")
         options.hint(f"Period: {start} to {end}")
 
 

@@ -177,7 +177,8 @@ def read_dashboard(
     Given the store's `url`, the dashboard includes the agents that have joined its queues on this machine.
     `with_report` adds the report of the latest `tessera up` in `root`, which runs git.
     """
-    counts, queues = store.counts(), store.queues()
+    counts = store.counts()
+    queues = store.queues()
     now_us = instant_us(counts.as_of)
     costs = store.costs(since=rfc3339(now_us - COST_SECONDS * SECOND_US))
     questions, blocked, has_more = _open_questions(store)
@@ -190,7 +191,8 @@ def read_dashboard(
         if blockers.kind_of(each) not in (blockers.Kind.DEPENDENCY, blockers.Kind.IDLE)
     ]
     blocked_count = len(blocked) + sum(len(each.task_ids) for each in blockages)
-    failures, workers = store.failures(), store.workers()
+    failures = store.failures()
+    workers = store.workers()
     health = store.health().queues
     paused = frozenset(queue.name for queue in queues if queue.paused)
     unresolved = sum((Counter(group.queues) for group in failures), Counter[str]())
@@ -310,16 +312,19 @@ def _open_questions(store: Tessera) -> tuple[list[models.Question], list[models.
     some open questions were not read.
     """
     page = store.questions(open=True, limit=ROWS_MAX)
-    found, has_more = page.questions, page.next is not None
+    found = page.questions
+    has_more = page.next is not None
     if has_more and any(map(blockers.kind_of, found)):  # one problem can block many tasks
-        found, has_more = list(blockers.all_open_questions(store, None)), False
+        found = list(blockers.all_open_questions(store, None))
+        has_more = False
     ordinary = [question for question in found if blockers.kind_of(question) is None]
     return ordinary, list(filter(blockers.kind_of, found)), has_more
 
 
 def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> Row:
     """Return a dashboard row that reports a failed task and the tasks that it is blocking."""
-    first, command = blockage.question, f"tessera {shlex.join(blockage.fix)}"
+    first = blockage.question
+    command = f"tessera {shlex.join(blockage.fix)}"
     text = _short(summarize(store, blockage))
     return Row(
         f"blocked {first.question_id}",
@@ -332,7 +337,8 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> R
 
 def _idle(flag: models.Question, now_us: int) -> Row:
     """Return the row of an agent that its worker has flagged as idle."""
-    text, task_id = _short(flag.question), flag.task_id
+    text = _short(flag.question)
+    task_id = flag.task_id
     age = _age(rfc3339(idle_since(flag)), now_us)
     problem = Problem("idle", f"{text} (for {age})", f"tessera logs {task_id}", flag.queue, task_id)
     cells = ("idle", text, age, flag.asked_by or "", flag.queue)
@@ -367,7 +373,9 @@ def _questions(
     store: Tessera, questions: Sequence[models.Question], swarms: Container[str], now_us: int
 ) -> Iterator[Row]:
     for asked in questions:
-        text, queue, task_id = _short(asked.question), asked.queue, asked.task_id
+        text = _short(asked.question)
+        queue = asked.queue
+        task_id = asked.task_id
         title = read_title(store, task_id) if queue in swarms else None
         is_review = asked.purpose == "review"
         cells = (
@@ -391,7 +399,8 @@ def _failures(store: Tessera, groups: Sequence[models.FailureGroup], now_us: int
     recent = store.find_tasks(state="dead", unresolved=True, limit=ROWS_MAX).tasks if groups else []
     tasks = {task.task_id: task for task in recent}
     for group in groups:
-        task_id, cause = group.last_task_id, group.cause if group.count > 1 else ""
+        task_id = group.last_task_id
+        cause = group.cause if group.count > 1 else ""
         task = None if cause else tasks.get(task_id)
         subject = f"{group.count} tasks" if cause else (task.title or task.kind) if task else task_id
         text = _short(f"{subject}: {group.error}")
@@ -410,10 +419,8 @@ def _failures(store: Tessera, groups: Sequence[models.FailureGroup], now_us: int
 
 def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
     for name, health in queues.items():
-        text, age = (
-            f"{health.ready} queued, but no worker is claiming",
-            duration(health.oldest_ready_age_seconds or 0),
-        )
+        text = f"{health.ready} queued, but no worker is claiming"
+        age = duration(health.oldest_ready_age_seconds or 0)
         problem = Problem(
             "stalled", f"{text} (for {age})", f"tessera work {name} --worker NAME -- COMMAND", name
         )
@@ -548,7 +555,8 @@ def _figures(
     running = sum(each.leased for each in plain) + states["leased"]
     ready = sum(each.ready for each in plain) + states["ready"]
     failed = sum(each.dead for each in plain) + states["dead"]
-    waiting = f"{count} waiting, " if (count := sum(each.waiting for each in plain)) else ""
+    count = sum(each.waiting for each in plain)
+    waiting = f"{count} waiting, " if count else ""
     return f"{running} running, {ready} queued, {waiting}{failed} failed"
 
 
@@ -567,7 +575,8 @@ def _queues(
     totals = totals | {name: _user_counts(totals[name], own) for name, own in swarms.items()}
     spent = {each.name: [each] for each in costs.queues}
     for name in swarms:
-        if (landings := name + LANDING_QUEUE_SUFFIX) not in paused and landings not in stalled:
+        landings = name + LANDING_QUEUE_SUFFIX
+        if landings not in paused and landings not in stalled:
             del totals[landings]
             spent.setdefault(name, []).extend(spent.pop(landings, ()))
     cost = {
@@ -630,7 +639,8 @@ def _status(dashboard: Dashboard) -> Renderable:
     width = max(shutil.get_terminal_size().columns, _WIDTH_MIN) if sys.stdout.isatty() else None
     headline = (textwrap.fill(line, width or NATURAL_WIDTH) for line in dashboard.headline.splitlines())
     parts: list[Renderable] = [*map(Text, headline)]
-    found, problems = dashboard.status.report, dashboard.status.attention
+    found = dashboard.status.report
+    problems = dashboard.status.attention
     covered = {row.last_id for row in found.tasks if row.commands} if found else set()
     problems = [each for each in problems if each.task_id not in covered or each.count > 1]
     if found:

@@ -33,7 +33,8 @@ def top(store: Tessera) -> None:
     from tessera.cli.monitoring.dashboard import read_dashboard
     from tessera.swarm.open_session import root_of
 
-    root, url = root_of(Path.cwd()), click.get_current_context().params["url"]
+    root = root_of(Path.cwd())
+    url = click.get_current_context().params["url"]
     first = read_dashboard(store, root, url=url)
     if not (sys.stdin.isatty() and sys.stdout.isatty()) or os.environ.get("TERM", "dumb") == "dumb":
         text_layout.write(first.plain())

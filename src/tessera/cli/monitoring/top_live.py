@@ -50,7 +50,9 @@ class LiveView:
         self, store: Tessera, first: Dashboard, root: Path | None, runtime: Runtime, url: str | None = None
     ) -> None:
         self._url = url
-        self._store, self._dashboard, self._root = store, first, root
+        self._store = store
+        self._dashboard = first
+        self._root = root
         self._monitor = Monitor(store)
         for size in ("COLUMNS", "LINES"):  # exported sizes would hide a resize
             os.environ.pop(size, None)
@@ -154,7 +156,8 @@ class LiveView:
         If the user has not moved the cursor yet, a row that needs attention is preferred: the cursor jumps to
         the first open question, unless it is already on a question or a failed task.
         """
-        rows, old = self._dashboard.rows, self._row
+        rows = self._dashboard.rows
+        old = self._row
         indexes = [index for index, row in enumerate(rows) if row.id == old.id]
         if self._details is not None and not indexes:
             self._row = Row(old.id, (), old.queue, old.task_id)
@@ -199,7 +202,8 @@ class LiveView:
         self._details = Group(*map(render.view, parts))
 
     def _requeue(self) -> None:
-        row, task_ids = self._row, [self._row.task_id]
+        row = self._row
+        task_ids = [self._row.task_id]
         if row.cause and self._details is None:
             page = full_page(self._store.find_tasks, PAGE_MAX, state="dead", cause=row.cause, unresolved=True)
             task_ids = [task.task_id for task in reversed(page.tasks)]
@@ -227,7 +231,8 @@ class LiveView:
 
         Unsent comments are kept until the user opens a different review.
         """
-        question_id, screen = self._row.question_id, self._review_screen
+        question_id = self._row.question_id
+        screen = self._review_screen
         if screen is None or screen.pending.question.question_id != question_id:
             pending = lookup.of_question(self._store, self._store.question(question_id))
             screen = self._review_screen = ReviewScreen(self._store, pending, self._console)
@@ -248,7 +253,8 @@ class LiveView:
         expected = "yes or no" if is_boolean else "text or JSON"
         if isinstance(question.answer_schema, dict) and "enum" in question.answer_schema:
             expected = visible(", ".join(map(str, question.answer_schema["enum"])))
-        if not (typed := _typed(f"Your answer ({expected}; leave empty to go back): ")):
+        typed = _typed(f"Your answer ({expected}; leave empty to go back): ")
+        if not typed:
             return
         try:
             answer = document(typed)
@@ -259,12 +265,14 @@ class LiveView:
         self._message = f"Answered: {shortened(typed, _ANSWER_SHOWN)}"
 
     def _draw(self) -> None:
-        window, width = self._window, self._console.width
+        window = self._window
+        width = self._console.width
         window.head = Text(self._dashboard.headline, "bold")
         if self._details is None:
             window.body, window.chosen = body(self._dashboard, self._row.id, width)
         else:
-            window.body, window.chosen = self._details.drawn(), None
+            window.body = self._details.drawn()
+            window.chosen = None
         message = visible("\n".join(filter(None, (self._connection_error, self._message))))
         window.foot = Text.assemble((f"{message}\n" if message else "", "yellow"), (self._keys(), "bold"))
         self._console.update_screen(window)

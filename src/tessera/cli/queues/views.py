@@ -14,7 +14,8 @@ def _queue(answer: models.QueueConfig) -> Renderable:
 
 @view
 def _backlog(answer: models.Backlog) -> Renderable:
-    ready, waiting = answer.ready - answer.suspended, answer.waiting + answer.suspended
+    ready = answer.ready - answer.suspended
+    waiting = answer.waiting + answer.suspended
     row = (answer.queue, ready, answer.leased, waiting, answer.parked, answer.held_back)
     return text_layout.table(
         "queue, queued, running, waiting, to answer or paused, held back", [row], none=""

@@ -75,7 +75,8 @@ class Pending:
         `commit` may be None in a task's first review. Once the agent has revised its work, `commit` is
         required, so that a user who read the old version cannot approve the new one by accident.
         """
-        review, show = self.review, questions.command_for(self.task_id)
+        review = self.review
+        show = questions.command_for(self.task_id)
         if commit is None:
             if review.is_repeat:
                 raise InvalidRequest(

@@ -68,10 +68,12 @@ class ReviewScreen:
         Return that key, so that the caller can prompt for text. Return "" if the user closes the review.
         """
         with self._console.screen(), Keys(sys.stdin.fileno()) as keys:
-            size, is_drawn = None, False
+            size = None
+            is_drawn = False
             while True:
                 if size != self._console.size:
-                    size, is_drawn = self._console.size, False
+                    size = self._console.size
+                    is_drawn = False
                     self._lay_out()
                 if not is_drawn and not keys.has_more:
                     self._draw()
@@ -80,9 +82,11 @@ class ReviewScreen:
                 if key in ("q", "back"):
                     return ""
                 if key:
-                    self._message, is_drawn = "", False
+                    self._message = ""
+                    is_drawn = False
                 if key == "w":
-                    self._shows_whole, size = not self._shows_whole, None
+                    self._shows_whole = not self._shows_whole
+                    size = None
                 if key in _DECISIONS or (key == "c" and self._row.line):
                     return key
                 self._move(key)
@@ -92,7 +96,8 @@ class ReviewScreen:
         return self._lines[self._cursor][1]
 
     def _lay_out(self) -> None:
-        width, self._lines = max(1, self._console.width - len(_CURSOR)), []
+        width = max(1, self._console.width - len(_CURSOR))
+        self._lines = []
         for row in views.rows(self.pending.review, list(self._drafts.values()), whole=self._shows_whole):
             text = Text.assemble(*row.parts)
             pieces = [text] if text.cell_len <= width else text.wrap(self._console, width, overflow="fold")
@@ -100,7 +105,8 @@ class ReviewScreen:
         self._move("")
 
     def _move(self, key: str) -> None:
-        cursor, room = self._cursor, self._window.room
+        cursor = self._cursor
+        room = self._window.room
         steps = {
             "up": -1,
             "down": 1,
@@ -117,7 +123,9 @@ class ReviewScreen:
         self._cursor = max(0, min(cursor + steps.get(key, 0), len(self._lines) - 1))
 
     def _draw(self) -> None:
-        window, review, console = self._window, self.pending.review, self._console
+        window = self._window
+        review = self.pending.review
+        console = self._console
         position = f"{self._cursor + 1}/{len(self._lines)}"
         head = (
             f"Review of {review.short_commit}  {position}  {display.one_line(self._row.file or review.title)}"
@@ -150,7 +158,8 @@ class ReviewScreen:
             self._drafts.pop((row.file, row.line), None)
 
     def _decide(self, decision: Decision) -> str:
-        review, drafts = self.pending.review, tuple(self._drafts.values())
+        review = self.pending.review
+        drafts = tuple(self._drafts.values())
         click.echo(f"{display.one_line(review.title)}, commit {review.short_commit}. Ctrl-C goes back.")
         comment = "" if decision == APPROVE else _input("Comment on the whole change: ")
         if decision != REQUEST_CHANGES:

@@ -37,7 +37,8 @@ def rows(review: Review, drafts: Sequence[Comment] = (), *, whole: bool = False)
 
     Unless `whole` is set, the diff has only the changes since a person's last review, if these are known.
     """
-    revision, verdict = None if whole else review.revision, review.verdict
+    revision = None if whole else review.revision
+    verdict = review.verdict
     diff = (revision or review).diff
     yield from _text(display.one_line(review.title), "bold")
     yield from _text(f"{review.branch} into {review.into}, commit {review.short_commit}, {review.diff.size}")
@@ -72,7 +73,8 @@ def rows(review: Review, drafts: Sequence[Comment] = (), *, whole: bool = False)
 
 def document(pending: Pending) -> dict[str, Any]:
     """Return the output of `tessera review show --json`."""
-    review, revision = pending.review, pending.review.revision
+    review = pending.review
+    revision = pending.review.revision
     shown = (
         "title",
         "commit",
@@ -145,7 +147,8 @@ def _parts(text: str, style: str) -> Iterator[tuple[str, str]]:
 
 @view
 def _pending(pending: Pending) -> Renderable:
-    task, commit = shlex.quote(pending.task_id), f"--commit {pending.review.short_commit}"
+    task = shlex.quote(pending.task_id)
+    commit = f"--commit {pending.review.short_commit}"
     commands = (
         f"\nTo approve: tessera answer {task} approve {commit}"
         f"\nTo request changes: tessera answer {task} request-changes {commit} --comment FILE:LINE:TEXT"

@@ -236,10 +236,12 @@ def submit_batch(
     wire: models.Submitted | models.SubmittedAndClaimed
     if queues:
         both = store.submit_and_claim(keyed, queues, **({"limit": 1} | claim))
-        results, leases = both.results, both.leases
+        results = both.results
+        leases = both.leases
         wire = models.SubmittedAndClaimed(with_problems(results), leases, both.retry_after_seconds)
     else:
-        results, leases = store.submit_batch(keyed), []
+        results = store.submit_batch(keyed)
+        leases = []
         wire = models.Submitted(with_problems(results))
     emit(SubmittedBatch([submit["task_id"] for submit in submits], results, leases), wire=wire)
     _exit_if_rejected(results)

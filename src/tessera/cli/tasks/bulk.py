@@ -100,7 +100,8 @@ def requeue_many(
     """
     copy = copy or from_step is not None
     if copy or message is not None:
-        task_ids, _ = selection.pop("task_ids"), selection.pop("yes")
+        task_ids = selection.pop("task_ids")
+        _ = selection.pop("yes")
         if len(task_ids) != 1 or any(selection.values()) or (copy and message is not None):
             raise click.UsageError("--message, --copy and --from-step each take one task and no other option")
         if message is None:
@@ -110,7 +111,8 @@ def requeue_many(
         else:
             _redo(store, emit, task_ids[0], message)
         return
-    downstream, from_scratch = selection.pop("downstream"), selection.pop("from_scratch")
+    downstream = selection.pop("downstream")
+    from_scratch = selection.pop("from_scratch")
     from_failure = selection.pop("from_failure")
     if from_scratch and from_failure:
         raise click.UsageError("specify --from-failure or --from-scratch, not both")
@@ -282,7 +284,8 @@ def _change(
     result = _apply(action, apply, task_ids) if task_ids and not (filters or dry_run) else None
     may_be_queue = action == "requeue" and len(task_ids) == 1 and (result is None or result.passed_over)
     if may_be_queue and "queue" not in filters and _is_queue(store, task_ids[0]):
-        filters, task_ids = {**filters, "queue": task_ids[0]}, ()
+        filters = {**filters, "queue": task_ids[0]}
+        task_ids = ()
     if not task_ids:
         if action in ("requeue", "dismiss"):
             filters["unresolved"] = True
@@ -351,7 +354,8 @@ def _take_prefixes(store: Tessera, skipped: dict[str, str]) -> list[str]:
     task_ids = []
     for prefix in list(skipped):
         try:
-            if (task_id := expand(store, prefix)) != prefix:
+            task_id = expand(store, prefix)
+            if task_id != prefix:
                 task_ids.append(task_id)
                 del skipped[prefix]
         except NotFound as error:

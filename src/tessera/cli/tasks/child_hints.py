@@ -26,7 +26,8 @@ def hint_at_children(store: Tessera, task_id: str) -> None:
     dead: list[str] = []
     try:
         task = store.task(task_id, follow=True)
-        cursor, more = 0, bool(task.children)
+        cursor = 0
+        more = bool(task.children)
         while more:
             page = store.child_results(task.task_id, cursor)
             states.update(
@@ -34,7 +35,8 @@ def hint_at_children(store: Tessera, task_id: str) -> None:
                 for child in page.children
             )
             dead += [child.task_id for child in page.children if child.state == "dead"]
-            cursor, more = page.cursor, page.more
+            cursor = page.cursor
+            more = page.more
     except TesseraError:  # the command has already printed its result
         return
     if states:

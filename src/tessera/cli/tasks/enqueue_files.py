@@ -155,12 +155,14 @@ def _batches(tasks: Iterable[EncodedTask]) -> Iterator[list[EncodedTask]]:
     for entry in tasks:
         if batch and size + len(entry.body) > BATCH_BYTES_MAX:
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
         batch.append(entry)
         size += len(entry.body)
         if len(batch) == TASKS_PER_BATCH_MAX:  # yield before reading the next line, which may be invalid
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
     if batch:
         yield batch
 

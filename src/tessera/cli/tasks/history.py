@@ -65,7 +65,8 @@ class HistoryReader:
     """A reader that returns a task's history incrementally, with only the new entries on each call."""
 
     def __init__(self, store: Tessera, task_id: str) -> None:
-        self._store, self._task_id = store, task_id
+        self._store = store
+        self._task_id = task_id
         self._cursor: int | None = None
         self._seen: set[Entry] = set()
         self._incomplete: str | None = None
@@ -77,7 +78,8 @@ class HistoryReader:
         retry` created to replace it. `others` holds the entries of the tasks in `related`.
         """
         own = self._lineage()
-        latest, own_ids = own[-1], {task.task_id for task in own}
+        latest = own[-1]
+        own_ids = {task.task_id for task in own}
         tasks = own + [task for task in related if task.task_id not in own_ids]
         handover = self._store.handover(latest.task_id)
         entries = [entry for task in tasks for entry in self._entries(task)] + list(self._events(tasks))
@@ -122,10 +124,12 @@ class HistoryReader:
             tasks.insert(0, self._store.task(earlier))
 
     def _entries(self, task: models.TaskView) -> Iterator[Entry]:
-        store, task_id = self._store, task.task_id
+        store = self._store
+        task_id = task.task_id
         how = "requeued" if task.requeued_from else "enqueued"
         yield Entry(task.created_at, task_id, how, None, f"as {task_id}")
-        results, brief = store.results(task_id), json_text(task.brief)
+        results = store.results(task_id)
+        brief = json_text(task.brief)
         for result in results:
             text = json_text(result.output) if result.ok else result.error and redact(result.error, brief)
             yield Entry(result.submitted_at, task_id, "done" if result.ok else "failed", result.worker, text)
@@ -154,7 +158,8 @@ class HistoryReader:
         Each call reads the log from where the previous call stopped, up to the time when any of `tasks` last
         changed.
         """
-        task_ids, until = {task.task_id for task in tasks}, max(task.updated_at for task in tasks)
+        task_ids = {task.task_id for task in tasks}
+        until = max(task.updated_at for task in tasks)
         try:
             if self._cursor is None:
                 self._cursor = self._cursor_before(min(task.created_at for task in tasks))
@@ -181,9 +186,11 @@ class HistoryReader:
         def is_earlier(cursor: int) -> bool:
             return any(event.at < time for event in self._store.events(cursor, 1))
 
-        cursor, step = 0, EVENTS_PAGE_MAX
+        cursor = 0
+        step = EVENTS_PAGE_MAX
         while is_earlier(cursor + step):
-            cursor, step = cursor + step, step * 2
+            cursor = cursor + step
+            step = step * 2
         while (step := step // 2) >= EVENTS_PAGE_MAX:
             cursor += step * is_earlier(cursor + step)
         return cursor
@@ -199,7 +206,8 @@ def heading(history: TaskHistory) -> Renderable:
 
 def entry_text(entry: Entry) -> Renderable:
     """Format one history entry with its time, type, worker and text."""
-    text, event = entry.text or "", entry.type.rpartition(" ")[2]
+    text = entry.text or ""
+    event = entry.type.rpartition(" ")[2]
     if event == "done":
         text = shortened(text, _OUTPUT_CHARS)
     elif event == "dead" and not text:

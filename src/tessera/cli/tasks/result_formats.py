@@ -55,7 +55,8 @@ def _table_row(result: TaskResult) -> list[str]:
         if result.requeued_as
         else shortened(redact(result.error or ""), ERROR_CHARS)
     )
-    title, worker = shortened(result.title, TITLE_CHARS), shortened(result.worker or "", ERROR_CHARS)
+    title = shortened(result.title, TITLE_CHARS)
+    worker = shortened(result.worker or "", ERROR_CHARS)
     return [result.task_id, title, result.kind, state_word(result.state), worker, output, error]
 
 

@@ -116,5 +116,6 @@ def _tasks(
             overview = store.overview(queue, state, kind, limit=PAGE_MAX, after=after)
             lines = {line.task_id: line for line in overview.tasks}
             yield from ((task, lines.get(task.task_id)) for task in page.tasks)
-            if (after := page.next) is None:
+            after = page.next
+            if after is None:
                 break

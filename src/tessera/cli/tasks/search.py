@@ -110,7 +110,8 @@ def failures(store: Tessera, emit: Any, queue: str | None) -> None:
       tessera tasks failures --queue builds
       tessera retry --cause 5d41402abc4b
     """
-    as_of, groups = store.counts().as_of, store.failures(queue)
+    as_of = store.counts().as_of
+    groups = store.failures(queue)
     total = sum(group.count for group in groups)
     emit(models.FailureGroups(failures=groups, as_of=as_of, looked=total, next=None))
     for task in (store.task(group.last_task_id) for group in groups if group.error == LAPSED):

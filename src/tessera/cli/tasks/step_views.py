@@ -83,7 +83,8 @@ def read(store: Tessera, task_id: str, after: int = 0, *, inputs: bool = False) 
     while more:
         page = store.steps(task_id, after, PAGE_MAX, inputs=inputs)
         steps += page.steps
-        after, more = page.cursor, page.more
+        after = page.cursor
+        more = page.more
     return Steps(steps, after, more=False)
 
 
@@ -177,7 +178,8 @@ def _totals(cost: WorkflowCost, steps: list[Step]) -> Iterator[str]:
         yield f"Workflow total, with retries and children: {total}."
     if cost.unpriced_models:
         yield f"The dollars leave out models without a price: {', '.join(cost.unpriced_models)}."
-    if (budget := cost.budget) is None:
+    budget = cost.budget
+    if budget is None:
         return
     if budget.usd is not None:
         yield f"Budget: {_usd(budget.spent_usd)} of {_usd(budget.usd)} USD spent."

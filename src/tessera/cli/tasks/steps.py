@@ -45,7 +45,8 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
     else:
         key = step_key(store, task_id, step)
         emit(next(each for each in reversed(report.steps) if each.key == key))
-    if (latest := store.task(task_id, follow=True).task_id) != task_id:
+    latest = store.task(task_id, follow=True).task_id
+    if latest != task_id:
         options.hint(f"The task was requeued: tessera steps {latest}")
 
 

@@ -112,7 +112,8 @@ class Table:
                 elif column.field is None:
                     brief[column.name] = cell
                 elif column.field == "priority" and _WORD.search(cell):
-                    if (priority := priority_of(cell)) is not None:
+                    priority = priority_of(cell)
+                    if priority is not None:
                         task["priority"] = priority
                     else:
                         brief[column.name] = cell
@@ -182,8 +183,10 @@ def _columns(names: list[str], header: int) -> list[Column]:
     for index, name in enumerate(names):
         field = field_name(name)
         if field in FIELDS:
-            columns.append(column := Column(index, name, field))
-            if (other := by_field.setdefault(field, column)) is not column:
+            column = Column(index, name, field)
+            columns.append(column)
+            other = by_field.setdefault(field, column)
+            if other is not column:
                 raise ValueError(f"row {header}: {other.place} and {column.place} have the same name")
         elif name:
             columns.append(Column(index, name, None, is_repeated=counts[name] > 1))

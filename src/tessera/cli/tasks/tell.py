@@ -44,7 +44,8 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
       tessera tell do-3f9c2a61b07e "Use tabs, and leave the parser alone."
       tessera tell t_0198c2 '{"paid": true}' --mailbox payments --idempotency-key evt_42
     """
-    task, addressing = store.task(task_id, follow=True), options.given(mailbox=mailbox, key=key)
+    task = store.task(task_id, follow=True)
+    addressing = options.given(mailbox=mailbox, key=key)
     is_receiving = task.wait_reason == "messages"
     if not is_receiving and _is_coding_task(store, task_id):
         if addressing:

@@ -78,7 +78,9 @@ class TimelineReader:
     """
 
     def __init__(self, store: Tessera, task_id: str, *, with_transcript: bool, is_alone: bool) -> None:
-        self._store, self._task_id, self._with_transcript = store, task_id, with_transcript
+        self._store = store
+        self._task_id = task_id
+        self._with_transcript = with_transcript
         self._is_alone = is_alone
         self._links: dict[str, str] = {}  # what each landing was last seen to wait for
         self._history = HistoryReader(store, task_id)
@@ -121,7 +123,8 @@ class TimelineReader:
         A step is a recorded call inside a Python task function. Steps that this method returned before are
         left out.
         """
-        entries, incomplete = list(history.entries), history.incomplete
+        entries = list(history.entries)
+        incomplete = history.incomplete
         for task_id in (task_id for task_id in task_ids if task_id not in self._complete):
             try:
                 page = step_views.read(self._store, task_id, self._step_cursors[task_id])
@@ -161,7 +164,8 @@ class TimelineReader:
         with suppress(NotFound):  # the service is older than transcripts
             while more:
                 page = self._store.transcript(task_id, after=self._cursors[task_id], limit=PAGE_MAX)
-                self._cursors[task_id], more = page.cursor, page.more
+                self._cursors[task_id] = page.cursor
+                more = page.more
                 for entry in filter(display.is_shown, page.entries):
                     details = (entry.attempt, entry.label, entry.exit_code, entry.omitted_bytes)
                     yield Recorded(entry.at, task_id, entry.kind, None, entry.text, *details)
@@ -207,7 +211,9 @@ class Printer:
 
     def _recorded(self, entry: Recorded) -> Iterator[Renderable]:
         if entry.task_id != self._task_id:
-            self._layout, self._task_id, self._has_transcript = display.Layout(), entry.task_id, True
+            self._layout = display.Layout()
+            self._task_id = entry.task_id
+            self._has_transcript = True
         texts = (entry.type, entry.label, entry.text)
         block = self._layout.block(
             TranscriptEntry(0, entry.attempt, entry.at, *texts, entry.exit_code, entry.omitted_bytes)
@@ -215,7 +221,8 @@ class Printer:
         if entry.omitted_bytes:
             yield Text(f"{_INDENT}{display.omission(entry.omitted_bytes)}", "yellow")
         indent = f"{_INDENT}| " if entry.type == "output" else _INDENT
-        text, style = block.text.replace("\n", f"\n{indent}"), _STYLES.get(entry.type, "")
+        text = block.text.replace("\n", f"\n{indent}")
+        style = _STYLES.get(entry.type, "")
         if entry.type == "exit":
             style = "dim" if entry.exit_code == 0 else "red"
         if block.continues or (entry.type in display.RESULTS and not block.about):

@@ -60,7 +60,8 @@ def show_costs(store: Tessera, swarms: Sequence[str], costs: models.Costs, *, by
 def _cost_table(store: Tessera, swarms: Sequence[str]) -> Renderable:
     """Return a table of the most expensive tasks in `swarms`, each with all its rounds and reviews."""
     tasks = [task for queue in swarms for task in reported.of_queue(store, queue)]
-    titles, costs = report.titles_of(store, tasks), report.costs_of(store, tasks)
+    titles = report.titles_of(store, tasks)
+    costs = report.costs_of(store, tasks)
     totals = {task_id: sum(filter(None, runs)) for task_id, runs in costs.items() if runs}
     cells = (
         (

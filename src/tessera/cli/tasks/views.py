@@ -148,7 +148,8 @@ def _state_details(task: models.TaskView) -> dict[str, str | None]:
 def _next_steps(task: models.TaskView) -> list[str]:
     """Return the commands that the user is likely to run next."""
     name = task.task_id
-    wait, cancel = f"tessera tasks wait {name}", f"tessera tasks cancel {name} --reason REASON"
+    wait = f"tessera tasks wait {name}"
+    cancel = f"tessera tasks cancel {name} --reason REASON"
     if task.wait_reason == "input":
         return [f"tessera answer {name} ANSWER", cancel]
     if task.wait_reason == "messages":

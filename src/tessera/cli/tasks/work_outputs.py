@@ -12,7 +12,8 @@ def describe(text: str) -> str:
     """
     match json.loads(text):
         case {"landed": str(commit), "into": str(target), "branch": str(), **rest}:
-            through = f", through {url}" if (url := rest.get("pull_request")) else ""
+            url = rest.get("pull_request")
+            through = f", through {url}" if url else ""
             return f"landed in {target} as {commit[:12]}{through}"
         case {"landed": None, "why": str(why), "branch": str(), **rest}:
             first_line = why.partition("\n")[0]

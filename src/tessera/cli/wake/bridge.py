@@ -82,7 +82,8 @@ def bridge(
     rules += [queue_rule(queue, common.current_repo(runtime, "--rules")) for queue in queues]
     if not rules:
         raise click.UsageError("pass --queue QUEUE or --rules FILE")
-    url, directory = click.get_current_context().params["url"], state_directory()
+    url = click.get_current_context().params["url"]
+    directory = state_directory()
     make_private(directory)
     source = url if "://" in url else str(Path(url).resolve())
     build = functools.partial(Bridge, store, source, client, rules, directory, runtime, from_start=from_start)

@@ -144,12 +144,14 @@ def _outcome(client: Client, message: dict[str, Any]) -> str:
     from tessera.core.safe_text import visible
     from tessera.wake import delay_reasons
 
-    reason, behind = delay_reasons.why(message), ""
+    reason = delay_reasons.why(message)
+    behind = ""
     if reason is None and message["state"] == "pending":
         first = client.call("history", endpoint_id=message["endpoint_id"], state=["pending"], limit=1)
         for earlier in first["messages"]:
             if earlier["message_id"] != message["message_id"]:
-                reason, behind = delay_reasons.why(earlier), f": behind {earlier['message_id']}"
+                reason = delay_reasons.why(earlier)
+                behind = f": behind {earlier['message_id']}"
     because = behind + (f": {visible(delay_reasons.explained(reason))}" if reason is not None else "")
     return f"{message['message_id']} {message['state']}{because}"
 

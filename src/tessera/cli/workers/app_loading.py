@@ -56,11 +56,14 @@ def _import_file(path: Path) -> ModuleType:
     if not path.is_file():
         raise click.UsageError(f"the file {path} does not exist")
     file = Path(os.path.abspath(path))
-    root, parts = file.parent, [] if file.stem == "__init__" else [file.stem]
+    root = file.parent
+    parts = [] if file.stem == "__init__" else [file.stem]
     while (root / "__init__.py").exists():
-        root, parts = root.parent, [root.name, *parts]
+        root = root.parent
+        parts = [root.name, *parts]
     module = _import(".".join(parts), str(root))
-    if not file.samefile(found := getattr(module, "__file__", None) or root):
+    found = getattr(module, "__file__", None) or root
+    if not file.samefile(found):
         raise click.UsageError(
             f"cannot import {path}: Python loads {found} instead, which has the same module name. "
             f"Rename {path}."
@@ -72,7 +75,8 @@ def _import(name: str, *directories: str) -> ModuleType:
     if not all(name.split(".")):
         raise click.UsageError(f"{name!r} is not a module's name. Write MODULE:NAME, such as pipeline:app.")
     sys.path[:0] = [*directories, os.getcwd()]
-    is_imported, token = name in sys.modules, is_loading_app.set(True)
+    is_imported = name in sys.modules
+    token = is_loading_app.set(True)
     try:
         module = importlib.import_module(name)
     except Terminated:

@@ -48,7 +48,8 @@ def work_on_app(address: str, queues: tuple[str, ...], runtime: Runtime) -> None
     if not log.hasHandlers():
         ctx.with_resource(monitoring.log_to_stderr())
     monitoring.start()
-    served, parallel = queues or app.queues, params["parallel"] if "parallel" in given else PARALLEL_DEFAULT
+    served = queues or app.queues
+    parallel = params["parallel"] if "parallel" in given else PARALLEL_DEFAULT
     key = params["key_file"] and options.read_key(params["key_file"])
     with new_stores.reported(in_log=True):
         outages.when_available(runtime, lambda: ctx.with_resource(app.using(url, key=key)))

@@ -266,7 +266,8 @@ def _conclude(place: scratch.Scratch, has_landed: bool) -> bool:
 
 def _command() -> str:
     """Return the shell command that runs this installation of Tessera."""
-    script, on_path = Path(sys.executable).with_name("tessera"), shutil.which("tessera")
+    script = Path(sys.executable).with_name("tessera")
+    on_path = shutil.which("tessera")
     if on_path and (not script.exists() or script.samefile(on_path)):
         return "tessera"
     return shlex.join([str(script)] if script.exists() else [sys.executable, "-m", "tessera"])

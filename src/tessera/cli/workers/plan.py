@@ -97,10 +97,8 @@ def plan(
     file = checkout.root / config.FILE
     has_config = agent is None or file.exists()
     swarm = config.read(file) if has_config else config.Swarm((config.Agents(program=agent),))
-    block, workspaces = (
-        _block(swarm, agent, overrides),
-        _workspaces(checkout.root, swarm, url, real_runtime()),
-    )
+    block = _block(swarm, agent, overrides)
+    workspaces = _workspaces(checkout.root, swarm, url, real_runtime())
     into = swarm.landing.into
     commit = (into and checkout.git.resolve(f"refs/heads/{into}")) or checkout.commit_of("HEAD")
     say(f"planning with {choices_of(block)[0]}, from the files of commit {commit[:8]}")

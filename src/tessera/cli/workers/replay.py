@@ -102,7 +102,8 @@ def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tesser
     if isinstance(where, Tessera):
         yield Tessera(ReadOnlyTransport((where.as_key(key) if key else where).door))
         return
-    if not is_service(url := resolve_store_url(where)):
+    url = resolve_store_url(where)
+    if not is_service(url):
         existing(url)
     with open_for_command(url, key=key, runtime=replace(runtime, reach=refuse_upgrade)) as store:
         yield Tessera(ReadOnlyTransport(store.door))

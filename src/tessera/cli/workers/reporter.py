@@ -60,7 +60,8 @@ class TerminalReporter:
 
     def settled(self, report: Report) -> None:
         """Print an attempt's outcome. In quiet mode, print only failures and lost leases."""
-        lease, word = report.lease, report.word
+        lease = report.lease
+        word = report.word
         if report.result_lost:
             self._lost_claimed_at = lease.claimed_at
         elif word == reports.DONE and lease.claimed_at > (self._lost_claimed_at or ""):

@@ -71,7 +71,9 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
     from tessera.swarm.git.repository import Repository
     from tessera.swarm.open_session import root_of
 
-    name, current, root = person(), Round.newest(store, task_id), root_of(Path.cwd()) or Path.cwd()
+    name = person()
+    current = Round.newest(store, task_id)
+    root = root_of(Path.cwd()) or Path.cwd()
     file = root / config.FILE
     repository = Repository(
         root, real_runtime(), config.read(file).landing if file.exists() else None, click.echo

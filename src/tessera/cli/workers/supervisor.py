@@ -27,7 +27,8 @@ class Supervisor:
 
     def __init__(self, count: int, grace: float | None, stdin: bytes, runtime: Runtime) -> None:
         """Prepare `count` processes, which are killed if they outlast the `grace` period by too much."""
-        self._runtime, self._kill_at_us = runtime, 0.0
+        self._runtime = runtime
+        self._kill_at_us = 0.0
         self._stop_seconds = (shutdown.APP_GRACE_SECONDS if grace is None else grace) + shutdown.KILL_SECONDS
         self._directory = temporary_directories.TemporaryDirectory(program.SCRATCH_PREFIX)
         self._parts = {
@@ -44,10 +45,12 @@ class Supervisor:
 
     def run(self, *, drain: bool) -> int:
         """Run the processes until all have ended, and return the command's exit code."""
-        registry, signals = CollectorRegistry(), list[int]()
+        registry = CollectorRegistry()
+        signals = list[int]()
         registry.register(self)
         exits = Counter("tessera_worker_exits", "Worker processes that have exited.", registry=registry)
-        if (port := settings.for_worker(os.environ).metrics_port) is not None:
+        port = settings.for_worker(os.environ).metrics_port
+        if port is not None:
             metrics.serve(port, registry, self._problem)
         for number in (signal.SIGTERM, signal.SIGINT, FINISH):
             signal.signal(number, lambda number, _: signals.append(number))

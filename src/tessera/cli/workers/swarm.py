@@ -137,11 +137,13 @@ def up(
     env = {**os.environ, **store_environment(url, key_file)}
     workers = _app_workers(app, given, checkout)
     if unit or launchd:
-        if (public := options.without_password(url)) != url:
+        public = options.without_password(url)
+        if public != url:
             env["TESSERA_STORE"] = public
             say("the database password is left out: put it in ~/.pgpass, or in the unit's EnvironmentFile")
         programs = [block.runs.split()[0] for block in swarm.agents for _ in range(block.count)]
-        root, args = checkout.root, [*(plan.arguments() if plan else ()), *(("--app", app) if app else ())]
+        root = checkout.root
+        args = [*(plan.arguments() if plan else ()), *(("--app", app) if app else ())]
         if workers and workers.task:
             raise click.UsageError("a service would run the task again and again: name its app in --app")
         text = units.systemd(root, programs, env, args) if unit else units.launchd(root, env, args)
@@ -203,7 +205,8 @@ def _app_workers(address: str | None, given: str | None, checkout: Checkout) -> 
 
 def _store_flags(url: str, key_file: str | None) -> tuple[str, ...]:
     """Return the `--store` and `--key-file` flags that the user typed, to repeat in suggested commands."""
-    ctx, typed = click.get_current_context(), click.core.ParameterSource.COMMANDLINE
+    ctx = click.get_current_context()
+    typed = click.core.ParameterSource.COMMANDLINE
     has_store = ctx.get_parameter_source("url") is typed or ctx.find_root().params.get("store")
     has_key = key_file is not None and ctx.get_parameter_source("key_file") is typed
     return (
@@ -258,16 +261,19 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
 
     runtime = real_runtime()
     checkout = Checkout(Path.cwd(), runtime)
-    control, key = checkout.root / CONTROL_DIRECTORY, _service_key(url, key_file)
+    control = checkout.root / CONTROL_DIRECTORY
+    key = _service_key(url, key_file)
     if finish:
         click.echo("waiting for running tasks: `tessera top` shows them, and `tessera down` stops them now")
     was_running = processes.end(control / processes.LOCK, FINISH if finish else signal.SIGTERM)
     click.echo("the agents have stopped" if was_running else "no agents were running")
-    workspace, target = config.Workspace(), checkout.commit_of("HEAD")
+    workspace = config.Workspace()
+    target = checkout.commit_of("HEAD")
     tasks: list[task_status.UserTask] = []
     with suppress(TesseraError):  # stopping must work without a valid `swarm.toml`, and without a store
         swarm = config.read(checkout.root / config.FILE)
-        workspace, target = swarm.workspace, checkout.commit_of(swarm.landing.into or "HEAD")
+        workspace = swarm.workspace
+        target = checkout.commit_of(swarm.landing.into or "HEAD")
         if checkout.task_branches():
             with options.opened(url, key, makes=False, retries=1) as store:
                 tasks = [task for queue in swarm.queues for task in reported.of_queue(store, queue)]

@@ -293,7 +293,8 @@ def work(
     if agents["live"] and (agents["agent"] is None or parallel > 1):
         raise click.UsageError("--live needs --agent, and does not allow --parallel above 1")
     params = click.get_current_context().params
-    reporter, queues = TerminalReporter(quiet, log.log), (queue, *also)
+    reporter = TerminalReporter(quiet, log.log)
+    queues = (queue, *also)
     env = store_environment(str(params["url"]), params["key_file"])
     if drain and not quiet:
         _mention_pauses(store, queues)

@@ -88,17 +88,21 @@ class _Turn:
     """A step's wait for its limits."""
 
     def __init__(self, execution: Execution, request: Request) -> None:
-        self._execution, self._request = execution, request
+        self._execution = execution
+        self._request = request
         self._line = execution.lines.setdefault(tuple(request.uses), Line()) if request.uses else Line()
         self._slot = execution.worker._slot
         self._waiter: Waiter | None = None  # once the store has refused the step
         self._clock = asyncio.get_running_loop().time  # a test's fake clock would not advance during a sleep
         self._pause = POLL_SECONDS_MIN
-        self._recorded, self._idle_since = 0, 0.0
+        self._recorded = 0
+        self._idle_since = 0.0
 
     async def take(self) -> models.StepAdmission | None:
         """Ask until the step may start or the budget is spent. Return None if the wait ends otherwise."""
-        execution, request, line = self._execution, self._request, self._line
+        execution = self._execution
+        request = self._request
+        line = self._line
         line.calls.add(request.call)
         try:
             async with line.turn:
@@ -117,11 +121,14 @@ class _Turn:
                 self._waiter.leave()
 
     def _is_over(self) -> bool:
-        execution, stop = self._execution, self._request.stop
+        execution = self._execution
+        stop = self._request.stop
         return execution.must_stop() or execution.is_refusing or bool(stop and stop.done())
 
     async def _ask(self, token: int) -> models.StepAdmission:
-        held, request, waiter = self._execution.held, self._request, self._waiter
+        held = self._execution.held
+        request = self._request
+        waiter = self._waiter
         ask = partial(
             held.link.store.start_step,
             held.lease.task_id,
@@ -139,7 +146,8 @@ class _Turn:
 
     async def _wait(self, verdict: models.StepAdmission) -> None:
         """Sleep until it is time to ask again."""
-        execution, line = self._execution, self._line
+        execution = self._execution
+        line = self._line
         waiter = self._waiter = self._waiter or Waiter(execution.worker, self._request.uses)
         waiter.called.clear()
         if execution.has_run_step or verdict.suspend_after_seconds is None:

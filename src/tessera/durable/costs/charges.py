@@ -48,13 +48,16 @@ class Meter:
     _ended: Future[None] | None = None  # exists while `_follow` runs
 
     def __init__(self, execution: Execution, name: str) -> None:
-        self._execution, self._name, self.usage = execution, name, Usage(execution.charged)
+        self._execution = execution
+        self._name = name
+        self.usage = Usage(execution.charged)
         self._lock = threading.RLock()
 
     def follow(self) -> None:
         """Renew the permit, and keep the worker from exiting, until the function has ended."""
         if self._ended is None:
-            self._ended, self.is_open = Future(), True
+            self._ended = Future()
+            self.is_open = True
             _start(self._execution, self._follow(self._ended))
 
     def abandon(self) -> None:
@@ -67,7 +70,8 @@ class Meter:
 
     def count(self, value: Any, error: BaseException | None = None) -> Any:
         """Count the function's outcome, or abandon it if its thread is still running. Return `value`."""
-        if (thread := self.thread) is None:
+        thread = self.thread
+        if thread is None:
             self._count(value, error)
         else:
             if not thread.done():
@@ -94,7 +98,8 @@ class Meter:
     def _count(self, value: object, error: BaseException | None) -> None:
         with self._lock:
             self.usage.add_outcome(value if error is None else error)
-            self._is_counted, self.was_interrupted = True, error is not None and _is_interruption(error)
+            self._is_counted = True
+            self.was_interrupted = error is not None and _is_interruption(error)
             if self.was_interrupted or (error is not None and self.has_emitted):
                 self._note_interruption()
             if self.is_abandoned:
@@ -110,8 +115,11 @@ class Meter:
             )
 
     def _close(self) -> list[Row]:
-        execution, permit, self.permit = self._execution, self.permit, None
-        self.is_open, self.usage.on_late_call = False, partial(charge, execution)
+        execution = self._execution
+        permit = self.permit
+        self.permit = None
+        self.usage.on_late_call = partial(charge, execution)
+        self.is_open = False
         rows = self._rows()
         if self._ended is not None and not self._ended.done():
             self._ended.set_result(None)
@@ -172,7 +180,8 @@ def _start(execution: Execution, work: Coroutine[Any, Any, None]) -> bool:
 
 
 async def _send(execution: Execution, costs: list[Row]) -> None:
-    lease, store = execution.held.lease, execution.held.link.store
+    lease = execution.held.lease
+    store = execution.held.link.store
     try:
         while batch := costs[:STEPS_PER_RECORD_MAX]:
             try:

@@ -167,9 +167,11 @@ def _is_from_pydantic_ai(response: object) -> bool:
 
 def _reported_cost(response: object, usage: object) -> float | None:
     """Return the cost that the provider or a framework states, or None."""
-    if (ticks := find(usage, "cost_in_usd_ticks", kind=int) or 0) > 0:
+    ticks = find(usage, "cost_in_usd_ticks", kind=int) or 0
+    if ticks > 0:
         return float(ticks / _XAI_TICKS_PER_USD)
-    if (cost := amount(usage, "cost", "cost.total_cost")) is not None:
+    cost = amount(usage, "cost", "cost.total_cost")
+    if cost is not None:
         # With the customer's own key, OpenRouter's `cost` is only its fee.
         upstream = amount(usage, "cost_details.upstream_inference_cost") if find(usage, "is_byok") else 0
         return None if upstream is None else float(cost + upstream)

@@ -125,7 +125,8 @@ def release_for(
     causes = [each for each in errors if _pauses(limit, each)]
     asked = [retry_after(each, now_seconds) for each in causes]
     seconds = max(PAUSE_SECONDS_MIN, *(limit.pause_seconds if each is None else each for each in asked))
-    delay, pause = min(seconds, DELAY_SECONDS_MAX), min(seconds, WORKER_PAUSE_SECONDS_MAX)
+    delay = min(seconds, DELAY_SECONDS_MAX)
+    pause = min(seconds, WORKER_PAUSE_SECONDS_MAX)
     reason = f"rate limit ({type(causes[0]).__name__})"
     if not used and len(matching) > 1:
         return Release(delay, reason=reason)
@@ -139,7 +140,8 @@ def after_repeats(release: Release, attempts: int) -> Release:
     The provider may be rejecting only this task, so it stops pausing the others, and backs off alone. It does
     not fail, because a long rate limit looks the same.
     """
-    if (excess := attempts - PAUSES_PER_TASK_MAX) <= 0:
+    excess = attempts - PAUSES_PER_TASK_MAX
+    if excess <= 0:
         return release
     delay = max(release.delay_seconds, min(release.delay_seconds * excess, BACKOFF_SECONDS_MAX))
     return Release(delay, reason=f"{release.reason}, no progress in {attempts} attempts")
@@ -165,7 +167,8 @@ def retry_after(error: BaseException, now_seconds: float) -> float | None:
         *((seconds, 1) for seconds in _RETRY_DELAY.findall(text_of(error))),
     ]
     for value, per_second in sources:
-        if (number := _number(value, now_seconds)) is not None and math.isfinite(number):
+        number = _number(value, now_seconds)
+        if number is not None and math.isfinite(number):
             return number / per_second
     return None
 

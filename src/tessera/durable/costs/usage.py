@@ -85,11 +85,15 @@ class Usage:
     def _add_numbers(self, call: ModelCall, provider: str | None) -> None:
         """Count a call, or complete the last one if these are amounts that it lacks."""
         with self._lock:
-            known, is_same_model = _amounts(self._given), self._given.model in (None, call.model)
+            known = _amounts(self._given)
+            is_same_model = self._given.model in (None, call.model)
             if self._given_at is not None and is_same_model and known.keys().isdisjoint(_amounts(call)):
                 del self._calls[self._given_at]
-                call, provider = replace(call, **known), provider or self._provider
-            self._given, self._given_at, self._provider = call, len(self._calls), provider
+                call = replace(call, **known)
+                provider = provider or self._provider
+            self._given = call
+            self._given_at = len(self._calls)
+            self._provider = provider
             self._append([_priced(call, provider)])
 
     def add_outcome(self, outcome: object) -> None:
@@ -147,7 +151,8 @@ class Usage:
     def take_rows(self) -> list[Row]:
         """Remove the calls, and return their sums for each model, with the unpriced calls apart."""
         with self._lock:
-            calls, self._calls, self._given_at = self._calls, [], None
+            calls, self._calls = self._calls, []
+            self._given_at = None
         calls.sort(key=lambda call: call.tool is None)  # fees first, because the step shows the last row
         rows: dict[tuple[object, bool], Row] = {}
         for call in [*filter(_amounts, calls)] or calls:  # a model's name needs no row beside the amounts
@@ -277,7 +282,8 @@ def idempotency_key() -> str:
     Raises:
         RuntimeError: No step is running.
     """
-    if (step := running_step.get()) is None:
+    step = running_step.get()
+    if step is None:
         raise RuntimeError(
             "no step is running, and only a step has an idempotency key; read it inside the function "
             "that you pass to context.step"

@@ -98,7 +98,8 @@ class Declaration:
         return limit
 
     def _schedule(self, given: TaskOptions) -> dict[str, Any] | None:
-        cron, every = given.get("cron"), options.seconds(given.get("every"))
+        cron = given.get("cron")
+        every = options.seconds(given.get("every"))
         if "timezone" in given and cron is None:
             raise ValueError(f"{self._where}: the `timezone` option requires the `cron` option")
         if cron is None and every is None:

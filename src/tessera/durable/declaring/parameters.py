@@ -33,7 +33,9 @@ class Parameters:
 
         `namespace` holds the local names that its annotations may use.
         """
-        self._function, self._name, self._namespace = function, name, namespace
+        self._function = function
+        self._name = name
+        self._namespace = namespace
         self._owner = underlying(function)
         self._full = inspect.signature(function)
         self.is_async = is_async(function)

@@ -51,7 +51,9 @@ class Signature:
     """This process's version of a task function's parameters, in one store."""
 
     def __init__(self, task: Declaration, store: Tessera, runtime: Runtime) -> None:
-        self._task, self.store, self._runtime = task, store, runtime
+        self._task = task
+        self.store = store
+        self._runtime = runtime
         parts = sorted(_parts(task.parameters.schema()))
         self._digest = Inputs.of_data(parts).digest
         self._names = [text for _, keyword, text in parts if keyword == "name"]

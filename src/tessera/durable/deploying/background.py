@@ -19,7 +19,8 @@ class BackgroundWorker:
     def __init__(self, worker: Worker) -> None:
         self.error: BaseException | None = None
         self._worker = worker
-        self._started, self._ended = threading.Event(), threading.Event()
+        self._started = threading.Event()
+        self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run, name="tessera-worker", daemon=True)
 
     def start(self) -> None:

@@ -23,7 +23,8 @@ class Connection:
                 "`key` applies only when `store` is a path or URL. To use an API key with a store object, "
                 "pass store.as_key(key) as the store"
             )
-        self.given, self.key = store, key
+        self.given = store
+        self.key = key
         self._url: str | None = None  # fixed when first opened, because the working directory may change
         self._lock = threading.Lock()
         self._opened: Tessera | None = None
@@ -49,7 +50,8 @@ class Connection:
         """The store's absolute path, or its URL without credentials."""
         if isinstance(self.given, Tessera):
             return "an open store"
-        if "://" not in (url := self._url or _absolute(self.given)):
+        url = self._url or _absolute(self.given)
+        if "://" not in url:
             return url
         if is_database(url):
             return shown(url)
@@ -74,7 +76,9 @@ class Connection:
         """In a forked child process, drop the inherited store without closing it."""
         if self._closer is not None:
             self._closer.detach()
-        self._lock, self._opened, self._closer = threading.Lock(), None, None
+        self._lock = threading.Lock()
+        self._opened = None
+        self._closer = None
 
 
 _connections: weakref.WeakSet[Connection] = weakref.WeakSet()

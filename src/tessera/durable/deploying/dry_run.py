@@ -118,7 +118,9 @@ class DryRun:
     """
 
     def __init__(self, app: App, timeout_seconds: float) -> None:
-        self._app, self._store, self._seconds = app, app.store, timeout_seconds
+        self._app = app
+        self._store = app.store
+        self._seconds = timeout_seconds
         self._runtime = app._connection.runtime
         self._timeouts: Counter[str] = Counter()
         self._new_doubts: dict[str, list[Row]] = {}  # by the id of each replayed task
@@ -135,7 +137,8 @@ class DryRun:
 
     def doubts(self, task: models.FoundTask) -> list[Doubted]:
         """Return the stored doubts of a task that `check` has replayed, and those that the replay raised."""
-        if (rows := self._new_doubts.pop(task.task_id, None)) is None:
+        rows = self._new_doubts.pop(task.task_id, None)
+        if rows is None:
             return []
         texts = [each.text for each in visible_doubts(self._store, task.task_id).doubts]
         texts += [row["output"] for row in rows]
@@ -158,7 +161,8 @@ class DryRun:
         self._loop, self._async_store = started.result()
 
     def _find_problem(self, view: models.TaskView) -> _Finding | None:
-        if (task := self._app._declarations.get(view.kind)) is None:
+        task = self._app._declarations.get(view.kind)
+        if task is None:
             return _Finding("unknown_task", f"the app has no task named {view.kind}")
         if not self._store.steps(view.task_id, limit=1).steps:
             try:
@@ -178,7 +182,8 @@ class DryRun:
             return _Finding("not_checked", f"the replay did not end within {self._seconds:g} s")
 
     async def _replay(self, task: Declaration, lease: models.Lease) -> BaseException | None:
-        clock, batcher = StoreClock(), HeartbeatBatcher(self._async_store)
+        clock = StoreClock()
+        batcher = HeartbeatBatcher(self._async_store)
         clock.observe(self._runtime.elapsed_us(), lease.claimed_at)
         link = Link(self._async_store, batcher, batcher, self._runtime, clock, SharedTimer())
         context = Context(self._store, HeldLease(link, lease))

@@ -34,7 +34,8 @@ class Notices:
     """
 
     def __init__(self, connection: Connection, kinds: Container[str]) -> None:
-        self._connection, self._kinds = connection, kinds
+        self._connection = connection
+        self._kinds = kinds
         self._announced: dict[tuple[str, int | None], object] = {}  # by task id and park, oldest first
 
     def parked(self, task_id: str, park: int | None = None) -> None:
@@ -132,5 +133,6 @@ class NoticeLog(Log):
         """Log how an attempt ended. If the task now waits for an answer, also log how to give it."""
         super().settled(report)
         if report.word == PARKED:
-            lease, loop = report.lease, asyncio.get_running_loop()
+            lease = report.lease
+            loop = asyncio.get_running_loop()
             loop.run_in_executor(None, self._notices.parked, lease.task_id)

@@ -59,7 +59,9 @@ class StoreSetup:
 
         `owner` identifies the app. `settings` are the queue settings for all of the app's queues.
         """
-        self._store, self._owner, self._settings = store, owner, settings
+        self._store = store
+        self._owner = owner
+        self._settings = settings
         self._most_attempts = max((task.attempts or 0 for task in tasks), default=0)
         self._queues = {queue.name: queue for queue in store.queues()}
         self._usual_attempts: dict[str, int] = {}  # by queue, for tasks that declare no retries
@@ -163,7 +165,8 @@ class StoreSetup:
             The new `max_attempts`, and a list of declarations to save. These remember the queue's original
             limit if this app exceeds it, so that the limit can be restored later.
         """
-        target, current = SettingName(RETRIES, name, name), self._queues.get(name, DEFAULTS).max_attempts
+        target = SettingName(RETRIES, name, name)
+        current = self._queues.get(name, DEFAULTS).max_attempts
         entries = [entry for entry in recorded if entry.target == target]
         raised = [entry.settings["usual"] for entry in entries if entry.settings["needed"] == current]
         usual = self._usual_attempts[name] = self._settings.get("max_attempts", min(raised, default=current))

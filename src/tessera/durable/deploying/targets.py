@@ -20,7 +20,10 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied, VersionConflic
 from tessera.durable.costs.pauses import Limit
 from tessera.library import Tessera
 
-LIMIT, SHARED_LIMIT, SCHEDULE, BUDGET = "limit", "shared limit", "schedule", "budget"
+LIMIT = "limit"
+SHARED_LIMIT = "shared limit"
+SCHEDULE = "schedule"
+BUDGET = "budget"
 RETRIES: Final = "retries"  # a queue's `max_attempts`, raised for a task's retries
 RECORD: Final = ("app-declarations", "limits-and-schedules")
 _FLAGS: Final = {"effect_class": "effect", "cancel_after_seconds": "cancel-after", "every_seconds": "every"}

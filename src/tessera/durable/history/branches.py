@@ -33,8 +33,11 @@ class Branch:
     """
 
     def __init__(self, label: str = "", path: str = "", parent: Branch | None = None) -> None:
-        self.label, self.path, self.parent = label, path, parent
-        self.calls, self.is_shifted = 0, False
+        self.label = label
+        self.path = path
+        self.parent = parent
+        self.calls = 0
+        self.is_shifted = False
         self.latest: Any = None
         self.seen: int = 0 if parent is None else parent.observe()
         self.is_cleanup: bool = parent is not None and parent.is_cleanup
@@ -87,7 +90,8 @@ class Branch:
 
 def outline(frame: FrameType) -> list[object]:
     """Return a function's name and the simple parts of its arguments, which tell its calls apart."""
-    code, values = frame.f_code, frame.f_locals
+    code = frame.f_code
+    values = frame.f_locals
     parts: list[object] = [code.co_name]
     for value in map(values.get, code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]):
         fields = value if type(value) is dict else fields_of(value)
@@ -100,7 +104,8 @@ def prefixes(name: str) -> Iterator[str]:
     """Yield a branch's label or path, and then those of its ancestors."""
     yield name
     while name:
-        yield (name := name.rpartition("/")[0])
+        name = name.rpartition("/")[0]
+        yield name
 
 
 def _extended(name: str, part: str) -> str:

@@ -50,8 +50,11 @@ class Call:
     _concealed: dict[str, Concealed] | None = None
 
     def __init__(self, kind: Kind, name: str, inputs: Inputs) -> None:
-        self.kind, self.name, self.inputs = kind, name[:STEP_NAME_CHARS_MAX], inputs
-        self.group, self.labels = group_key.get(), labels.get()
+        self.kind = kind
+        self.name = name[:STEP_NAME_CHARS_MAX]
+        self.inputs = inputs
+        self.group = group_key.get()
+        self.labels = labels.get()
 
     @property
     def end(self) -> Entry | None:
@@ -83,7 +86,8 @@ class Call:
 
     def is_at(self, record: Record) -> bool:
         """Return True if a record has the call's name and place."""
-        old, place = record.identity, (self.kind, self.group, self.branch.label, self.ordinal)
+        old = record.identity
+        place = (self.kind, self.group, self.branch.label, self.ordinal)
         return record.name == self.name and (old.kind, old.group, old.branch, old.ordinal) == place
 
     def base_key(self, outer: str) -> str:
@@ -115,7 +119,8 @@ class Call:
 
     def note_differences(self, record: Record, reason: str) -> None:
         """Store a doubt for each input that differs from a record whose outcome the call will get."""
-        recorded, around = record.identity, self.inputs.around
+        recorded = record.identity
+        around = self.inputs.around
         is_decided = record.end if self.kind == "step" else record.first
         if not is_decided or self.kind in ("sleep", "timer") or not (recorded.exact or reason):
             return

@@ -75,10 +75,13 @@ class Journal:
         self.is_legacy = self._is_inherited = False
         self.stored: set[str] = set()
         self.unsent: dict[str, tuple[Row, bytes]] = {}
-        self._held, self._store, self._task_id = held, held.link.store, held.lease.task_id
+        self._held = held
+        self._store = held.link.store
+        self._task_id = held.lease.task_id
         self._sending = asyncio.Lock()
         self._numbers = count(1)
-        self._run, self._bytes_max = "", limits.BLOB_BYTES_MAX  # per request
+        self._run = ""
+        self._bytes_max = limits.BLOB_BYTES_MAX  # per request
 
     @cached_property
     def stream(self) -> StreamWriter:
@@ -137,11 +140,13 @@ class Journal:
     async def pages(self, field: str, read: Callable[[int], Awaitable[Any]]) -> list[Any]:
         """Return the items in `field` of every page. `read` takes a cursor."""
         items: list[Any] = []
-        cursor, more = 0, True
+        cursor = 0
+        more = True
         while more:
             page = await self._retrying(read, cursor)
             items += getattr(page, field)
-            cursor, more = page.cursor, page.more
+            cursor = page.cursor
+            more = page.more
         return items
 
     async def download(self, blobs: Iterable[str], task_id: str = "") -> Any:
@@ -151,7 +156,8 @@ class Journal:
 
     async def load_output(self, entry: Entry) -> None:
         """Download an entry's large output."""
-        entry.output, entry.blobs = await self.download(entry.blobs), ()
+        entry.output = await self.download(entry.blobs)
+        entry.blobs = ()
 
     def new_key(self) -> str:
         """Return a row key that no other run of the task uses."""
@@ -161,9 +167,11 @@ class Journal:
     def save(self, entry: Entry, columns: dict[str, Any]) -> None:
         """Give a new entry its key, and queue it."""
         entry.key = columns.get("key") or self.new_key()
-        detail, output = msgspec.to_builtins(entry.event), entry.output
+        detail = msgspec.to_builtins(entry.event)
+        output = entry.output
         if len(msgspec.json.encode(detail)) > limits.STEP_DETAIL_BYTES_MAX:
-            detail, output = _OVERSIZED, {"output": output, "detail": detail}
+            output = {"output": output, "detail": detail}
+            detail = _OVERSIZED
         row = {"key": entry.key, "name": entry.name, "kind": "internal", "detail": detail, "output": output}
         self.add(row | columns)
         if isinstance(entry.event, Emitted):
@@ -268,11 +276,15 @@ class Journal:
 
     async def _entry(self, row: models.Step) -> tuple[Any, ...]:
         """Return the fields of a row's entry as plain JSON."""
-        detail, output, blobs = row.detail, row.output, tuple(row.blobs)
+        detail = row.detail
+        output = row.output
+        blobs = tuple(row.blobs)
         if blobs and detail["type"] != Returned.__struct_config__.tag:  # results are loaded one at a time
-            output, blobs = await self.download(blobs), ()
+            output = await self.download(blobs)
+            blobs = ()
         if detail == _OVERSIZED:
-            detail, output = output["detail"], output["output"]
+            detail = output["detail"]
+            output = output["output"]
         return row.key, row.name, detail, output, blobs
 
     def _next_batch(self) -> list[tuple[Row, bytes]]:

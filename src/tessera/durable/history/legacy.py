@@ -98,11 +98,13 @@ class _Journal:
             yield _entry(row, events.Retried(call) if is_withdrawn else events.Raised(call))
 
     def _question(self, row: models.Step, place: float) -> Iterator[tuple[float, Entry]]:
-        call, parked = _identity(row, "question"), self._parks.get(row.key)
+        call = _identity(row, "question")
+        parked = self._parks.get(row.key)
         if parked is None or f"expired:{parked.output['park']}" in self._keys:
             yield place, _entry(row, events.Retried(call))
             return
-        park, place = parked.output, self._run_ends[parked.detail["run"]]
+        park = parked.output
+        place = self._run_ends[parked.detail["run"]]
         yield place, _entry(row, events.Started(call, park["deadline_us"]))
         if park["park"] in self._answers:
             answer = self._answers[park["park"]]
@@ -116,7 +118,8 @@ class _Journal:
         self, row: models.Step, place: int, event: Event, until_us: int = 0
     ) -> Iterator[tuple[float, Entry]]:
         """Yield a wait's end, if the function got past it. Only concurrent code recorded the end."""
-        if (end := self._places.get(f"{row.key}:end")) is not None:
+        end = self._places.get(f"{row.key}:end")
+        if end is not None:
             yield end, _end_entry(row, event)
             return
         for later in islice(self._rows, place + 1, None):
@@ -128,7 +131,8 @@ class _Journal:
 
 
 def _identity(row: models.Step, kind: Kind) -> Identity:
-    ordinal, labels = str(row.detail["position"] or ""), tuple(row.detail.get("labels", ()))
+    ordinal = str(row.detail["position"] or "")
+    labels = tuple(row.detail.get("labels", ()))
     return Identity(row.key.partition(_FAILED)[0], kind, ordinal=ordinal, labels=labels)
 
 

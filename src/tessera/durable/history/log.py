@@ -37,7 +37,8 @@ class Record:
     @property
     def index(self) -> int:
         """The position of the call's earliest entry, or -1 if it has none."""
-        return -1 if (first := self.start or self.end) is None else first.index
+        first = self.start or self.end
+        return -1 if first is None else first.index
 
 
 class History:
@@ -103,12 +104,14 @@ class History:
         """Return `base` with the lowest unused number, which an interrupted step gets again on a replay."""
         while True:
             self._occurrences[base] += 1
-            if (key := f"{base}.{self._occurrences[base]}") not in self.records:
+            key = f"{base}.{self._occurrences[base]}"
+            if key not in self.records:
                 return key
 
     def record_of(self, identity: Identity, name: str) -> Record:
         """Return a call's record, creating it if necessary."""
-        if (record := self.records.get(identity.key)) is None:
+        record = self.records.get(identity.key)
+        if record is None:
             record = self.records[identity.key] = Record(identity, name)
             self._by_outer[identity.outer].append(record)
         record.identity = identity
@@ -117,7 +120,8 @@ class History:
     def members(self, bits: int) -> Iterator[Entry]:
         """Yield the entries in a set, newest first."""
         while bits:
-            yield (entry := self.entries[bits.bit_length() - 1])
+            entry = self.entries[bits.bit_length() - 1]
+            yield entry
             bits ^= entry.bit
 
     def bits(self, keys: Iterable[str]) -> int:
@@ -167,20 +171,25 @@ class History:
             case events.Patched(name, applies):
                 self.patches[name] = applies
             case events.Cancelled():
-                self.cancellation, self.setbacks = entry, 0
+                self.cancellation = entry
+                self.setbacks = 0
             case events.Continued(_, generation, received):
                 self.received = dict(received)
-                self.continuation, self.generation, self.has_progressed = entry, generation, True
+                self.continuation = entry
+                self.generation = generation
+                self.has_progressed = True
 
     def _apply_end(self, entry: Entry, record: Record) -> None:
         record.missed = record.end if record.end and isinstance(record.end.event, events.Returned) else None
-        record.end, record.retries = entry, 0
+        record.end = entry
+        record.retries = 0
         is_success = isinstance(entry.event, events.Returned)
         if not is_success:
             self.setbacks |= entry.bit
             self.all_setbacks |= entry.bit
             self.streamed.pop(record.identity.key, None)
-        if isinstance(event := entry.event, events.Received | events.Refused):
+        event = entry.event
+        if isinstance(event, events.Received | events.Refused):
             self.received[event.mailbox] = event.number
         if record.identity.kind in ("step", "children") and not record.identity.outer:
             self.results |= entry.bit
@@ -197,7 +206,8 @@ class History:
             record.end = None
             inner += self.inside(record.identity.key)
         for record in (each for each in self.records.values() if each.end is None):
-            record.start, record.retries = record.start if record.identity.kind == "sleep" else None, 0
+            record.start = record.start if record.identity.kind == "sleep" else None
+            record.retries = 0
 
     def _discard(self, record: Record, index: int) -> None:
         """Forget a call. Its key stays taken, so that the same call gets a new idempotency key."""
@@ -212,7 +222,8 @@ class History:
 
     def _remove(self, entry: Entry) -> None:
         self.setbacks &= ~entry.bit
-        if isinstance(event := entry.event, events.Received):
+        event = entry.event
+        if isinstance(event, events.Received):
             self.received[event.mailbox] = min(self.received[event.mailbox], event.number - 1)
         if isinstance(entry.event, events.CallEvent):
             record = self.records[entry.event.call.key]

@@ -48,11 +48,14 @@ class Replay:
         on_change: OnChange = "fail",
     ) -> None:
         self._reruns = on_change == "rerun"
-        self._history, self._outer, self._live_labels = history, outer, live_labels
+        self._history = history
+        self._outer = outer
+        self._live_labels = live_labels
         records = sorted(history.inside(outer), key=lambda record: record.index)
         self._missing = deque(record for record in records if record.first)
         self.unclaimed = {record: None for record in self._missing if record.identity.kind != "timer"}
-        self.delivered, self.has_skipped = -1, False
+        self.delivered = -1
+        self.has_skipped = False
         self._claimed: dict[Record, str] = {}  # with the ordinal of the call
         self._reused: dict[tuple[str, str], Record] = {}
         self._index: defaultdict[tuple[str, ...], dict[Record, None]] = defaultdict(dict)
@@ -73,7 +76,8 @@ class Replay:
 
     def first_missing(self) -> float:
         """Return the position of the first entry whose call this run has not made, or infinity."""
-        return record.index if (record := self.expected()) else math.inf
+        record = self.expected()
+        return record.index if record else math.inf
 
     def skip_to(self, index: float) -> None:
         """Stop expecting the calls that were recorded before a position. They can still be matched."""
@@ -121,7 +125,8 @@ class Replay:
 
     def match_shifted(self, timer: Call) -> bool:
         """Give a timer the first missing record, if that is the same timer at another position."""
-        if (record := self.expected()) is None:
+        record = self.expected()
+        if record is None:
             return False
         branch = timer.branch
         is_same = (record.name, record.identity.branch) == (timer.name, branch.label)
@@ -164,7 +169,9 @@ class Replay:
 
     def difference(self, call: Call, record: Record) -> str | None:
         """Describe why a record with the call's name is not the call's, or return None if it is."""
-        history, inputs, recorded = self._history, call.inputs, record.identity
+        history = self._history
+        inputs = call.inputs
+        recorded = record.identity
         if recorded.exact == inputs.exact or call.kind == "sleep":  # it keeps its deadline at any length
             return None
         if not recorded.exact:
@@ -204,7 +211,8 @@ class Replay:
 
     def begin(self, call: Call) -> None:
         """Prepare the record of a call that is about to run, creating it if the call is new."""
-        history, record = self._history, call.record
+        history = self._history
+        record = call.record
         if record is None or record.start is None:
             key = call.legacy_key if record is None else record.identity.key
             if record is None and (not key or key in history.records):
@@ -231,7 +239,8 @@ class Replay:
         return heapq.merge(*unclaimed, key=lambda record: record.index)
 
     def _conflicts(self, call: Call, record: Record) -> bool:
-        first, is_ahead = record.first, record.index > call.after
+        first = record.first
+        is_ahead = record.index > call.after
         if first is None or first.bit & self._history.setbacks:
             return False
         if call.explicit and record.identity.explicit and (around := call.inputs.around):

@@ -37,7 +37,10 @@ class Changes:
     def __init__(
         self, name: str, inputs: Inputs, state: Mapping[str, object], run: RunState, sharing: Sharing
     ) -> None:
-        self._name, self._inputs, self._run, self._sharing = name, inputs, run, sharing
+        self._name = name
+        self._inputs = inputs
+        self._run = run
+        self._sharing = sharing
         self._watched = inputs.watched | {
             k: Snapshot(v, run.lifetimes, is_explicit=False) for k, v in state.items()
         }
@@ -45,17 +48,21 @@ class Changes:
         self._unstable: set[str] = set()  # the labels whose values a replay may not reproduce
         self._uses: dict[str, Use] = {}
         self._library_states: dict[str, list[str]] = {}
-        self._in_thread, self._turns_at_start = False, 0
+        self._in_thread = False
+        self._turns_at_start = 0
 
     def join(self, branch: Branch, function: Any) -> None:
         """Note which objects the step shares with others."""
-        sharing, self._in_thread = self._sharing, branch.label.startswith(THREAD)
-        code, lifetimes = getattr(function, "__code__", function), self._run.lifetimes
+        sharing = self._sharing
+        self._in_thread = branch.label.startswith(THREAD)
+        code = getattr(function, "__code__", function)
+        lifetimes = self._run.lifetimes
         joined: dict[int, Use] = {}  # one object can have several labels
         with sharing.lock:
             for label, each in self._watched.items():
                 if each.is_mutable:
-                    if (key := id(each.value)) not in joined:
+                    key = id(each.value)
+                    if key not in joined:
                         joined[key] = sharing.join(each, lifetimes, branch, code, in_thread=self._in_thread)
                     self._uses[label] = joined[key]
             for label, hashed in self._inputs.around.traits.items() if self._inputs.around else ():
@@ -66,7 +73,8 @@ class Changes:
 
     def start(self) -> None:
         """Note that the step's function is about to run."""
-        lifetimes, self._turns_at_start = self._run.lifetimes, self._sharing.turns
+        lifetimes = self._run.lifetimes
+        self._turns_at_start = self._sharing.turns
         self._watched = {label: each.with_copies() for label, each in self._watched.items()}
         self._sharing.running[self] = self._watched.values() if self._uses else ()
         for label, snapshot in self._watched.items():
@@ -87,12 +95,16 @@ class Changes:
         In the original order, it is harmless to repeat what other branches have changed too, because patches
         are absolute. If the order may differ, as it always may in threads, such a change would count twice.
         """
-        lifetimes, seen, found, required = self._run.lifetimes, set[int](), [], []
+        lifetimes = self._run.lifetimes
+        seen = set[int]()
+        found = []
+        required = []
         is_unordered = self._in_thread or (
             self._sharing.is_unordered and self._sharing.turns > self._turns_at_start
         )
         for label, snapshot in self._watched.items():
-            changes, use = list(patches.find(snapshot, lifetimes, seen)), self._uses.get(label)
+            changes = list(patches.find(snapshot, lifetimes, seen))
+            use = self._uses.get(label)
             if use and changes and use.is_observed and (use.is_shared or self._in_thread):
                 use.compare(by_steps=True)
             for change in changes:
@@ -111,7 +123,8 @@ class Changes:
 
     def check(self) -> dict[str, Any] | None:
         """Return what a replay needs to compare the step's inputs. Call `find` first if the step has run."""
-        inputs, common = self._inputs, {label: use for label, use in self._uses.items() if use.is_common}
+        inputs = self._inputs
+        common = {label: use for label, use in self._uses.items() if use.is_common}
         # What concurrent steps see of each other's changes depends on timing.
         unstable = common.keys() & self._changed & inputs.watched.keys()
         unstable |= inputs.global_state
@@ -136,7 +149,8 @@ class Changes:
             changes = codec.load(environment.reveal(recorded[0], recorded[2:]), recorded[1])
         except InvalidValue as error:
             return f"its inputs, and a replay cannot redo that: {error}"
-        lifetimes, by_label = self._run.lifetimes, defaultdict(list)
+        lifetimes = self._run.lifetimes
+        by_label = defaultdict(list)
         required = [] if isinstance(changes[0], str) else changes[0]  # version 0.4 stored a hash there
         for label, *patch in (*changes[1:], *required):
             by_label[label].append(patch)
@@ -167,7 +181,8 @@ class Changes:
 
     def _should_repeat(self, label: str, change: patches.Change, *, is_unordered: bool) -> bool:
         """Return True if a replay should repeat a change. Warn if it will not, or may get it wrong."""
-        value, use = self._watched[label].value, self._uses.get(label)
+        value = self._watched[label].value
+        use = self._uses.get(label)
         if id(value) in self._run.lifetimes.older or not change.is_data:
             if label in self._inputs.variables:
                 changing_globals[id(value)] = value

@@ -38,7 +38,10 @@ class Inputs:
         around: Surroundings | None = None,
         variables: Mapping[str, str] = {},
     ) -> None:
-        self._arguments, self.watched, self.around, self.variables = arguments, watched, around, variables
+        self._arguments = arguments
+        self.watched = watched
+        self.around = around
+        self.variables = variables
         self._classes = sorted({names for each in watched.values() for names in each.classes})
         self.digest = hash_of(arguments, without_defaults)
 
@@ -104,7 +107,8 @@ class Inputs:
             digest = self.digest if arguments is self._arguments else hash_of(arguments, without_defaults)
             subject = "the function or an argument" if "the function" in arguments else "the input"
             return None if digest.startswith(exact) else subject
-        recorded, hashed = check["explicit"], hasher(check.get("classes", ()))
+        recorded = check["explicit"]
+        hashed = hasher(check.get("classes", ()))
         # Such an argument was recorded by its variable, or by its contents before a step first changed it.
         recorded = recorded | {
             k: None for k in self.global_state if not str(recorded.get(k, "=")).startswith("=")

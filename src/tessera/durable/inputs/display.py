@@ -50,7 +50,8 @@ def describe(function: partial[Any], captured: Mapping[str, Any]) -> str | None:
 
 def both_values(old: str, new: str, difference: str) -> str | None:
     """Return the old and the new value of what the message `difference` is about, from two descriptions."""
-    was, now = msgspec.json.decode(old), msgspec.json.decode(new)
+    was = msgspec.json.decode(old)
+    now = msgspec.json.decode(new)
     if "`" in difference and isinstance(was, dict) and isinstance(now, dict):
         was, now = ({k: v for k, v in each.items() if f"`{k}`" in difference} for each in (was, now))
     return _first_difference(was, now)
@@ -78,7 +79,9 @@ class _Shortener:
     """
 
     def __init__(self, chars: int, items: int) -> None:
-        self._chars, self._items, self._room = chars, items, STEP_INPUT_CHARS_MAX
+        self._chars = chars
+        self._items = items
+        self._room = STEP_INPUT_CHARS_MAX
         self._redactor = for_process()
 
     def fields(self, named: Mapping[Any, Any], depth: int) -> dict[str, Any]:
@@ -106,7 +109,8 @@ class _Shortener:
         if value is None or type(value) in (bool, int, float):
             return value
         if depth < _DEPTH_MAX and isinstance(value, list | tuple | set | frozenset):
-            items, half = value if isinstance(value, list | tuple) else list(value), self._items // 2
+            items = value if isinstance(value, list | tuple) else list(value)
+            half = self._items // 2
             if len(items) > self._items:  # the first and the last of a conversation matter most
                 items = [*items[:half], f"… {len(items) - 2 * half:,} more …", *items[-half:]]
             return [self._plain(item, depth + 1) for item in items]
@@ -117,9 +121,11 @@ class _Shortener:
         return f"<{value.__name__ if isinstance(value, type | FunctionType) else type(value).__name__}>"
 
     def _text(self, text: str) -> str:
-        redactor, half = self._redactor, self._chars // 2
+        redactor = self._redactor
+        half = self._chars // 2
         if len(text) > self._chars + MARGIN_CHARS:
-            head, tail = text[: half + MARGIN_CHARS], text[-half - MARGIN_CHARS :]
+            head = text[: half + MARGIN_CHARS]
+            tail = text[-half - MARGIN_CHARS :]
             parts = (
                 excerpt(head, redactor.spans(head), 0, half),
                 excerpt(tail, redactor.spans(tail), MARGIN_CHARS, len(tail)),
@@ -140,7 +146,8 @@ def _fields_of(value: Any) -> Mapping[Any, Any] | None:
         return {
             field.name: getattr(value, field.name, None) for field in dataclasses.fields(value) if field.repr
         }
-    if (declared := getattr(type(value), "__pydantic_fields__", None)) is not None:
+    declared = getattr(type(value), "__pydantic_fields__", None)
+    if declared is not None:
         return {
             name: each
             for name, each in value

@@ -67,7 +67,8 @@ def _references(variables: tuple[tuple[str | bytes, str | bytes], ...]) -> dict[
     for pair in sorted(variables):
         name, value = (os.fsdecode(each).strip() for each in pair)
         reference = _REFERENCE.format(name)
-        if (url := secret_variables.with_password(value, reference)) != value:
+        url = secret_variables.with_password(value, reference)
+        if url != value:
             found[value] = Concealed(url, is_certain=True)
         elif value and any(secret_variables.in_variables({name: value})):
             found[value] = Concealed(reference, is_certain=bool(_CREDENTIAL_NAME.search(name)))

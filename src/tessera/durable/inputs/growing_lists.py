@@ -40,7 +40,9 @@ class GrowingLists:
 
     def __init__(self, lifetimes: Lifetimes) -> None:
         self._lists: deque[_List] = deque(maxlen=LISTS_MAX)
-        self._lifetimes, self._credit, self.is_used = lifetimes, LISTS_MAX * HITS_PER_MISS, False
+        self._lifetimes = lifetimes
+        self._credit = LISTS_MAX * HITS_PER_MISS
+        self.is_used = False
 
     def read(self, items: list[Any], is_explicit: bool) -> ListOutline | None:
         """Return the outline of a list, or None if it must be read in full."""
@@ -53,7 +55,8 @@ class GrowingLists:
             else:
                 if self._credit < HITS_PER_MISS:
                     return None
-                known, self._credit = _List(is_explicit), self._credit - HITS_PER_MISS
+                known = _List(is_explicit)
+                self._credit = self._credit - HITS_PER_MISS
             if added := items[len(known.patterns) :]:
                 known.extend(added, self._lifetimes)
             self._lists.appendleft(known)
@@ -66,21 +69,25 @@ class _List:
     """The items of one list, as they were when each was first read."""
 
     def __init__(self, is_explicit: bool) -> None:
-        self.is_explicit, self.patterns = is_explicit, list[Any]()
+        self.is_explicit = is_explicit
+        self.patterns = list[Any]()
         self.outline = ListOutline(bytes(32), set(), 0, partial(self._encode, 0, 0))
         self._parts: list[tuple[Any, int]] = []  # the outline and the length of each addition
         self._encoded: defaultdict[View, list[bytes]] = defaultdict(list)
 
     def extend(self, items: list[Any], lifetimes: Lifetimes) -> None:
         """Add items. Raise `TypeError` unless they are only data."""
-        patterns, classes, cost = list(map(_pattern, items)), self.outline.classes, self.outline.cost
+        patterns = list(map(_pattern, items))
+        classes = self.outline.classes
+        cost = self.outline.cost
         try:
             outline = Raw(_encode_text(patterns))
         except TypeError:
             added = Snapshot(items, lifetimes, is_explicit=self.is_explicit, may_skim=False)
             if added.objects or not added.is_complete:
                 raise
-            outline, classes = added.outline, classes | added.classes
+            outline = added.outline
+            classes = classes | added.classes
             cost += READ_VALUES_MAX - added.budget
         self.patterns += patterns
         self._parts.append((outline, len(items)))
@@ -112,10 +119,12 @@ class _Record:
     """Equals a dataclass, struct or model with the same class and state, whatever its own `==` compares."""
 
     def __init__(self, value: object) -> None:
-        if (fields := fields_of(value)) is None:
+        fields = fields_of(value)
+        if fields is None:
             raise TypeError
         slots = fields.keys() - getattr(value, "__dict__", ())
-        self._kind, self._read = type(value), attrgetter(*filter(partial(hasattr, value), _STATE), *slots)
+        self._kind = type(value)
+        self._read = attrgetter(*filter(partial(hasattr, value), _STATE), *slots)
         self._state = _pattern(self._read(value))
 
     def __eq__(self, other: object) -> bool:

@@ -69,7 +69,9 @@ class Lifetimes:
     def _referents(self, value: Any) -> Iterable[object]:
         kind: Any = type(value)
         if kind is FunctionType and is_own_module(value.__module__, self.package):
-            used, cells, scope = _globals_of(value.__code__), cells_of(value), value.__globals__
+            used = _globals_of(value.__code__)
+            cells = cells_of(value)
+            scope = value.__globals__
             named = [(name, scope[name]) for name in used if name in scope]
             named += closure_of(value).items()
             for holder in [vars(item) for _, item in named if isinstance(item, ModuleType | type)]:

@@ -56,7 +56,8 @@ def members_of(value: Any) -> Any:
         return set(value)
     if isinstance(value, dict):
         return dict(value)
-    if (fields := fields_of(value)) is None:
+    fields = fields_of(value)
+    if fields is None:
         return attributes_of(value)
     others = (
         attributes_of(value)

@@ -37,7 +37,8 @@ class Change(NamedTuple):
 
 def find(snapshot: Snapshot, lifetimes: Lifetimes, seen: set[int]) -> Iterator[Change]:
     """Yield the changes since `snapshot`, outer objects first. `seen` holds visited ids."""
-    if (flat := flat_fields(snapshot.value)) is not None and flat == snapshot.before.get(id(snapshot.value)):
+    flat = flat_fields(snapshot.value)
+    if flat is not None and flat == snapshot.before.get(id(snapshot.value)):
         return
     before = _copies(snapshot, (part for part in snapshot.plain.values() if not _are_equal(*part)))
     queue: list[tuple[Any, list[Any], bool]] = [(snapshot.value, [], False)]
@@ -71,7 +72,8 @@ def apply(snapshot: Snapshot, patches: list[list[Any]], older: Container[int], *
         try:
             for key in path:
                 # Items of a list may have moved. Under a key, another patch may have put a newer copy.
-                old = before.get(id(parent := trail[-1]))
+                parent = trail[-1]
+                old = before.get(id(parent))
                 is_indexed = isinstance(old, list) and key < len(old)
                 members: Any = old if is_indexed else parent if type(parent) is dict else members_of(parent)
                 trail.append(members[key])
@@ -91,7 +93,8 @@ def _copies(snapshot: Snapshot, plain: Iterable[tuple[list[Any], list[Any]]]) ->
 
 
 def _has_only_fields(value: Any) -> bool:
-    return (fields := fields_of(value)) is not None and fields.keys() == members_of(value).keys()
+    fields = fields_of(value)
+    return fields is not None and fields.keys() == members_of(value).keys()
 
 
 def _changes(value: Any, old: Any) -> Iterator[list[Any]]:

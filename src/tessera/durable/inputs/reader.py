@@ -71,7 +71,8 @@ class InputReader:
 
     def _confirm(self, function: partial[Any], expected: str) -> Inputs | None:
         """Skim a step's inputs. Return None, and forget what was found, if a full reading might differ."""
-        oversized, token = self.run.lifetimes.oversized, skimmer.set(self._lists.read)
+        oversized = self.run.lifetimes.oversized
+        token = skimmer.set(self._lists.read)
         count = len(oversized)
         try:
             inputs = self._read(function)
@@ -84,7 +85,8 @@ class InputReader:
         return None
 
     def _read(self, function: partial[Any]) -> Inputs:
-        target, lifetimes = function.func, self.run.lifetimes
+        target = function.func
+        lifetimes = self.run.lifetimes
         arguments = {f"argument {number}": value for number, value in enumerate(function.args, 1)}
         for keyword in sorted(function.keywords):
             arguments[f"argument `{keyword}`"] = function.keywords[keyword]
@@ -92,7 +94,8 @@ class InputReader:
         captures_nothing = type(target) is FunctionType and not target.__closure__ and not _defaults(target)
         if captures_nothing and all(map(is_simple, arguments.values())):
             return Inputs(arguments, {})
-        call, variables = _Call(lifetimes, target), {}
+        call = _Call(lifetimes, target)
+        variables = {}
         for label, value in arguments.items():
             if not is_simple(value):
                 arguments[label] = call.add_argument(label, value)
@@ -116,7 +119,8 @@ class _Call:
         self.watched: dict[str, Snapshot] = {}
         self.captured: dict[str, Any] = {}
         self.objects: dict[str, Any] = {}
-        self._lifetimes, self._functions = lifetimes, [function]
+        self._lifetimes = lifetimes
+        self._functions = [function]
 
     def add_argument(self, label: str, value: object) -> Any:
         snapshot = self._watch(label, value, is_explicit=True)
@@ -149,7 +153,9 @@ class _Call:
             self._add("self", function, is_local=True)
 
     def _add_closure(self, function: FunctionType) -> None:
-        code, task, older = function.__code__, self._lifetimes.code, self._lifetimes.older
+        code = function.__code__
+        task = self._lifetimes.code
+        older = self._lifetimes.older
         scopes = [task, *(frame.f_code for frame in self.frames)] if id(function) not in older else []
         outer = [scope for scope in scopes if scope and _encloses(scope, code)]
         # Unlike a factory's variables, those of a function around the task are the same for all its steps.
@@ -170,7 +176,8 @@ class _Call:
     def _add(self, name: str, value: Any, *, is_local: bool) -> None:
         if type(value).__module__.startswith("tessera.durable"):
             return
-        snapshot = self._watch(label := self._unused(name), value)
+        label = self._unused(name)
+        snapshot = self._watch(label, value)
         if is_data := is_local and not snapshot.objects and snapshot.is_complete:
             self.captured[label] = snapshot.outline
         # Data that concurrent steps change is compared only by the traits that they leave alone.

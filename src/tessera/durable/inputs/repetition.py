@@ -41,7 +41,8 @@ class Repetition:
         self.counters: set[str] = set()
         helpers = [frame for frame in frames if frame.f_code is not lifetimes.code]
         for frame in reversed(frames):
-            code, values = bytecode.read(frame.f_code), frame.f_locals
+            code = bytecode.read(frame.f_code)
+            values = frame.f_locals
             if not self.is_blind:
                 self._outer_variables += values.items()
             # Without the task function on the stack, the outermost frame is that of a concurrent branch.
@@ -89,7 +90,8 @@ class Repetition:
         self.outlines[ITEMS] += [outline_of(each, self._lifetimes) for each in traits]
         if not any(map(can_identify, traits)):
             if not self.is_blind:  # the outermost such loop contains the others
-                self.is_blind, self._assigned_in_loop = True, assigned
+                self.is_blind = True
+                self._assigned_in_loop = assigned
             self.counters.update(variables or [""])
 
 

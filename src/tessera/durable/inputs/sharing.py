@@ -75,7 +75,8 @@ class Sharing:
     """
 
     def __init__(self) -> None:
-        self.turns, self.lock = 0, threading.RLock()
+        self.turns = 0
+        self.lock = threading.RLock()
         self.running: dict[object, Collection[Snapshot]] = {}
         self._uses: dict[int, Use] = {}
         self._shared: dict[Use, None] = {}
@@ -94,7 +95,9 @@ class Sharing:
         use.is_shared = use.overlaps or (use.is_common and function == use.function)
         use.is_observed |= not use.is_shared
         use.latest = snapshot.with_copies() if use.is_shared else snapshot
-        use.branch, use.function, use.steps = branch, function, use.steps + 1
+        use.branch = branch
+        use.function = function
+        use.steps = use.steps + 1
         if use.is_shared and not in_thread:
             self._shared[use] = None
         return use

@@ -55,7 +55,9 @@ class Node:
     """
 
     def __init__(self, name: str, fields: dict[str, Any], defaulted: set[str] | None = None) -> None:
-        self.name, self.fields, self.defaulted = name, fields, defaulted
+        self.name = name
+        self.fields = fields
+        self.defaulted = defaulted
 
 
 View = Callable[[Node], Any]  # selects what counts of each object
@@ -74,7 +76,10 @@ class ListOutline:
     def __init__(
         self, token: bytes, classes: set[tuple[str, ...]], cost: float, encode: Callable[[View], Raw]
     ) -> None:
-        self.token, self.classes, self.cost, self.encode = token, classes, cost, encode
+        self.token = token
+        self.classes = classes
+        self.cost = cost
+        self.encode = encode
 
 
 # While this is set, snapshots get the outlines of long lists from it, and do not copy those lists.
@@ -102,7 +107,8 @@ def hash_of(outline: Any, view: View = lambda node: [node.name, node.fields]) ->
     hashed = hashlib.sha256(encode(outline, abridged)).hexdigest()[:32]
     if not has_tokens:
         return hashed
-    if not (known := _full_hash(hashed, view)):
+    known = _full_hash(hashed, view)
+    if not known:
         encoded = encode(outline, lambda part: view(part) if isinstance(part, Node) else part.encode(view))
         known.append(hash_of(Raw(encoded)))
     return known[0]
@@ -151,13 +157,16 @@ class Snapshot:
         is_explicit: bool = True,
         may_skim: bool = True,
     ) -> None:
-        self.value, self.is_skimmed, self._is_explicit = value, False, is_explicit
+        self.value = value
+        self.is_skimmed = False
+        self._is_explicit = is_explicit
         self.before: dict[int, Any] = {}
         self.plain: dict[int, tuple[list[Any], list[Any]]] = {}
         self.classes: set[tuple[str, ...]] = set()
         self.objects: list[Any] = []
         self.unread: list[Any] = []
-        self._lifetimes, self._skim = lifetimes, skimmer.get() if may_skim else None
+        self._lifetimes = lifetimes
+        self._skim = skimmer.get() if may_skim else None
         self._outer: set[int] = set()
         self.budget = 1 if lifetimes and id(value) in lifetimes.oversized else READ_VALUES_MAX
         self.outline = self._read(value, is_explicit)
@@ -198,10 +207,12 @@ class Snapshot:
         kind: Any = type(value)
         is_long = kind is list and len(value) >= SKIMMED_ITEMS_MIN and self.budget > 0
         if is_long and self._skim and (skimmed := self._skim(value, is_explicit)):
-            self.is_skimmed, self.classes = True, self.classes | skimmed.classes
+            self.is_skimmed = True
+            self.classes = self.classes | skimmed.classes
             self.budget -= math.ceil(skimmed.cost)
             return skimmed
-        if (flat := flat_fields(value)) is not None:
+        flat = flat_fields(value)
+        if flat is not None:
             self.before[id(value)] = flat = dict(flat)
             return self._node(value, flat, flat)
         read = partial(self._read, is_explicit=is_explicit)

@@ -55,7 +55,10 @@ class Surroundings:
         has_data_arguments: bool,
     ) -> None:
         self._has_data_arguments = has_data_arguments
-        self.run, self.captured, self._watched, self._objects = run, captured, watched, objects
+        self.run = run
+        self.captured = captured
+        self._watched = watched
+        self._objects = objects
         self._values = traits_of(objects, run.lifetimes)
         outlines = {label: outline_of(each, run.lifetimes) for label, each in self._values.items()}
         self.traits = {label: short_hash(each) for label, each in outlines.items()}
@@ -64,7 +67,9 @@ class Surroundings:
         self.repetition = Repetition(frames, run.lifetimes, reads_arguments=bool(captured))
         self.outlines = outlines | captured | self.repetition.outlines
         self.is_numbered = self.repetition.counters <= captured.keys()
-        self.changed, self.telling, self.accepted = set[str](), set[str](), set[str]()
+        self.changed = set[str]()
+        self.telling = set[str]()
+        self.accepted = set[str]()
 
     @cached_property
     def item(self) -> str:
@@ -97,7 +102,8 @@ class Surroundings:
         is_same_caller = self.repetition.arguments == first.arguments
         telling = {k for k in self.distinctions(first) if is_same_caller or _root(k) not in self.captured}
         first.telling.update(telling)
-        self.telling, self.accepted = first.telling, first.accepted
+        self.telling = first.telling
+        self.accepted = first.accepted
 
     def check(self, classes: list[list[str]], unstable: Collection[str]) -> dict[str, Any]:
         """Return what to record. The step's changes to `unstable` inputs may be missing on a replay."""
@@ -122,7 +128,8 @@ class Surroundings:
     def differences(self, check: dict[str, Any]) -> list[str]:
         """Return the recorded labels that now have other values. A renamed variable is found by its value."""
         recorded = check.get("around", check.get("traits", {}) | check.get("captured", {}))  # as in 0.4
-        now, changed = self._stored_hashes(check.get("classes", ())), check.get("changed", ())
+        now = self._stored_hashes(check.get("classes", ()))
+        changed = check.get("changed", ())
         former = [self._stored_hashes(check.get("classes", ()), pair) for pair in self.run.former_ids]
         equal = {k for k in self.captured if any(each[k] == recorded.get(k) for each in (now, *former))}
         renamed = [hashed for label, hashed in now.items() if label not in recorded and label not in changed]
@@ -154,7 +161,8 @@ class Surroundings:
         """
         now = self._stored_hashes(check.get("classes", ()))
         for label in self.differences(check):
-            if self.run.is_clock_reading(value := self._values.get(label)) or label in rotated:
+            value = self._values.get(label)
+            if self.run.is_clock_reading(value) or label in rotated:
                 continue
             belongs_to_other_call = (label, now.get(label)) in seen and can_identify(value)
             is_edited = _root(label) not in self._watched or (
@@ -191,7 +199,8 @@ class Surroundings:
 
     def _is_same_repetition(self, label: str, check: dict[str, Any], rotated: Collection[str]) -> bool:
         """Return True if this call and the record are for the same item, although an input differs."""
-        root, repetition = _root(label), self.repetition
+        root = _root(label)
+        repetition = self.repetition
         if "loop" not in check:  # version 0.4 recorded only the captured data that had to match
             return label not in check.get("captured", ()) and self.traits.get(label) not in repetition.items
         if check["loop"] != self.item and ITEMS not in rotated:

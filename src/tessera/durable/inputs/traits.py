@@ -51,7 +51,8 @@ def short_hash(outline: Any) -> str:
 
 
 def _values(value: Any, lifetimes: Lifetimes) -> Iterator[tuple[str, Any]]:
-    kind, is_older = type(value), id(value) in lifetimes.older
+    kind = type(value)
+    is_older = id(value) in lifetimes.older
     if isinstance(value, type | FunctionType):
         yield "", value.__name__
     elif is_older and id(value) in lifetimes.names:

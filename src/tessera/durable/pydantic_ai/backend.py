@@ -86,7 +86,9 @@ class StepBackend(JournalCallableOperationBackend[None]):
         config: None,
     ) -> object:
         """Run an operation and record its result, or return the result that is already recorded."""
-        context, parameters, executed = task_context(), cache_key[0], False
+        context = task_context()
+        parameters = cache_key[0]
+        executed = False
         digests: dict[str, str | None] = {"options": None}
         if isinstance(parameters, ModelRequestParams):
             digests = {"options": options_digest(parameters), "instructions": instructions_digest(parameters)}

@@ -146,9 +146,12 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
 
 def _question(agent_name: str, call: ToolCallPart) -> str:
     """Return the question that asks for a call's approval. Shorten long arguments, so that all are shown."""
-    start, arguments = f"Allow {agent_name} to call {call.tool_name} with ", call.args_as_json_str()
-    size, chars_max = len(arguments.encode()), _QUESTION_BYTES_MAX
-    if (room := _QUESTION_BYTES_MAX - len(start.encode()) - 1) >= size:
+    start = f"Allow {agent_name} to call {call.tool_name} with "
+    arguments = call.args_as_json_str()
+    size = len(arguments.encode())
+    chars_max = _QUESTION_BYTES_MAX
+    room = _QUESTION_BYTES_MAX - len(start.encode()) - 1
+    if room >= size:
         return f"{start}{arguments}?"
     while len(arguments.encode()) > room and (chars_max := chars_max // 2) >= _STRING_CHARS_MIN:
         arguments = json.dumps(_shortened(call.args_as_dict(), chars_max), ensure_ascii=False)

@@ -67,7 +67,8 @@ def options_digest(request: ModelRequestParams) -> str:
 
     A replay compares this digest to check that a recorded response was made with the same options.
     """
-    parameters, settings = request.model_request_parameters, request.model_settings or {}
+    parameters = request.model_request_parameters
+    settings = request.model_settings or {}
     options = [
         request.model_id,
         [part.content for part in parameters.instruction_parts or () if not part.dynamic],

@@ -32,7 +32,8 @@ def check_before_step(context: TaskContext, parameters: object) -> list[str]:
             call would run, although the model was told that it failed.
     """
     if isinstance(parameters, ModelRequestParams):
-        run_step, rejected = parameters.run_context.run_step - 1, _rejected_calls(parameters.run_context)
+        run_step = parameters.run_context.run_step - 1
+        rejected = _rejected_calls(parameters.run_context)
         for call_id, name in rejected.items():
             if groups.is_unreached(context, label("ran", run_step, call_id)):
                 difference = f"tool {name!r} ran in an earlier attempt, but the same call is now rejected"

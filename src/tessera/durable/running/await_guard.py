@@ -43,7 +43,8 @@ def report_missed_calls(calls: Dispatcher) -> None:
     A thread cannot await, so its call fails the task. Async code only gets a warning, because it may prepare
     several calls and need only the first.
     """
-    execution, error = calls.execution, calls.execution.error
+    execution = calls.execution
+    error = calls.execution.error
     if isinstance(error, AttributeError) and error.obj is None and error.name in ("step", "options"):
         error.args = (f"{error}. {_NO_CONTEXT}",)  # a note would be missing from the task's last error
     has_ended = not (execution.interruption or calls.waits.is_suspending or execution.history.cancellation)
@@ -75,8 +76,12 @@ class GuardedCall(Coroutine[Any, Any, Any]):
         *,
         is_required: bool = False,
     ) -> None:
-        self._coroutine, self._execution, self._problem = coroutine, execution, problem
-        self._is_required, self._is_tested, self._is_used = is_required, False, False
+        self._coroutine = coroutine
+        self._execution = execution
+        self._problem = problem
+        self._is_required = is_required
+        self._is_tested = False
+        self._is_used = False
 
     def __bool__(self) -> bool:
         self._is_tested = True

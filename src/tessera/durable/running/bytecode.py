@@ -49,7 +49,8 @@ class Code:
         self._next = {index: list(self._successors(index)) for index in range(len(self._instructions))}
         arguments = inspect.getargs(code)
         self.parameters = list(filter(None, (*arguments.args, arguments.varargs, arguments.varkw)))
-        self.guards, self.loops = lru_cache(self._guards), lru_cache(self._loops)
+        self.guards = lru_cache(self._guards)
+        self.loops = lru_cache(self._loops)
         nested = (
             read(each).assigned & {*each.co_freevars} for each in code.co_consts if type(each) is CodeType
         )
@@ -93,7 +94,10 @@ class Code:
 
     def _loops(self, offset: int) -> list[tuple[list[str], set[str]]]:
         """Return the loops around a position, outermost first: their `for` variables, and all they assign."""
-        forward, backward, loops, heads = dict[int, list[int]](), defaultdict(list), [], set[int]()
+        forward = dict[int, list[int]]()
+        backward = defaultdict(list)
+        loops = []
+        heads = set[int]()
         for index, each in enumerate(self._instructions):
             forward[index] = [*self._next[index], *map(self._index, self._handlers(each.offset))]
             for successor in forward[index]:
@@ -112,7 +116,8 @@ class Code:
 
     def _ends(self, offset: int) -> list[tuple[dis.Instruction, dis.Instruction]]:
         """Return the last two instructions of each path out of the current handler or function."""
-        listed, start = self._instructions, self._index(offset)
+        listed = self._instructions
+        start = self._index(offset)
         ends = {index for index, each in enumerate(listed) if each.opname in (*_EXITS, "POP_EXCEPT")}
         inside = {start} | _reachable(start, self._next, ends)
         return [(listed[index], listed[end]) for index in inside for end in self._next[index] if end in ends]
@@ -131,7 +136,8 @@ class Code:
 
     def _handlers(self, offset: int) -> Iterator[int]:
         while entry := next((each for each in self._table if each.start <= offset < each.end), None):
-            yield (offset := entry.target)
+            offset = entry.target
+            yield offset
 
     def _names(self, offset: int) -> list[str]:
         return [each.opname for each in self._instructions[self._index(offset) :]]
@@ -144,7 +150,8 @@ read: Final = lru_cache(maxsize=1024)(Code)
 
 
 def _reachable(start: int, edges: Mapping[int, list[int]], barred: Container[int]) -> set[int]:
-    found, todo = set[int](), [start]
+    found = set[int]()
+    todo = [start]
     while todo:
         new = {each for each in edges.get(todo.pop(), ()) if each not in found and each not in barred}
         found |= new

@@ -36,7 +36,8 @@ class Crash:
 
     def __init__(self, reason: str, on_cancel: Callable[[], None]) -> None:
         """`on_cancel` is called for each cancelled call, to halt a function that ignores even that."""
-        self._reason, self._on_cancel = reason, on_cancel
+        self._reason = reason
+        self._on_cancel = on_cancel
         self._refused: Counter[object] = Counter()
         self._count = 0
         self._latest: dict[Branch, TaskCrashed] = {}

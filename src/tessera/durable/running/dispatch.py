@@ -45,7 +45,8 @@ class Dispatcher:
     """Handles the calls of one run. Create it in the thread in which the task function runs."""
 
     def __init__(self, execution: Execution, function: Callable[..., Any]) -> None:
-        self.execution, self.waits = execution, PendingWaits(execution)
+        self.execution = execution
+        self.waits = PendingWaits(execution)
         self.schedulers: dict[asyncio.AbstractEventLoop, Scheduler] = {}
         self.keys = legacy.Keys()
         self.assumed_patches: set[str] = set()  # decided before the history was open
@@ -87,7 +88,8 @@ class Dispatcher:
 
     async def open(self) -> None:
         """Create the history at the function's first call, or load the one that a requeue has copied."""
-        execution, history = self.execution, self.execution.history
+        execution = self.execution
+        history = self.execution.history
         async with self._opening:
             if execution.is_open:
                 return
@@ -102,7 +104,8 @@ class Dispatcher:
 
     def patched(self, name: str) -> bool:
         """Return False if earlier code has got past this point, and record the decision."""
-        execution, history = self.execution, self.execution.history
+        execution = self.execution
+        history = self.execution.history
         with history.lock:
             if not execution.is_open:
                 self.assumed_patches.add(name)
@@ -138,17 +141,21 @@ class Dispatcher:
 
     def place(self, call: Call, legacy_identity: Callable[[], list[str]]) -> None:
         """Give a call its place. Do so as the function makes the call, before any `await`."""
-        execution, outer = self.execution, running_step.get()
+        execution = self.execution
+        outer = running_step.get()
         if execution.stalls.error is None:  # or else a busy loop must reach its `await`, to be closed there
             execution.check()
         with execution.history.lock:
             call.run_state = self.reader.run
             call.branch = branch = outer.branch if outer else self._branch()
-            call.ordinal, branch.latest = branch.next_call(), call
+            call.ordinal = branch.next_call()
+            branch.latest = call
             call.after = execution.replay.delivered if execution.is_open else -1
-            call.seen, call.is_cleanup = branch.observe(), branch.is_cleanup
+            call.seen = branch.observe()
+            call.is_cleanup = branch.is_cleanup
             call.handling = branch.handling
-            if (error := sys.exception()) is not None:
+            error = sys.exception()
+            if error is not None:
                 call.handling = error
                 call.passing = error if self._can_postpone(call) else None
                 call.is_cleanup |= unwinding.is_cancelling()
@@ -235,8 +242,10 @@ class Dispatcher:
 
     def wait_blocking(self, wait: Wait) -> Entry:
         """Return a wait's outcome, or raise `Suspended`."""
-        execution, waits = self.execution, self.waits
-        if (entry := self.outcome_blocking(wait)) is not None:
+        execution = self.execution
+        waits = self.waits
+        entry = self.outcome_blocking(wait)
+        if entry is not None:
             return entry
         with execution.history.lock:
             waits.add(wait)
@@ -258,7 +267,8 @@ class Dispatcher:
 
     def _can_postpone(self, call: Call) -> bool:
         """Return True if leaving out a call in an exception handler cannot hide that the handler recovers."""
-        endings, skippable = unwinding.handler_endings(), self.execution.skippable
+        endings = unwinding.handler_endings()
+        skippable = self.execution.skippable
         if Ending.RECOVERS in endings:
             return False
         may_skip = call.kind != "question" and len(skippable) < SKIPPED_CALLS_MAX
@@ -284,16 +294,16 @@ class Dispatcher:
                 execution.history, execution.journal, execution.held.lease, execution.note_refusal
             )
         for key, (_, name) in list(execution.history.streamed.items()):  # of steps that were interrupted
-            if (record := execution.history.records.get(key)) is None or record.end is None:
+            record = execution.history.records.get(key)
+            if record is None or record.end is None:
                 execution.emit(key, name, None)
-        execution.replay, execution.is_open = (
-            Replay(execution.history, "", execution.labels, execution.policy.on_change),
-            True,
-        )
+        execution.replay = Replay(execution.history, "", execution.labels, execution.policy.on_change)
+        execution.is_open = True
 
     async def _set_budget(self) -> None:
         """Give the task its declared budget. Whoever enqueued it may not have known the declaration."""
-        execution, held = self.execution, self.execution.held
+        execution = self.execution
+        held = self.execution.held
         has_own = execution.has_budget and not held.lease.labels  # labels also set `has_budget`
         is_settled = has_own and execution.history.records  # by an earlier run
         if execution.policy.budget and not (is_settled or execution.policy.is_dry_run):
@@ -324,7 +334,8 @@ class Dispatcher:
 
     def _resolve(self, call: Call) -> Iterator[float]:
         """Match a call, and begin it if it has no outcome. Yield the pauses to make meanwhile."""
-        execution, outer = self.execution, running_step.get()
+        execution = self.execution
+        outer = running_step.get()
         execution.check()
         with execution.history.lock:
             replay = outer.replay if outer else execution.replay
@@ -350,10 +361,13 @@ class Dispatcher:
 
     def _wait_for_threads(self, call: Call) -> Iterator[float]:
         """Pause while other threads may be about to make the recorded calls that `call` seems to replace."""
-        replay, waited, left = self.execution.replay, 0.0, -1
+        replay = self.execution.replay
+        waited = 0.0
+        left = -1
         while waited < THREAD_PATIENCE_SECONDS:
             with self.execution.history.lock:
-                if not (replaced := replay.replaced_by(call)):
+                replaced = replay.replaced_by(call)
+                if not replaced:
                     return
             if not (call.branch.label.startswith(THREAD) or replaced.identity.branch.startswith(THREAD)):
                 return
@@ -362,7 +376,8 @@ class Dispatcher:
             yield THREAD_POLL_SECONDS
 
     def _match_changed(self, call: Call) -> None:
-        execution, replay = self.execution, self.execution.replay
+        execution = self.execution
+        replay = self.execution.replay
         is_cleanup = execution.crash.may_run(call) if execution.crash else call.is_cleanup
         cancellation = None if is_cleanup else execution.history.cancellation
         with execution.history.lock:

@@ -74,7 +74,8 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
             execution.error.add_note(str(execution.unawaited))
     if calls.is_plain:
         return execution.result, execution.error
-    if isinstance(changed := execution.interruption, CodeChanged) and execution.mismatch:
+    changed = execution.interruption
+    if isinstance(changed, CodeChanged) and execution.mismatch:
         with suppress(TesseraError):  # a child may have been removed
             difference = await _describe_change(execution, *execution.mismatch, changed.difference)
             execution.interruption = CodeChanged(execution.held.lease.task_id, difference, changed.remedies)
@@ -92,7 +93,8 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
 
 async def _report_unread(execution: Execution) -> None:
     """Warn if a task that takes messages is returning with some still in its mailboxes."""
-    history, task_id = execution.history, execution.held.lease.task_id
+    history = execution.history
+    task_id = execution.held.lease.task_id
     if history.received or any(each.identity.kind == "message" for each in history.records.values()):
         with suppress(TesseraError):
             if unread := (await execution.held.link.store.task_messages(task_id, limit=0)).unread:
@@ -102,11 +104,13 @@ async def _report_unread(execution: Execution) -> None:
 
 async def _describe_change(execution: Execution, replaced: Record, now: str | None, difference: str) -> str:
     """Add the old and the new value to a `difference`, and name an agent's call by its title."""
-    was, store = None, execution.held.link.store
+    was = None
+    store = execution.held.link.store
     if replaced.name == CALL_KIND and replaced.start:
         child = await store.task(replaced.start.output[0])
         call = f"the agent call {(await store.handover(child.task_id)).title!r} ({child.task_id})"
-        was, difference = describe_brief(child.brief), f"{call} has changed since an earlier attempt"
+        was = describe_brief(child.brief)
+        difference = f"{call} has changed since an earlier attempt"
     elif now and replaced.end:
         was = await execution.journal.recorded_input(replaced.end.key)
     elif any(key.startswith(PLAN_PREFIX) for key in execution.journal.stored):
@@ -118,7 +122,8 @@ async def _describe_change(execution: Execution, replaced: Record, now: str | No
 
 
 async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
-    execution, interruption = calls.execution, calls.execution.note_stall()
+    execution = calls.execution
+    interruption = calls.execution.note_stall()
     if isinstance(interruption, OverBudget):
         fields = {"await_budget": True, "wake_in": None, "needs_cleanup": execution.needs_cleanup}
         return Suspend(fields, reports.RELEASED, "waiting for more budget"), None
@@ -148,7 +153,8 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
 
 def _precedes_cancellation(execution: Execution) -> bool:
     """Return True if a clean-up task has only replayed the error that the cancelled task had failed with."""
-    error, cancellation = execution.error, execution.history.cancellation
+    error = execution.error
+    cancellation = execution.history.cancellation
     if cancellation is None or error is None:
         return False
     if entries := _entries_behind(execution, error):
@@ -180,7 +186,8 @@ def _entries_behind(execution: Execution, error: BaseException) -> list[events.E
 
 def _as_reported(execution: Execution, error: BaseException) -> BaseException:
     """Return the function's exception, or a final `Failed` if a retry would be pointless."""
-    summary, task_id = f"{type(error).__name__}: {text_of(error)}", execution.held.lease.task_id
+    summary = f"{type(error).__name__}: {text_of(error)}"
+    task_id = execution.held.lease.task_id
     standing = [
         each for each in _entries_behind(execution, error) if not each.bit & execution.history.setbacks
     ]
@@ -216,7 +223,9 @@ def _is_interruption(event: events.Event) -> bool:
 
 
 async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseException | None]:
-    execution, history, held = calls.execution, calls.execution.history, calls.execution.held
+    execution = calls.execution
+    history = calls.execution.history
+    held = calls.execution.held
     if not execution.is_open:
         return None, error
     if isinstance(execution.error, TaskFailed) and (siblings := await _running_children(calls)):
@@ -296,7 +305,8 @@ def _outdated_waits(execution: Execution) -> int:
 
 
 async def _continue(calls: Dispatcher, request: ContinueAsNew) -> None:
-    history, journal = calls.execution.history, calls.execution.journal
+    history = calls.execution.history
+    journal = calls.execution.journal
     if calls.waits.has_changes:
         await calls.waits.update()
     generation = history.generation + 1

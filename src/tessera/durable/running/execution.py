@@ -131,7 +131,8 @@ class Execution:
     error: BaseException | None = None
 
     def __init__(self, worker: Context, policy: Policy) -> None:
-        self.worker, self.policy = worker, policy
+        self.worker = worker
+        self.policy = policy
         self.held = worker.held_lease
         self.held.run_durably(policy.will_retry)
         self.journal = Journal(self.held, self.submit)
@@ -276,7 +277,8 @@ class Execution:
 
     def raising(self, error: BaseException, entry: Entry) -> BaseException:
         """Remember which entry an exception stands for, and return the exception."""
-        self.errors[id(error)], self.collected[entry] = (error, entry), error
+        self.errors[id(error)] = (error, entry)
+        self.collected[entry] = error
         self.sharing.is_unordered |= len(self.labels) > 1  # a retry may withdraw it
         if self.probe and isinstance(entry.event, events.Raised) and entry.event.call.kind == "step":
             self.probe.before_raise(error)

@@ -44,7 +44,8 @@ async def group(context: TaskContext, name: str, inputs: object) -> AsyncIterato
     """
     step = StepCall(context._calls, name, partial(_start, inputs), StepOptions())
     await step.run()
-    token, base = group_key.set(step.identity.key), step.identity.key.partition(".")[0]
+    token = group_key.set(step.identity.key)
+    base = step.identity.key.partition(".")[0]
     try:
         yield f"{base}.2" in context._execution.history.records
     finally:

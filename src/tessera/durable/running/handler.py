@@ -51,13 +51,19 @@ class TaskHandler:
         `attempts` maps a queue's name to the number of attempts that `task` gets in that queue. In any other
         queue, the queue's `max_attempts` applies.
         """
-        self._task, self._limits, self._attempts, self._runtime = task, limits, attempts, runtime
-        self._allowed, self._signature = max_attempts | attempts, signature
+        self._task = task
+        self._limits = limits
+        self._attempts = attempts
+        self._runtime = runtime
+        self._allowed = max_attempts | attempts
+        self._signature = signature
         self.handle = self._handle_async if task.parameters.is_async else self._handle_sync
 
     def policy(self, lease: models.Lease) -> Policy:
         """Return how to run the task function under a lease."""
-        task, parameters, will_retry = self._task, self._task.parameters, partial(self._will_retry, lease)
+        task = self._task
+        parameters = self._task.parameters
+        will_retry = partial(self._will_retry, lease)
         return Policy(
             task.on_change,
             will_retry,
@@ -73,7 +79,8 @@ class TaskHandler:
 
         With `may_leave`, raise `UnfamiliarInput` instead, also if they have unknown fields.
         """
-        continuation, test = context._execution.history.continuation, interceptor.get()
+        continuation = context._execution.history.continuation
+        test = interceptor.get()
         call = self._task.parameters.call if test is None else partial(test.call_task, self._task)
         brief = _copy(context.lease.brief) if continuation is None else continuation.output
         try:
@@ -136,7 +143,8 @@ class TaskHandler:
         return self._release_for(error) is not None or (has_attempts and not self._final_causes(error))
 
     def _release_for(self, error: BaseException) -> Release | None:
-        uses, now_seconds = self._task.fields.get("uses", ()), self._runtime.now_us() / SECOND_US
+        uses = self._task.fields.get("uses", ())
+        now_seconds = self._runtime.now_us() / SECOND_US
         return None if _is_final(error) else release_for(error, self._limits, uses, now_seconds)
 
     def _final_causes(self, error: BaseException) -> list[BaseException]:
@@ -160,7 +168,8 @@ class TaskHandler:
             return error
         if isinstance(error, Stopped | Unfit | StaleLease) or _is_final(error):
             raise error
-        if (release := self._release_for(error)) is not None:
+        release = self._release_for(error)
+        if release is not None:
             if histories and histories[-1].entries:  # the lease's attempts also count sleeps and other waits
                 return after_repeats(release, histories[-1].fruitless_attempts)
             return after_repeats(release, lease.attempts - lease.failures - lease.parks)
@@ -186,7 +195,8 @@ class TaskHandler:
 
 async def _save_exact(context: Context, exact: Any) -> None:
     """Store what the task's canonical JSON output cannot express, as the task's last step."""
-    journal, lease = Journal(context.held_lease), context.lease
+    journal = Journal(context.held_lease)
+    lease = context.lease
     key = f"{RESULT}{lease.claimed_at}:{journal.new_key()}"  # sorts after those of earlier attempts
     journal.add({"key": key, "name": "result", "kind": "internal", "output": exact})
     await journal.flush()

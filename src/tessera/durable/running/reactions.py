@@ -57,7 +57,8 @@ def unrecovered(
         recorded: The ids of the exceptions that came from calls.
         passing: The ids of the exceptions whose handlers could not have recovered.
     """
-    todo, found = [error], set()
+    todo = [error]
+    found = set()
     while todo:
         each = todo.pop()
         if id(each) in found:
@@ -74,7 +75,8 @@ def unrecovered(
 
 def _is_raised_by_handler(error: BaseException, handled: BaseException) -> bool:
     """Return True if `error` comes from a `raise` statement in the function that caught `handled`."""
-    last, caught = error.__traceback__, handled.__traceback__
+    last = error.__traceback__
+    caught = handled.__traceback__
     while last and last.tb_next:
         last = last.tb_next
     if last is None or caught is None or last.tb_frame is not caught.tb_frame:

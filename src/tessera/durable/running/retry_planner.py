@@ -21,7 +21,8 @@ class RetryPlanner:
 
     def __init__(self, execution: Execution, error: BaseException) -> None:
         """Examine a run that has raised `error`, before its open setbacks are withdrawn."""
-        self._execution, self._history = execution, execution.history
+        self._execution = execution
+        self._history = execution.history
         self._reactions = dict(execution.reactions)
         last_handlers = {id(each.handling): each for each in self._reactions.values()}
         passing = {handled for handled, each in last_handlers.items() if each.is_passing}
@@ -40,7 +41,8 @@ class RetryPlanner:
         """Queue the plan for writing. It is empty if a plain retry has the same effect."""
         journal = self._execution.journal
         for part in split(self._items()):
-            key, output = PLAN_PREFIX + journal.new_key(), msgspec.to_builtins(part)
+            key = PLAN_PREFIX + journal.new_key()
+            output = msgspec.to_builtins(part)
             journal.add({"key": key, "name": "retry plan", "kind": "internal", "output": output})
 
     def _discard_reactions(self) -> None:
@@ -75,7 +77,8 @@ class RetryPlanner:
 
     def _retried(self) -> int:
         """Return the failures, and the other setbacks that are permanent only because of discarded calls."""
-        history, candidates = self._history, 0
+        history = self._history
+        candidates = 0
         for record in self._discarded:
             candidates |= self._reactions[record].seen
         for entry in history.entries[self._failed_at + 1 :]:
@@ -87,7 +90,8 @@ class RetryPlanner:
         return retried
 
     def _item(self, record: Record) -> Item:
-        call, entry = record.identity, record.end or record.start
+        call = record.identity
+        entry = record.end or record.start
         is_discarded = record in self._discarded
         is_shown = call.kind != "timer" if is_discarded else _outcome(record) & self._failures
         return Item(

@@ -36,7 +36,8 @@ async def run_async(
         try:
             await _run_on_loop(function, calls)
             report_missed_calls(calls)
-            if (outcome := _unwrap(*await finish(calls))) is not AGAIN:
+            outcome = _unwrap(*await finish(calls))
+            if outcome is not AGAIN:
                 return outcome
         finally:
             calls.execution.journal.close(partial(charge, calls.execution))
@@ -48,7 +49,8 @@ def run_sync(function: Callable[[SyncTaskContext], Any], worker: Context, policy
     """Run a synchronous task function, and return its result, or a `Suspend` if it has to wait."""
     preloads = _may_have_history(worker, policy)
     while True:
-        calls = Dispatcher(execution := Execution(worker, policy), function)
+        execution = Execution(worker, policy)
+        calls = Dispatcher(execution, function)
         if preloads:
             execution.submit(calls.preload()).result()
         _run_in_thread(function, calls)
@@ -56,7 +58,8 @@ def run_sync(function: Callable[[SyncTaskContext], Any], worker: Context, policy
         if calls.is_plain:
             return _unwrap(execution.result, execution.error)
         try:
-            if (outcome := _unwrap(*execution.submit(finish(calls)).result())) is not AGAIN:
+            outcome = _unwrap(*execution.submit(finish(calls)).result())
+            if outcome is not AGAIN:
                 return outcome
         finally:
             execution.journal.close(partial(charge, execution))
@@ -69,10 +72,12 @@ def _may_have_history(worker: Context, policy: Policy) -> bool:
 
 
 async def _run_on_loop(function: Callable[[TaskContext], Awaitable[Any]], calls: Dispatcher) -> None:
-    execution, worker = calls.execution, calls.execution.worker
+    execution = calls.execution
+    worker = calls.execution.worker
 
     async def task_function() -> None:
-        current.set(context := TaskContext(calls))
+        context = TaskContext(calls)
+        current.set(context)
         current_run.set(execution)
         try:
             execution.result = await function(context)
@@ -104,7 +109,8 @@ async def _unwind(
     calls: Dispatcher, scheduler: Scheduler, main: asyncio.Task[None]
 ) -> list[asyncio.Task[Any]]:
     """Cancel what is left of the function, and return the store requests that are still in progress."""
-    calls.execution.is_over, calls.unfinished = True, scheduler.blocked
+    calls.execution.is_over = True
+    calls.unfinished = scheduler.blocked
     is_waiting = main.cancel()
     for task in filter(None, calls.execution.running.values()):
         task.cancel()
@@ -121,7 +127,8 @@ async def _unwind(
 
 
 def _run_in_thread(function: Callable[[SyncTaskContext], Any], calls: Dispatcher) -> None:
-    execution, context = calls.execution, SyncTaskContext(calls)
+    execution = calls.execution
+    context = SyncTaskContext(calls)
     tokens = current.set(context), current_run.set(execution)
     execution.stalls.watch_start()
     try:

@@ -39,16 +39,19 @@ class StallGuard:
 
     def __init__(self, worker: Context, submit: Callable[[Coroutine[Any, Any, None]], Future[None]]) -> None:
         self.error: Failed | None = None
-        self._worker, self._submit = worker, submit
+        self._worker = worker
+        self._submit = submit
         self._refusals: Counter[object] = Counter()
         self._first_refusal: dict[object, float] = {}
         self._watch: Future[None] | None = None
 
     def is_looping(self) -> bool:
         """Count a call that is refused because the run is ending. Return True if its caller persists."""
-        if not (frames := activity.user_frames(stack())):
+        frames = activity.user_frames(stack())
+        if not frames:
             return False
-        line, now = activity.line_of(frames), self._worker.loop.time()
+        line = activity.line_of(frames)
+        now = self._worker.loop.time()
         if sys.exception() is not None:
             self.note_skipped_cleanup()
         # A pool's thread starts each job in a new frame.
@@ -96,7 +99,9 @@ class StallGuard:
         self._watch = self._submit(watch)
 
     async def _warn_of_lock(self, line: str) -> None:
-        running, previous, position = self._worker.activity, "", ""
+        running = self._worker.activity
+        previous = ""
+        position = ""
         while not position or position != previous:
             await self._sleep(STALL_SECONDS / 2)
             previous, position = position, "" if running.steps else running.position()
@@ -110,7 +115,8 @@ class StallGuard:
         running = self._worker.activity
         await self._idle()
         self._warn(f"{running.position()}, {STALL_SECONDS:g} s after it was suspended or stopped. {_ADVICE}")
-        seconds, callers = STALL_SECONDS, len(self._refusals)
+        seconds = STALL_SECONDS
+        callers = len(self._refusals)
         while seconds < EXIT_SECONDS_MAX:
             await self._idle()
             seconds += STALL_SECONDS

@@ -70,12 +70,10 @@ class StepCall(Call):
 
         `state` has further objects that the step may change, by label. They are not compared.
         """
-        self._calls, self._execution, self._function, self._options = (
-            calls,
-            calls.execution,
-            function,
-            options,
-        )
+        self._calls = calls
+        self._execution = calls.execution
+        self._function = function
+        self._options = options
         if not isinstance(name, str) or not name:
             message = "a step needs a name: context.step('name', function, *args)"
             self._execution.interrupt(Failed(message, retry=False))
@@ -83,9 +81,11 @@ class StepCall(Call):
         calls.place(self, partial(self._legacy_identity, name))
         self.inputs = inputs or calls.reader.of_step(name, function, calls.expected_hash(self))
         calls.set_key(self, options.key)
-        self._meter, self._seconds = Meter(calls.execution, name), 0.0
+        self._meter = Meter(calls.execution, name)
+        self._seconds = 0.0
         self._columns: dict[str, Any] = {}  # of the current try's row
-        outer, own = running_step.get(), [Reply([])] if options.stoppable else []
+        outer = running_step.get()
+        own = [Reply([])] if options.stoppable else []
         self._replies: list[Reply] = outer.replies + own if outer else own
         self._uses = () if options.uses and interceptor.get() else options.uses  # a test's clock is stopped
         self._activity = activity.Activity(
@@ -147,10 +147,13 @@ class StepCall(Call):
             if not isinstance(entry.event, events.Abandoned):
                 return self._replay(entry)
             await self._replay_cancellation(entry.event)
-        task, scheduler = asyncio.current_task(), self._calls.scheduler()
+        task = asyncio.current_task()
+        scheduler = self._calls.scheduler()
         assert task is not None
         self._changes.start()
-        self.cancellations, value, error = task.cancelling(), None, None
+        self.cancellations = task.cancelling()
+        value = None
+        error = None
         with self._occupying(task):
             try:
                 value = await (self._until_stopped() if self._options.stoppable else self._attempts())
@@ -167,19 +170,21 @@ class StepCall(Call):
             if scheduler is None or not scheduler.is_reacting:  # or else a replay is cancelled, too
                 self._record(None, late, was_cancelled=True)
             raise
-        if (recorded := getattr(entry.event, "changes", None)) and (
-            changes := self._changes.find()
-        ) != recorded:
+        recorded = getattr(entry.event, "changes", None)
+        if recorded and (changes := self._changes.find()) != recorded:
             self._execution.history.append(events.Amended(entry.key, changes))
         if scheduler is not None:
             self._execution.sharing.switch(to_function=True)
         return self._outcome(entry, result, error)
 
     def _run_blocking(self) -> Any:
-        if (entry := self._calls.outcome_blocking(self)) is not None:
+        entry = self._calls.outcome_blocking(self)
+        if entry is not None:
             self._redo_changes(entry)
             return self._replay(entry)
-        execution, value, error = self._execution, None, None
+        execution = self._execution
+        value = None
+        error = None
         self._changes.start()
         try:
             value = self._until_stopped_blocking() if self._options.stoppable else self._attempts_blocking()
@@ -201,7 +206,8 @@ class StepCall(Call):
         return result
 
     def _legacy_identity(self, name: str) -> list[str]:
-        function, outer = self._function, running_step.get()
+        function = self._function
+        outer = running_step.get()
         inputs = values.fingerprint([list(function.args), function.keywords])[0]
         target = getattr(function.func, "__name__", type(function.func).__name__)
         return [name, target, inputs, "" if outer is None else outer.key]
@@ -209,7 +215,8 @@ class StepCall(Call):
     # Replaying
 
     def _redo_changes(self, entry: Entry) -> None:
-        execution, event = self._execution, entry.event
+        execution = self._execution
+        event = entry.event
         assert isinstance(event, events.End)
         check = None if event.call.exact == self.inputs.exact else event.call.check
         if check and not self.explicit and (around := self.inputs.around):
@@ -231,7 +238,8 @@ class StepCall(Call):
                 execution.redone[entry.index] = redo
 
     def _replay(self, entry: Entry) -> Any:
-        execution, event = self._execution, entry.event
+        execution = self._execution
+        event = entry.event
         if isinstance(event, events.Stopped):
             raise StepStopped(self.name, self._take_output(entry))
         try:
@@ -242,7 +250,8 @@ class StepCall(Call):
         raise execution.raising(rebuild_error(entry.output), entry)
 
     def _restore(self, entry: Entry, types: Any) -> Any:
-        hint, output = values.return_hint(self._function.func), self._take_output(entry)
+        hint = values.return_hint(self._function.func)
+        output = self._take_output(entry)
         if entry.is_legacy:
             return values.from_json(output, values.resolve(types["type"]) if "type" in types else hint)
         return codec.load(output, types, hint)
@@ -276,11 +285,13 @@ class StepCall(Call):
 
     async def _until_stopped(self) -> Any:
         """Run the step's tries, and cancel them if a stop comes first."""
-        execution, task = self._execution, asyncio.current_task()
+        execution = self._execution
+        task = asyncio.current_task()
         assert task is not None
         if await execution.on_loop(execution.stops.is_requested()):
             raise _Stop
-        stop, reply = asyncio.wrap_future(execution.submit(execution.stops.wait())), self._replies[-1]
+        stop = asyncio.wrap_future(execution.submit(execution.stops.wait()))
+        reply = self._replies[-1]
 
         def cancel(_: object) -> None:
             if not (stop.cancelled() or stop.exception()) and is_running:
@@ -311,7 +322,9 @@ class StepCall(Call):
             stop.cancel()
 
     async def _attempts(self) -> Any:
-        execution, seconds, pause = self._execution, self._options.timeout, 0.0
+        execution = self._execution
+        seconds = self._options.timeout
+        pause = 0.0
         while True:
             for delay in self._delays(pause):
                 await (asyncio.sleep(delay) if delay else execution.on_loop(self._prepare(self._rest())))
@@ -326,7 +339,9 @@ class StepCall(Call):
             await execution.on_loop(execution.journal.flush())
 
     def _attempts_blocking(self, stop: Future[None] | None = None) -> Any:
-        execution, seconds, pause = self._execution, self._options.timeout, 0.0
+        execution = self._execution
+        seconds = self._options.timeout
+        pause = 0.0
         while True:
             for delay in self._delays(pause):
                 if delay:
@@ -360,7 +375,8 @@ class StepCall(Call):
         If the worker is stopping or the budget is spent, end the run once the running steps have finished.
         Steps inside those still start.
         """
-        execution, worker = self._execution, self._execution.worker
+        execution = self._execution
+        worker = self._execution.worker
         while pause > 0 and not execution.must_stop():
             yield min(pause, POLL_SECONDS)
             pause -= POLL_SECONDS
@@ -377,7 +393,9 @@ class StepCall(Call):
         return (self._execution.has_budget and not self._options.ignore_budget) or bool(self._uses)
 
     async def _prepare(self, rest: Callable[[], object], stop: Future[None] | None = None) -> None:
-        execution, uses, meter = self._execution, self._uses, self._meter
+        execution = self._execution
+        uses = self._uses
+        meter = self._meter
         await execution.prepare_effect()
         if self._needs_admission:
             meter.permit = execution.journal.new_key() if uses else None
@@ -387,21 +405,27 @@ class StepCall(Call):
 
     def _rest(self) -> Callable[[], object]:
         """Return a function that suspends the task if it has nothing to do but wait for limits."""
-        calls, execution, loop = self._calls, self._execution, asyncio._get_running_loop()
+        calls = self._calls
+        execution = self._execution
+        loop = asyncio._get_running_loop()
         if loop and self in execution.running and (scheduler := calls.scheduler()):
             return partial(loop.call_soon_threadsafe, scheduler.wake)
 
         def suspend() -> None:
             others = (each for each in [*calls.schedulers] if each is not loop)
             if not (execution.interruption or any(each.is_running() for each in others)):
-                execution.awaits_limit, calls.waits.suspended = True, list(calls.waits.all)
+                execution.awaits_limit = True
+                calls.waits.suspended = list(calls.waits.all)
                 execution.stalls.watch_exit()
                 execution.interruption = Suspended()
 
         return suspend
 
     async def _within(self, seconds: float, function: partial[Any]) -> Any:
-        loop, step, worker, why = asyncio.get_running_loop(), self._activity, self._execution.worker, ""
+        loop = asyncio.get_running_loop()
+        step = self._activity
+        worker = self._execution.worker
+        why = ""
         alarm: asyncio.TimerHandle
 
         def expire() -> None:
@@ -409,9 +433,11 @@ class StepCall(Call):
             if why:  # the step has ignored its cancellation
                 worker.loop.call_soon_threadsafe(worker.activity.time_out, why)
             elif step.delayed_seconds:
-                alarm, step.delayed_seconds = loop.call_later(step.delayed_seconds, expire), 0.0
+                alarm = loop.call_later(step.delayed_seconds, expire)
+                step.delayed_seconds = 0.0
             else:
-                alarm, why = loop.call_later(activity.CLEANUP_SECONDS, expire), self._report_timeout()
+                alarm = loop.call_later(activity.CLEANUP_SECONDS, expire)
+                why = self._report_timeout()
                 timeout.reschedule(loop.time())
 
         alarm = loop.call_later(seconds, expire)
@@ -432,10 +458,8 @@ class StepCall(Call):
 
     def _report_timeout(self) -> str:
         """Log where the step has timed out, and return the error message."""
-        lease, why = (
-            self._execution.held.lease,
-            f"step {self.name!r} did not finish within {self._options.timeout:g} s",
-        )
+        lease = self._execution.held.lease
+        why = f"step {self.name!r} did not finish within {self._options.timeout:g} s"
         reports.log.warning("%s (%s): timed out: %s", lease.task_id, lease.kind, self._activity.position())
         self._activity.abandon_threads()
         return why
@@ -443,7 +467,8 @@ class StepCall(Call):
     @contextmanager
     def _occupying(self, task: asyncio.Task[Any] | None) -> Iterator[None]:
         """Context manager during which the task is not suspended, and `task` is not the function's code."""
-        if (scheduler := self._calls.scheduler()) is None:
+        scheduler = self._calls.scheduler()
+        if scheduler is None:
             yield
             return
         self._execution.running[self] = task
@@ -460,11 +485,15 @@ class StepCall(Call):
     @contextmanager
     def _attempt(self, runner: threading.Thread | asyncio.Task[Any] | None) -> Iterator[partial[Any]]:
         """Context manager that yields the function to call, and measures the call."""
-        execution, key, test = self._execution, self.identity.key, interceptor.get()
+        execution = self._execution
+        key = self.identity.key
+        test = interceptor.get()
         execution.check()
-        execution.has_run_step, self._activity.runner = True, runner
+        execution.has_run_step = True
+        self._activity.runner = runner
         meter = self._meter
-        meter.is_open, self._activity.abandon = True, meter.abandon
+        meter.is_open = True
+        self._activity.abandon = meter.abandon
         meter.usage.inputs = self.inputs.watched
         execution.worker.activity.steps.append(self._activity)
         emit = partial(self._emit, meter)
@@ -521,7 +550,9 @@ class StepCall(Call):
         If the step has other inputs too, record them now. After a crash, a call that has captured other data
         would otherwise take the key.
         """
-        execution, record, call = self._execution, self.record, self.identity
+        execution = self._execution
+        record = self.record
+        call = self.identity
         if record and not record.start and self.inputs.around:
             call.check = self._changes.check()
             entry = execution.history.append(events.Started(call), self.name)
@@ -530,7 +561,9 @@ class StepCall(Call):
 
     def _retry_pause(self, error: Exception) -> float:
         """Record a failure and return the seconds until the step's next try. Raise it if there is none."""
-        execution, options, history = self._execution, self._options, self._execution.history
+        execution = self._execution
+        options = self._options
+        history = self._execution.history
         assert self.record is not None
         has_retries = self.record.retries < (options.retries or 0) and not self._is_stopped
         if not (self._is_own(error) and has_retries and options.is_retryable(error)):
@@ -554,7 +587,8 @@ class StepCall(Call):
 
     def _record(self, value: Any, error: BaseException | None, was_cancelled: bool) -> tuple[Entry, Any]:
         """Append the step's outcome. Return the entry, and the result as every replay will see it."""
-        execution, call = self._execution, self.identity
+        execution = self._execution
+        call = self.identity
         is_cancelled = isinstance(error, asyncio.CancelledError)
         if error is not None and (execution.is_over or not self._is_own(error)):
             raise error
@@ -577,16 +611,19 @@ class StepCall(Call):
             advice = _STREAM_ADVICE if hasattr(value, "__anext__") or hasattr(value, "__next__") else ""
             message = f"the result of step {self.name!r} cannot be recorded: {invalid}{advice}"
             execution.interrupt(Failed(message, retry=False))
-        self._take_output(entry := self._append(events.Returned(call, was_cancelled, changes, types), output))
+        entry = self._append(events.Returned(call, was_cancelled, changes, types), output)
+        self._take_output(entry)
         return entry, result
 
     def _close_reply(self) -> list[Any]:
         """Return a stopped step's chunks. End the inner steps in its thread, which a replay would reset."""
-        reply, history = self._replies[-1], self._execution.history
+        reply = self._replies[-1]
+        history = self._execution.history
         with history.lock:
             reply.is_recorded = True
             for key in sorted({key for key, _ in reply.chunks} - {self.identity.key}):
-                if (inner := history.records[key]).end is None:
+                inner = history.records[key]
+                if inner.end is None:
                     end = {"step": self._execution.stream_id(key), "stopped": True}
                     history.append(events.Abandoned(inner.identity), inner.name, stream_end=end)
             return [msgspec.json.decode(chunk) for _, chunk in reply.chunks]
@@ -595,7 +632,8 @@ class StepCall(Call):
         *others, own = self._meter.close() or [{}]  # a row has only one model
         event.responses = self._meter.usage.responses.copy() or None
         columns = {"kind": "step", "duration_seconds": self._seconds, **own, **self._columns}
-        self._columns, self._meter = {}, Meter(self._execution, self.name)
+        self._columns = {}
+        self._meter = Meter(self._execution, self.name)
         if error is not None:
             text = f"{type(error).__name__}: {text_of(error)}"
             columns["error"] = error_text.storable(text, self._execution.held.lease.brief)
@@ -624,7 +662,8 @@ async def _called(function: partial[Any], meter: Meter) -> Any:
         value = function()
     else:
         meter.thread = threads.in_thread(function)
-        value, meter.thread = await threads.from_thread(meter.thread), None
+        value = await threads.from_thread(meter.thread)
+        meter.thread = None
     if step := activity.current.get():
         step.runner = asyncio.current_task()
     return await value if inspect.isawaitable(value) else value

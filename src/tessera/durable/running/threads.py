@@ -51,7 +51,8 @@ def in_thread(function: Callable[[], Any]) -> Future[Any]:
                 future.set_exception(error)
 
     thread = threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True)
-    if (step := activity.current.get()) is not None:
+    step = activity.current.get()
+    if step is not None:
         step.runner = thread
     thread.start()
     return future

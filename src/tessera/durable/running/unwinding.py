@@ -18,7 +18,8 @@ from tessera.worker.children import causes
 
 def is_cancelling() -> bool:
     """Return True if the caller is handling a cancellation."""
-    errors = [] if (error := sys.exception()) is None else list(causes(error))
+    error = sys.exception()
+    errors = [] if error is None else list(causes(error))
     timeouts = [each.__cause__ for each in errors if isinstance(each, TimeoutError)]
     return any(isinstance(each, asyncio.CancelledError) and each not in timeouts for each in errors)
 
@@ -66,9 +67,11 @@ def is_closing(frame: FrameType) -> bool:
 
 def is_next_item(error: BaseException) -> bool:
     """Return True if the code that caught `error` has entered the same `try` block again, as in a loop."""
-    if (caught := error.__traceback__) is None or sys.exception() is not None:
+    caught = error.__traceback__
+    if caught is None or sys.exception() is not None:
         return False
-    frame, code = caught.tb_frame, read(caught.tb_frame.f_code)
+    frame = caught.tb_frame
+    code = read(caught.tb_frame.f_code)
     return frame in stack() and any(
         each in code.guards(frame.f_lasti) for each in code.guards(caught.tb_lasti)[:1]
     )

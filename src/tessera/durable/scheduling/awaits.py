@@ -41,7 +41,8 @@ def awaited_by(
         return Awaited.BRANCH if future in branches else Awaited.EXTERNAL
     if hasattr(future, "_children"):  # `asyncio.gather`
         return Awaited.BRANCH
-    frames, primitive = list(frames_of(task.get_coro())), None
+    frames = list(frames_of(task.get_coro()))
+    primitive = None
     while frames and frames[-1].f_globals.get("__name__") in _PRIMITIVES:
         primitive = frames.pop().f_locals.get("self")
     name = f"{frames[-1].f_globals.get('__name__')}:{frames[-1].f_code.co_qualname}" if frames else ""
@@ -58,7 +59,8 @@ def awaited_by(
 
 def passes_errors_on(task: asyncio.Task[Any]) -> bool:
     """Return True if `task` awaits other tasks in such a way that their exceptions reach it."""
-    future, frames = getattr(task, "_fut_waiter", None), list(frames_of(task.get_coro()))
+    future = getattr(task, "_fut_waiter", None)
+    frames = list(frames_of(task.get_coro()))
     is_in_group = bool(frames) and frames[-1].f_code.co_name in ("__aexit__", "_aexit", "wait_for")
     return isinstance(future, asyncio.Task) or hasattr(future, "_children") or is_in_group
 

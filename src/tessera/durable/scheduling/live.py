@@ -31,7 +31,9 @@ class Live:
 
     def __init__(self, execution: Execution, waits: PendingWaits, turns: Turns) -> None:
         self.inbox: deque[tuple[Call, Entry | None]] = deque()
-        self._execution, self._waits, self._turns = execution, waits, turns
+        self._execution = execution
+        self._waits = waits
+        self._turns = turns
         self._alarms: dict[Wait, asyncio.TimerHandle] = {}
         self._ended: dict[Wait, None] = {}  # not recorded yet
         self._news: list[Wait] | None = None  # from the latest poll, until they are recorded
@@ -42,7 +44,8 @@ class Live:
         self.disarm(wait)
         if wait.until_us is None:
             return
-        turns, seconds = self._turns, (wait.until_us - self._execution.now_us()) / SECOND_US
+        turns = self._turns
+        seconds = (wait.until_us - self._execution.now_us()) / SECOND_US
         if seconds <= 0:
             self._ring(wait)
         elif seconds < DELAY_SECONDS_MAX:
@@ -51,12 +54,14 @@ class Live:
     def disarm(self, wait: Wait) -> None:
         """Stop watching a wait."""
         self._ended.pop(wait, None)
-        if (alarm := self._alarms.pop(wait, None)) is not None:
+        alarm = self._alarms.pop(wait, None)
+        if alarm is not None:
             alarm.cancel()
 
     def advance(self, *, may_poll: bool) -> bool:
         """Record what has ended, and deliver the next entry. Return False if nothing is under way."""
-        waits, turns = self._waits, self._turns
+        waits = self._waits
+        turns = self._turns
         if "update" not in turns.requests:
             news, self._news = self._news, None
             self._ended |= dict.fromkeys(news or ())
@@ -80,7 +85,9 @@ class Live:
 
     def poll(self) -> None:
         """Keep the store and this run in step, while the task holds on to its lease."""
-        waits, turns, now = self._waits, self._turns, self._turns.loop.time()
+        waits = self._waits
+        turns = self._turns
+        now = self._turns.loop.time()
         if waits.has_changes:
             self._changed_at = self._poll_at = now
         elif not waits.remote:
@@ -113,7 +120,8 @@ class Live:
     def _deliver(self) -> bool:
         if not self.inbox:
             return False
-        (call, entry), journal = self.inbox[0], self._execution.journal
+        (call, entry) = self.inbox[0]
+        journal = self._execution.journal
         # The outcome of a wait can be read again after a crash, so it is written with the next effect.
         if entry and call.kind == "step" and entry.key in journal.unsent:
             self._turns.request("flush", partial(journal.flush, entry.key))

@@ -73,7 +73,8 @@ _hooks: dict[asyncio.AbstractEventLoop, _Hooks] = {}
 
 def observe(loop: asyncio.AbstractEventLoop, run: object, observer: Observer) -> Callable[[], None]:
     """Report what `run` schedules on `loop`. Return a function that stops doing so."""
-    if (hooks := _hooks.get(loop)) is None:
+    hooks = _hooks.get(loop)
+    if hooks is None:
         hooks = _hooks[loop] = _Hooks(loop)
         for name in _METHODS:
             setattr(loop, name, getattr(hooks, name))
@@ -109,7 +110,8 @@ def paused() -> Iterator[None]:
 @contextmanager
 def clock_at(loop: asyncio.AbstractEventLoop, when: float) -> Iterator[None]:
     """Advance the loop's clock during a timer's callback. AnyIO ignores a timeout that fires early."""
-    attributes, now = vars(loop), max(when, loop.time())
+    attributes = vars(loop)
+    now = max(when, loop.time())
     replaced = {"time": attributes["time"]} if "time" in attributes else {}
     attributes["time"] = lambda: now
     try:

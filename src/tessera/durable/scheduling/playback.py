@@ -25,7 +25,10 @@ class Playback:
 
     def __init__(self, execution: Execution, turns: Turns, live: Live, cancel: Callable[[], None]) -> None:
         """Prepare a replay. `cancel` delivers the task's cancellation, if the history has one."""
-        self._execution, self._turns, self._live, self._cancel = execution, turns, live, cancel
+        self._execution = execution
+        self._turns = turns
+        self._live = live
+        self._cancel = cancel
         self._replay = execution.replay
         self._held: dict[Call, bool] = {}  # calls without an outcome; True once a record was searched for
         self._recorded: list[tuple[int, Entry, Call | None]] = []  # a heap
@@ -36,20 +39,23 @@ class Playback:
         """Return True if nothing in the history comes before a call's outcome, or before its start."""
         if self._recorded or self._held:
             return False
-        if (end := call.end) is None:
+        end = call.end
+        if end is None:
             return not self._replay.unclaimed and self._replay.first_missing() == math.inf
         return end.index < self._replay.first_missing() and not end.blobs
 
     def add(self, call: Call) -> None:
         """Queue a call for its recorded outcome, or for its start."""
-        if (end := call.end) is not None:
+        end = call.end
+        if end is not None:
             heapq.heappush(self._recorded, (end.index, end, call))
         else:
             self._held[call] = False
 
     def advance(self) -> bool:
         """Take the next step of the replay. Return False if there is none left."""
-        recorded, turns = self._recorded, self._turns
+        recorded = self._recorded
+        turns = self._turns
         while recorded and (call := recorded[0][2]) and not turns.is_awaited(call):
             heapq.heappop(recorded)
         if not (recorded or self._held or turns.timers):
@@ -91,7 +97,8 @@ class Playback:
     def _guards_same_call(self, timer: Timer, entry: Entry) -> bool:
         """Return False if a timeout would hit another call than it did, because calls have changed places."""
         assert isinstance(entry.event, events.Expired)
-        guarded, latest = self._execution.history.records.get(entry.event.during), timer.branch.latest
+        guarded = self._execution.history.records.get(entry.event.during)
+        latest = timer.branch.latest
         if latest is not None and latest in self._held and guarded in self._replay.unclaimed:
             self._claim([latest], self._replay.search)
         if guarded is None or guarded.first is None or self._replay.is_in_place(guarded):
@@ -103,7 +110,8 @@ class Playback:
 
         Return True if they may still be made, and False to continue without them.
         """
-        replay, turns = self._replay, self._turns
+        replay = self._replay
+        turns = self._turns
         self._held = {
             call: was_searched for call, was_searched in self._held.items() if turns.is_awaited(call)
         }
@@ -142,7 +150,8 @@ class Playback:
 
     def _search(self, *, is_final: bool) -> bool:
         calls = [call for call, was_searched in self._held.items() if is_final or not was_searched]
-        if not (calls := [call for call in calls if call.record is None]):
+        calls = [call for call in calls if call.record is None]
+        if not calls:
             return False
         self._held |= dict.fromkeys(calls, True)
         is_excused = self._turns.branches.excuse(self._turns.branches.delayed(self._waiting()))

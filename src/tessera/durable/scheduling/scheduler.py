@@ -49,16 +49,22 @@ class Scheduler:
         main: Task | None = None,
     ) -> None:
         """Start observing the running loop. `main` is the task of an async task function."""
-        self._execution, self._waits, self._open_history, self.main = execution, waits, open_history, main
+        self._execution = execution
+        self._waits = waits
+        self._open_history = open_history
+        self.main = main
         self._turns = turns = Turns(execution, self._advance)
-        self._live, self.loop = Live(execution, waits, turns), turns.loop
+        self._live = Live(execution, waits, turns)
+        self.loop = turns.loop
         self._playback: Playback | None = None
         self._early: deque[Timer] = deque(maxlen=RECORDED_TICKS_MAX)  # fired before the history was open
         self._is_winding_down = False  # only clean-up may start
         self._crash: Crash | None = None  # once the replay has reached it
         self._cancelled: set[Task] = set()
         self._postponed_since: float | None = None
-        self.branches, self.scheduled, self.wake = turns.branches, turns.scheduled, turns.wake
+        self.branches = turns.branches
+        self.scheduled = turns.scheduled
+        self.wake = turns.wake
         self.ended: asyncio.Future[None] = turns.loop.create_future()
         if main is not None:
             self.branches.add(main, execution.root)
@@ -71,7 +77,9 @@ class Scheduler:
 
     async def outcome(self, call: Call) -> Entry | None:
         """Wait for a call's turn. Return its recorded outcome, or None once it has begun and may run."""
-        execution, playback, branch = self._execution, self._playback, self.branches.running()
+        execution = self._execution
+        playback = self._playback
+        branch = self.branches.running()
         call.seen |= 0 if branch is None else branch.observe()
         if playback is not None and call.record is None:
             with execution.history.lock:
@@ -117,7 +125,8 @@ class Scheduler:
     async def wait(self, wait: Wait) -> Entry:
         """Return a wait's outcome, unless the task is suspended first."""
         try:
-            if (entry := await self.outcome(wait)) is None:
+            entry = await self.outcome(wait)
+            if entry is None:
                 self._waits.add(wait)
                 self._live.arm(wait)
                 entry = await self._turns.block(wait)
@@ -138,7 +147,8 @@ class Scheduler:
 
     def timer(self, when: float, callback: partial[Any], context: Context) -> Timer | None:
         """Take over a timer that a branch sets."""
-        turns, task = self._turns, asyncio.current_task(self._turns.loop)
+        turns = self._turns
+        task = asyncio.current_task(self._turns.loop)
         if task is None or not (seconds := when - turns.loop.time()) < _FOREVER_SECONDS:
             return None
         timer = Timer(self.branches.of(task), when, callback, context, self._forget)
@@ -154,7 +164,8 @@ class Scheduler:
 
     def offloaded(self, job: asyncio.Future[Any]) -> None:
         """Note that the running branch has started a job in an executor."""
-        if (task := asyncio.current_task(self._turns.loop)) is not None:
+        task = asyncio.current_task(self._turns.loop)
+        if task is not None:
             self.branches.jobs[job] = task
             job.add_done_callback(self.branches.jobs.pop)
 
@@ -225,7 +236,8 @@ class Scheduler:
         self._live.disarm(timer)
 
     def _start_playback(self) -> Playback:
-        execution, is_new = self._execution, not self._execution.history.entries
+        execution = self._execution
+        is_new = not self._execution.history.entries
         self._playback = Playback(execution, self._turns, self._live, self._cancel)
         for timer in self._early:
             if not execution.replay.match(timer) and is_new:
@@ -261,7 +273,8 @@ class Scheduler:
 
     def _take_turn(self) -> bool:
         """Do the next thing that the resting function needs. Return True if the run should end."""
-        execution, turns = self._execution, self._turns
+        execution = self._execution
+        turns = self._turns
         has_returned = self.main is not None and self.main.done()
         if execution.interruption is not None:  # the running steps are paid for
             self._live.inbox.clear()
@@ -354,7 +367,8 @@ class Scheduler:
         return is_active
 
     def _end(self) -> None:
-        execution, turns = self._execution, self._turns
+        execution = self._execution
+        turns = self._turns
         is_waiting = turns.blocked or execution.awaits_limit
         if is_waiting and execution.is_open and not self._is_halted:
             for timer in turns.timers:

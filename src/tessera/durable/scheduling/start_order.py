@@ -26,7 +26,8 @@ class StartOrder:
     """Exchanges the first callbacks of the tasks that one call of `as_completed` creates."""
 
     def __init__(self, branches: Branches) -> None:
-        self._branches, self._alike = branches, dict[str, list[Branch]]()
+        self._branches = branches
+        self._alike = dict[str, list[Branch]]()
         self._starter: FrameType | None = None
         self._ranks: dict[int, int] = {}
         self._waiting: list[Any] = []  # a heap
@@ -34,18 +35,21 @@ class StartOrder:
     def place(self, task: asyncio.Task[Any], start: Callable[[], None]) -> Callable[[], None] | None:
         """Return a callback to schedule instead of a new task's `start`, or None to keep that."""
         library = [frame for frame in islice(stack(), _FRAMES_MAX) if frame.f_globals is vars(asyncio.tasks)]
-        if (
-            starter := next((each for each in library if each.f_code.co_qualname in _STARTERS), None)
-        ) is None:
+        starter = next((each for each in library if each.f_code.co_qualname in _STARTERS), None)
+        if starter is None:
             return None
         if starter is not self._starter:
             given = starter.f_locals.get("fs") or starter.f_locals.get("aws") or ()
             self._ranks = {id(_frame_of(each)): rank for rank, each in enumerate(given)}
-            self._starter, self._waiting, self._alike = starter, [], {}
-        frame, waiting = _frame_of(task.get_coro()), self._waiting
+            self._starter = starter
+            self._waiting = []
+            self._alike = {}
+        frame = _frame_of(task.get_coro())
+        waiting = self._waiting
         # The arguments come first, because a generator of coroutines is used up by now.
         rank = repr(frame and outline(frame)), self._ranks.get(id(frame), -1), len(waiting)
-        (alike := self._alike.setdefault(rank[0], [])).append(self._branches.of(task))
+        alike = self._alike.setdefault(rank[0], [])
+        alike.append(self._branches.of(task))
         heapq.heappush(waiting, (rank, start, task, alike))
         return partial(self._start_next, waiting)
 

@@ -28,13 +28,15 @@ class Branches:
     def __init__(self, execution: Execution, on_finish: Callable[[], None]) -> None:
         self.by_task: dict[Task, Branch] = {}
         self.jobs: dict[asyncio.Future[Any], Task] = {}  # in executors
-        self._execution, self.on_finish = execution, on_finish
+        self._execution = execution
+        self.on_finish = on_finish
         self._loop = asyncio.get_running_loop()
         self._awaited_since: dict[tuple[Branch, int], float | None] = {}  # None once patience has run out
 
     def of(self, task: Task) -> Branch:
         """Return a task's branch. A new task is a child of the branch that is running."""
-        if (branch := self.by_task.get(task)) is None:
+        branch = self.by_task.get(task)
+        if branch is None:
             parent = self.running() or self._execution.root
             branch = self.add(task, parent.spawn(getattr(task.get_coro(), "cr_frame", None)))
             branch.is_cleanup |= is_cancelling()
@@ -89,7 +91,8 @@ class Branches:
         return bool([task for task in external if self._is_worth_waiting_for(task)])
 
     def _is_worth_waiting_for(self, task: Task) -> bool:
-        branch, now = self.by_task[task], self._loop.time()
+        branch = self.by_task[task]
+        now = self._loop.time()
         since = self._awaited_since.setdefault((branch, branch.calls), now)
         if since is not None and now - since >= PATIENCE_SECONDS:
             since = self._awaited_since[branch, branch.calls] = None
@@ -105,7 +108,8 @@ class Branches:
     def _finished(self, task: Task) -> None:
         branch = self.by_task.pop(task)
         self._execution.labels.pop(branch.label, None)
-        if (error := task._exception) is not None:  # `exception()` would mark it as read
+        error = task._exception
+        if error is not None:  # `exception()` would mark it as read
             self._execution.escaped.setdefault(id(error), (error, branch.observe()))
         branch.finish(task)
         self.on_finish()

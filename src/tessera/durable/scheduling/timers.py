@@ -42,9 +42,14 @@ class Timer(Wait):
         self.is_sleep = getattr(callback.func, "__name__", "") == _SLEEP
         super().__init__("timer", "asyncio.sleep" if self.is_sleep else "timeout", _NO_INPUTS)
         self.tick = branch.count(self.name)
-        self.branch, self.ordinal = branch, f"{branch.calls}.{self.tick}"
-        self._when, self._callback, self._context, self._forget = when, callback, context, forget
-        self._loop, self._is_cancelled = asyncio.get_running_loop(), False
+        self.branch = branch
+        self.ordinal = f"{branch.calls}.{self.tick}"
+        self._when = when
+        self._callback = callback
+        self._context = context
+        self._forget = forget
+        self._loop = asyncio.get_running_loop()
+        self._is_cancelled = False
 
     @property
     def is_recorded(self) -> bool:

@@ -31,26 +31,32 @@ class Turns:
     """
 
     def __init__(self, execution: Execution, advance: Callable[[], None]) -> None:
-        self.loop, self.context = asyncio.get_running_loop(), unobserved()
+        self.loop = asyncio.get_running_loop()
+        self.context = unobserved()
         self.branches = Branches(execution, self.wake)
         self.blocked: dict[Call, tuple[asyncio.Future[Entry | None], Task]] = {}
         self.timers: dict[Timer, Task] = {}
         self.requests: dict[str, Task] = {}
         self.is_closed = False
-        self._execution, self._advance = execution, advance
+        self._execution = execution
+        self._advance = advance
         self._is_moving = self._is_checking = self._is_advancing = False
-        self.cause, self._order = 0, StartOrder(self.branches)
+        self.cause = 0
+        self._order = StartOrder(self.branches)
         self._reminder: asyncio.TimerHandle | None = None
 
     def scheduled(self, soon: Any, callback: partial[Any], context: Context | None, *, by_lock: bool) -> Any:
         """Note a callback of the function. A branch that it wakes is influenced by whatever led to it."""
         run: Callable[[], None] = callback
-        if isinstance(owner := getattr(callback.func, "__self__", None), asyncio.Task):
+        owner = getattr(callback.func, "__self__", None)
+        if isinstance(owner, asyncio.Task):
             is_new = owner not in self.branches.by_task
             self._execution.sharing.is_unordered &= len(self.branches.by_task) > 1  # or all have joined again
             if is_new and context and (other := self._order.place(owner, partial(context.run, callback))):
-                run, context = other, Context()
-            branch, waker = self.branches.of(owner), self.branches.running()
+                run = other
+                context = Context()
+            branch = self.branches.of(owner)
+            waker = self.branches.running()
             is_reaction = self.cause and self._execution.sharing.is_in_function
             is_from_outside = waker is None and not (is_reaction or self._is_advancing)
             self._execution.sharing.is_unordered |= is_from_outside and len(self.branches.by_task) > 1
@@ -66,7 +72,8 @@ class Turns:
     def wake(self) -> None:
         """Call `advance` as soon as the function is at rest."""
         if not (self._is_checking or self.is_closed):
-            self._is_checking, self._is_moving = True, False
+            self._is_checking = True
+            self._is_moving = False
             self.loop.call_soon(self._check, 0, context=self.context)
 
     def wake_in(self, seconds: float) -> None:
@@ -77,7 +84,8 @@ class Turns:
 
     async def block(self, call: Call) -> Entry | None:
         """Wait until `resume` is called for `call`."""
-        task, future = asyncio.current_task(), self.loop.create_future()
+        task = asyncio.current_task()
+        future = self.loop.create_future()
         assert task is not None
         if self.is_closed:
             raise asyncio.CancelledError
@@ -134,7 +142,8 @@ class Turns:
             self._is_moving = False
             self.loop.call_soon(self._check, spins + 1, context=self.context)
             return
-        self._is_checking, self.cause = False, 0
+        self._is_checking = False
+        self.cause = 0
         self._is_advancing = True
         self._advance()
         self._is_advancing = False

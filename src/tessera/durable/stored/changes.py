@@ -41,7 +41,8 @@ def fits(value: Any, shape: shapes.Shape) -> bool:
         return True
     generic = getattr(kind, "__pydantic_generic_metadata__", None)
     if kind and generic and isinstance(value, generic["origin"] or ()):  # SDKs omit the type arguments
-        fields, unbound = objects.declared(kind) or {}, objects.declared(generic["origin"]) or {}
+        fields = objects.declared(kind) or {}
+        unbound = objects.declared(generic["origin"]) or {}
         bound = {name: field.hint for name, field in fields.items() if field.hint != unbound[name].hint}
         return objects.allows_extra(kind) or all(
             has_type(getattr(value, name), bound[name]) for name in bound
@@ -135,12 +136,14 @@ def migrate(
 
     `old` holds the class's stamps when it was recorded, and `data` is the object's JSON.
     """
-    fields, new = objects.declared(kind) or {}, dict(objects.stamps(kind))
+    fields = objects.declared(kind) or {}
+    new = dict(objects.stamps(kind))
     lost = {name: state.pop(name) for name in old if name not in fields and name in state}
     fresh = None  # supplies what the class computes for itself
     with suppress(InvalidValue):
         fresh = values.from_json(plain_json(data), kind)
-    computed, gained = {} if fresh is None else objects.state_of(fresh), []
+    computed = {} if fresh is None else objects.state_of(fresh)
+    gained = []
     for name, field in fields.items():
         if name not in old:
             if source := next((key for key in (name, *field.aliases) if key in lost or key in extra), None):

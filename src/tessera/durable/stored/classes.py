@@ -25,7 +25,8 @@ _SCRIPT: Final = "script "
 def name_of(hint: Any) -> Any:
     """Return a class's name, or `(origin, *arguments)` for a generic type. None stands for `Any`."""
     generic = getattr(hint, "__pydantic_generic_metadata__", None) or {}
-    origin, arguments = generic.get("origin") or get_origin(hint), generic.get("args") or get_args(hint)
+    origin = generic.get("origin") or get_origin(hint)
+    arguments = generic.get("args") or get_args(hint)
     if isinstance(hint, TypeVar):
         return "variable", hint.__module__, hint.__name__
     if origin is Literal and all(type(each) in (str, int, bool) for each in arguments):
@@ -82,7 +83,8 @@ def find(name: Any, hint: Any = Any) -> Any:
 def mentioned(hint: Any) -> Iterator[type]:
     """Yield the classes that appear in an annotation."""
     generic = getattr(hint, "__pydantic_generic_metadata__", None) or {}
-    if isinstance(origin := generic.get("origin") or get_origin(hint) or hint, type):
+    origin = generic.get("origin") or get_origin(hint) or hint
+    if isinstance(origin, type):
         yield origin
     parts = generic.get("args") or get_args(hint)
     for part in map(type, parts) if origin is Literal else parts:

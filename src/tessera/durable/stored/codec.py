@@ -42,11 +42,13 @@ def dump(value: Any, hint: Any = Any, *, scope: Scope = Scope.PUBLIC) -> tuple[A
     if fields is None or scope is not Scope.PUBLIC or hint not in (Any, kind) or custom.registered:
         return _dump(value, hint, scope)
     # Small records are common, and all those of one class have the same description.
-    if (types := _flat_types.get(kind)) is None:
+    types = _flat_types.get(kind)
+    if types is None:
         if len(_flat_types) >= _CLASSES_CACHED_MAX:
             _flat_types.clear()
         types = _flat_types[kind] = _dump(value, Any, scope)[1]
-    vars(copy := object.__new__(kind)).update(fields)
+    copy = object.__new__(kind)
+    vars(copy).update(fields)
     declared = objects.declared(kind) or {}
     is_exact = all(type(item) is declared[name].hint for name, item in fields.items())
     return (

@@ -146,7 +146,9 @@ def _encode_frame(frame: Any) -> tuple[Any, ...]:
 def _decode_frame(shown: Any, dtypes: Any, rows: Any, names: Any, attrs: Any) -> Any:
     columns = (_column("Series", each["values"], dtype) for each, dtype in zip(shown, dtypes, strict=True))
     frame = _pandas("DataFrame")(dict(enumerate(columns)), index=range(len(index := _index(*rows))))
-    frame.index, frame.columns, frame.attrs = index, _index(*names), attrs
+    frame.index = index
+    frame.columns = _index(*names)
+    frame.attrs = attrs
     return frame
 
 

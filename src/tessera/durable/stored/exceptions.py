@@ -41,7 +41,8 @@ def describe_error(error: BaseException, outer: tuple[int, ...] = ()) -> dict[st
     Credentials in URLs are also removed from the message of `error` itself, so that the first run sees the
     same text as a replay. `outer` holds the ids of the exceptions that contain this one.
     """
-    outer, kind = (*outer, id(error)), type(error)
+    outer = (*outer, id(error))
+    kind = type(error)
     members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
     description: dict[str, Any] = {
         "classes": [[base.__module__, base.__qualname__] for base in kind.__mro__[:-1]],
@@ -139,7 +140,8 @@ def rebuild_error(description: Mapping[str, Any]) -> BaseException:
         [*map(_restore, description["arguments"])] if "arguments" in description else description["args"]
     )
     if arguments and any(value is msgspec.UNSET for value in arguments):
-        missing, arguments = [*missing, "args"], None
+        missing = [*missing, "args"]
+        arguments = None
     for kind in _candidates(description["classes"]):
         with suppress(TypeError, ValueError):  # the class cannot be created
             error = _create(kind, description, arguments, state)
@@ -148,7 +150,8 @@ def rebuild_error(description: Mapping[str, Any]) -> BaseException:
                     members = validation_errors.members(description.get("validation"))
                     stand_in = gaps.with_gaps(kind, missing, __str__=lambda _: text, **members)
                     error = _create(stand_in, description, arguments, state)
-            if isinstance(cause := _restore(description.get("cause")), BaseException):
+            cause = _restore(description.get("cause"))
+            if isinstance(cause, BaseException):
                 object.__setattr__(error, "__cause__", cause)
             return error
     return Exception(text)

@@ -28,7 +28,8 @@ def is_raw_response(value: object) -> bool:
 
 def describe(value: Any) -> dict[str, Any] | None:
     """Describe a request, a response or headers as JSON. Return None for any other value."""
-    package, form = type(value).__module__.partition(".")[0], _FORMS.get(type(value).__name__)
+    package = type(value).__module__.partition(".")[0]
+    form = _FORMS.get(type(value).__name__)
     if package not in _PACKAGES or form is None:
         return None
     parts: dict[str, Any] = {"package": package, "form": form}
@@ -42,7 +43,8 @@ def describe(value: Any) -> dict[str, Any] | None:
     if form == "response":
         parts["status"] = int(value.status if package == "aiohttp" else value.status_code)
         parts["reason"] = getattr(value, "reason_phrase", None) or getattr(value, "reason", None)
-        if isinstance(content := getattr(value, "_content", None), bytes):  # never reads a stream
+        content = getattr(value, "_content", None)
+        if isinstance(content, bytes):  # never reads a stream
             parts |= {"content": content.decode("latin-1"), "encoding": value.encoding}
         with suppress(RuntimeError):  # the response has no request
             parts["request"] = describe(value.request_info if package == "aiohttp" else value.request)
@@ -59,10 +61,8 @@ def rebuild(parts: dict[str, Any]) -> Any:
             return _without_content(SimpleNamespace)(method=parts["method"], url=url, real_url=url)
         kind = import_module("requests").PreparedRequest if package == "requests" else httpx.Request
         request: Any = object.__new__(_without_content(kind))
-        request.method, request.url = (
-            parts["method"],
-            (str if package == "requests" else httpx.URL)(parts["url"]),
-        )
+        request.method = parts["method"]
+        request.url = (str if package == "requests" else httpx.URL)(parts["url"])
         return request
     withheld = parts.get("withheld", [])
     headers = with_header_gaps(httpx.Headers, withheld)(parts["headers"], encoding="utf-8")
@@ -82,7 +82,8 @@ def rebuild(parts: dict[str, Any]) -> Any:
         response.headers = headers  # set last, because the content is already decompressed
     del response._content
     if "content" in parts:
-        response._content, response.encoding = parts["content"].encode("latin-1"), parts["encoding"]
+        response._content = parts["content"].encode("latin-1")
+        response.encoding = parts["encoding"]
     return response
 
 

@@ -53,7 +53,8 @@ def declared(kind: Any) -> dict[str, Field] | None:
             for each in dataclasses.fields(kind)
         }
     if issubclass(kind, msgspec.Struct):
-        names, keys = kind.__struct_fields__, kind.__struct_encode_fields__
+        names = kind.__struct_fields__
+        keys = kind.__struct_encode_fields__
         defaults = (*[msgspec.NODEFAULT] * len(names), *kind.__struct_defaults__)[-len(names) :]
         return {
             name: _field(kind, name, key, default, getattr(default, "factory", None))
@@ -129,7 +130,8 @@ def _is_plain_dataclass(kind: Any) -> bool:
 
 def within(value: Any) -> Iterator[Any]:
     """Yield the objects with declared fields in a value, in an order that is the same for equal values."""
-    if (members := fields_of(value)) is not None:
+    members = fields_of(value)
+    if members is not None:
         yield value
         value = members
     if isinstance(value, dict):

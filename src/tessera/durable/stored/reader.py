@@ -26,7 +26,8 @@ class Reader:
 
     def __init__(self, rows: list[Any], known: dict[int, Any]) -> None:
         """Create a reader for a table. `known` holds the classes that need no lookup, by row number."""
-        self._rows, self._classes = rows, known
+        self._rows = rows
+        self._classes = known
         self._changed: dict[int, bool] = {}
 
     def read(self, data: Any, row: int, hint: Any = Any) -> Any:
@@ -34,7 +35,8 @@ class Reader:
         if not row:
             return msgspec.json.decode(msgspec.json.encode(data)) if type(data) in (list, dict) else data
         form, *details = self._rows[row - 1]
-        if (method := getattr(self, f"_read_{form}", None)) is None:
+        method = getattr(self, f"_read_{form}", None)
+        if method is None:
             raise InvalidValue("it was recorded by a newer version of Tessera. Upgrade this process")
         return method(data, hint, *details)
 
@@ -44,11 +46,13 @@ class Reader:
             try:
                 kind = _latest(classes.find(name, hint), dict(stamps), hint)
             except InvalidValue:
-                if (kind := _renamed(hint, dict(stamps), base)) is None:
+                kind = _renamed(hint, dict(stamps), base)
+                if kind is None:
                     raise
             self._classes[row] = kind
             self._changed[row] = bool(stamps) and dict(stamps) != dict(objects.stamps(kind))
-        if not issubclass(kind := self._classes[row], base):
+        kind = self._classes[row]
+        if not issubclass(kind, base):
             raise InvalidValue(
                 f"{kind.__name__} is not a subclass of {base.__name__}, as it was when recorded"
             )
@@ -83,12 +87,14 @@ class Reader:
         return codec.decode(self.read(data, row, hint), *self.read((), details))
 
     def _read_enum(self, data: Any, hint: Any, number: int, row: int, *unknown: str) -> Any:
-        kind, value = self._class(number, hint, Enum), self.read(data, row)
+        kind = self._class(number, hint, Enum)
+        value = self.read(data, row)
         if not unknown or any(member.value == value for member in kind):
             return kind(value)
         base = kind._member_type_  # an SDK made up this member for a value that it did not know
         member = object.__new__(kind) if base is object else base.__new__(kind, value)
-        member._name_, member._value_ = unknown[0], value
+        member._name_ = unknown[0]
+        member._value_ = value
         return member
 
     def _read_subclass(self, data: Any, hint: Any, number: int, row: int) -> Any:
@@ -107,7 +113,8 @@ class Reader:
             raise InvalidValue("the function's return annotation is needed to rebuild it. Restore it")
         kind = self._class(number, hint) if number else hint
         value = changes.validated(self.read(data, row), kind)
-        if len(parts := list(objects.within(value))) == len(notes):  # a deployment may have added a part
+        parts = list(objects.within(value))
+        if len(parts) == len(notes):  # a deployment may have added a part
             for part, (explicit, *attributes) in zip(parts, notes, strict=True):
                 getattr(part, "__pydantic_fields_set__", set()).intersection_update(explicit)
                 for name, aside in attributes:
@@ -116,7 +123,8 @@ class Reader:
 
     def _read_object(self, data: Any, hint: Any, number: int, *details: Any) -> Any:
         rows, names, extra_names, explicit, attributes, is_root = details
-        kind, stamps = self._class(number, hint), dict(self._rows[number - 1][2])
+        kind = self._class(number, hint)
+        stamps = dict(self._rows[number - 1][2])
         fields = objects.declared(kind)
         if fields is None and not is_typeddict(kind):
             raise InvalidValue(f"{kind.__name__} is not a model or dataclass, as it was when recorded")

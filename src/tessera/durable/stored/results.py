@@ -35,7 +35,9 @@ def pack(parameters: Parameters, value: Any) -> tuple[Any, Any]:
     output = text = mismatch = None
     try:
         output, converted = values.round_trip(value, shape)
-        value, text = _as_annotated(value, converted), _canonical(output)
+        annotated = _as_annotated(value, converted)
+        text = _canonical(output)
+        value = annotated
     except InvalidValue as error:
         mismatch = error
     if text and _survives(value, converted):
@@ -90,7 +92,8 @@ def _survives(value: Any, converted: Any) -> bool:
     if kind is dict:
         is_sorted = all(type(key) is str and key.isascii() for key in value) and list(value) == sorted(value)
         return is_sorted and all(_survives(item, converted[key]) for key, item in value.items())
-    if (fields := objects.flat_fields(value)) is not None:
+    fields = objects.flat_fields(value)
+    if fields is not None:
         return fields == objects.flat_fields(converted)
     return abs(value) < 2**53 if kind is int else value is None or kind in (str, bool)
 

@@ -103,7 +103,8 @@ class Writer:
 
     def _items(self, items: Iterable[tuple[Any, Any]]) -> tuple[list[Any], tuple[int, ...]]:
         """Write the values of `(name, value)` pairs. If all have the same row, it is returned only once."""
-        data, rows = [], []
+        data = []
+        rows = []
         for name, item in items:
             try:
                 part, row = self.write(item)
@@ -193,7 +194,8 @@ class Writer:
         attributes = []
         for name, item in objects.state_of(value).items():
             if not objects.is_model(kind) and name not in (objects.declared(kind) or ()):
-                omissions, row = self.omissions, self._attribute(value, name, item)
+                omissions = self.omissions
+                row = self._attribute(value, name, item)
                 attributes += [(name, row)] if omissions == self.omissions else []
         return tuple(sorted(getattr(value, "__pydantic_fields_set__", ()))), *attributes
 
@@ -219,7 +221,8 @@ class Writer:
 
     def _object(self, value: Any) -> Written:
         kind: Any = type(value)
-        fields, state = objects.declared(kind) or {}, objects.state_of(value)
+        fields = objects.declared(kind) or {}
+        state = objects.state_of(value)
         extra = getattr(value, "__pydantic_extra__", None) or {}
         names = [
             name for name in state if name in fields and fields[name].key and state[name] is not msgspec.UNSET
@@ -232,7 +235,8 @@ class Writer:
         keys = [*(fields[name].key for name in names), *extra]
         config = getattr(kind, "__struct_config__", None)
         if config and config.tag is not None:
-            keys, items = [config.tag_field, *keys], [config.tag, *items]
+            keys = [config.tag_field, *keys]
+            items = [config.tag, *items]
         is_root = getattr(kind, "__pydantic_root_model__", False)
         is_array = isinstance(value, tuple) or (config and config.array_like)
         explicit = getattr(value, "__pydantic_fields_set__", names)
@@ -255,7 +259,8 @@ class Writer:
         """
         if self._scope is not Scope.PUBLIC:
             return self._private(name, value)  # catching errors at each level would take exponential time
-        omissions, redactions = self.omissions, self._redactions
+        omissions = self.omissions
+        redactions = self._redactions
         row = self._private_or_omitted(name, value, Scope.REDACTED)
         if self._redactions == redactions or is_from_library(type(owner)) or _is_recreated(owner, name):
             return row

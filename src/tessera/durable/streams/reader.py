@@ -42,7 +42,8 @@ class Stream:
             **options: Further arguments of `Tessera.stream`.
         """
         chosen = {name: True for name in options if options[name]}  # an older service rejects these fields
-        self._poller, self._place = poller, {"task_id": task_id, "after": after, **chosen}
+        self._poller = poller
+        self._place = {"task_id": task_id, "after": after, **chosen}
 
     def __iter__(self) -> Iterator[models.StreamEvent]:
         for page in self._poller.pages(self._place):
@@ -73,7 +74,8 @@ class Poller:
         self, place: dict[str, Any], seconds: float | None = None
     ) -> Iterator[models.StreamPage | None]:
         """Yield a stream's pages until it ends, and None whenever `seconds` pass without one."""
-        place, page = dict(place), None
+        place = dict(place)
+        page = None
         while not (page and page.ended):
             future: Future[models.StreamPage] = Future()
             self._request(future, place)
@@ -82,13 +84,15 @@ class Poller:
                     yield None
             finally:
                 future.cancel()
-            yield (page := future.result())
+            page = future.result()
+            yield page
 
     async def pages_async(
         self, place: dict[str, Any], seconds: float | None = None
     ) -> AsyncGenerator[models.StreamPage | None]:
         """Yield a stream's pages as `pages` does, without blocking the event loop."""
-        place, page = dict(place), None
+        place = dict(place)
+        page = None
         while not (page and page.ended):
             future: asyncio.Future[models.StreamPage] = asyncio.get_running_loop().create_future()
             self._request(future, place)
@@ -97,7 +101,8 @@ class Poller:
                     yield None
             finally:
                 future.cancel()
-            yield (page := future.result())
+            page = future.result()
+            yield page
 
     def _request(self, future: Page, place: dict[str, Any]) -> None:
         """Resolve `future` with the next page that has events or ends the stream, and advance `place`."""

@@ -25,8 +25,11 @@ class EventResponse:
 
     def __init__(self, poller: Poller, read: Callable[..., models.StreamPage], place: dict[str, Any]) -> None:
         """`read` is called with the items of `place`, and returns the first page."""
-        self._poller, self._read, self._place = poller, read, place
-        self._start, self._has_more = server_sent.KEEPALIVE, False
+        self._poller = poller
+        self._read = read
+        self._place = place
+        self._start = server_sent.KEEPALIVE
+        self._has_more = False
 
     def open(self) -> tuple[int, dict[str, str]]:
         """Read the first page, and return the status and the headers.
@@ -40,7 +43,8 @@ class EventResponse:
                     self._start = b""
                     return 204, server_sent.HEADERS
                 self._start += server_sent.encode(page)
-                self._place["after"], self._has_more = page.cursor, not page.ended
+                self._place["after"] = page.cursor
+                self._has_more = not page.ended
         except (NotFound, InvalidRequest) as error:
             self._start = msgspec.json.encode(error.problem())
             return error.status, server_sent.HEADERS | {"content-type": "application/problem+json"}
@@ -71,7 +75,8 @@ class EventResponse:
 
 def respond(request: Any, poller: Poller, read: Callable[..., models.StreamPage], **place: Any) -> Any:
     """Return a response of the framework that has created `request`, and import no other."""
-    is_django, is_asgi = hasattr(request, "META"), hasattr(request, "scope")
+    is_django = hasattr(request, "META")
+    is_asgi = hasattr(request, "scope")
     if not (is_django or any(each.__module__ == "starlette.requests" for each in type(request).__mro__)):
         raise TypeError(
             f"stream_response needs a request of FastAPI, Starlette or Django, not {type(request).__name__}. "

@@ -18,7 +18,9 @@ class Stops:
     """Reads the stops of one run. Call its methods on the worker's loop."""
 
     def __init__(self, held: HeldLease, journal: Journal) -> None:
-        self._held, self._journal, self._turn = held, journal, asyncio.Lock()
+        self._held = held
+        self._journal = journal
+        self._turn = asyncio.Lock()
         self._sightings = 0  # how often a poll has found a stop
 
     async def is_requested(self) -> bool:
@@ -27,7 +29,8 @@ class Stops:
         return await self._read()
 
     async def _read(self) -> bool:
-        store, task_id = self._held.link.store, self._held.lease.task_id
+        store = self._held.link.store
+        task_id = self._held.lease.task_id
         return (await self._held.request(lambda _: store.task_messages(task_id, limit=0))).is_stopped
 
     async def wait(self) -> None:

@@ -52,12 +52,15 @@ class StreamWriter:
         prepare: Callable[[], Awaitable[None]],
     ) -> None:
         """`start` runs a coroutine in the background. `prepare` is awaited before each write."""
-        self._held, self._start, self._prepare = held, start, prepare
+        self._held = held
+        self._start = start
+        self._prepare = prepare
         self._parts: deque[_Part] = deque()
         self._unconfirmed: Append | None = None  # if it is sent again, it must have the same key
         self._size = self._omitted = 0
         self._is_scheduled = False
-        self._lock, self._sending = threading.Lock(), asyncio.Lock()
+        self._lock = threading.Lock()
+        self._sending = asyncio.Lock()
 
     @property
     def is_pending(self) -> bool:
@@ -68,15 +71,19 @@ class StreamWriter:
     def add(self, step: str, name: str, chunk: bytes | None) -> None:
         """Queue a chunk of JSON, or a reset for None."""
         with self._lock:
-            last, size = self._parts[-1] if self._parts else None, len(chunk or b"") + 1
+            last = self._parts[-1] if self._parts else None
+            size = len(chunk or b"") + 1
             if chunk is not None and self._size + size > BUFFER_BYTES_MAX:
                 self._omitted += size
                 return
             fits = chunk and last and last.chunks and last.step == step and last.size + size <= PART_BYTES_MAX
             if last is None or self._omitted or not fits:
-                self._parts.append(last := _Part(step, name, self._omitted))
+                last = _Part(step, name, self._omitted)
+                self._parts.append(last)
             last.chunks += [chunk] if chunk else []
-            last.size, self._size, self._omitted = last.size + size, self._size + size, 0
+            last.size = last.size + size
+            self._size = self._size + size
+            self._omitted = 0
             was_scheduled, self._is_scheduled = self._is_scheduled, True
         if not was_scheduled:
             self._start(self._keep_flushing())
@@ -87,7 +94,8 @@ class StreamWriter:
             with self._lock:
                 if self._omitted:  # a reader must learn of the gap, although nothing follows it
                     self._parts.append(_Part("-", "", self._omitted, [b""]))
-                self._omitted, count = 0, len(self._parts)
+                self._omitted = 0
+                count = len(self._parts)
             while count or self._unconfirmed:
                 count -= 0 if self._unconfirmed else self._take(count)
                 await self._prepare()
@@ -120,17 +128,20 @@ class StreamWriter:
     def _take(self, count: int) -> int:
         """Move up to `count` parts into the next append, and return their number."""
         with self._lock:
-            parts, size = list[_Part](), 0
+            parts = list[_Part]()
+            size = 0
             while len(parts) < min(count, limits.TRANSCRIPT_ENTRIES_PER_APPEND_MAX) and size < PART_BYTES_MAX:
                 parts.append(self._parts.popleft())
                 size += parts[-1].size
             self._size -= size
-            key, task_id = next(self._keys), self._held.lease.task_id
+            key = next(self._keys)
+            task_id = self._held.lease.task_id
             self._unconfirmed = {"task_id": task_id, "key": key, "parts": [part.fields() for part in parts]}
         return len(parts)
 
     async def _send(self) -> None:
-        held, append = self._held, self._unconfirmed or {}
+        held = self._held
+        append = self._unconfirmed or {}
         store = held.link.store
         try:
             if not await self._shared.send(store, append | {"fencing_token": held.lease.fencing_token}):
@@ -184,7 +195,8 @@ class _SharedRequests:
 
     async def _send_batch(self, store: AsyncTessera, count: int) -> int:
         """Send up to `count` appends in one request, and return their number."""
-        batch, size = list[tuple[Append, asyncio.Future[bool]]](), 0
+        batch = list[tuple[Append, asyncio.Future[bool]]]()
+        size = 0
         while len(batch) < min(count, limits.STREAMS_PER_REQUEST_MAX) and size < REQUEST_BYTES_MAX:
             batch.append(self._waiting.popleft())
             size += sum(len(part["chunks"] or "") for part in batch[-1][0]["parts"])

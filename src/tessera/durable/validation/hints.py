@@ -144,7 +144,8 @@ def module_name(name: str) -> str:
 
 def find_class(description: str) -> type:
     """Find a class by its `module:name` without importing anything, or raise `InvalidValue`."""
-    if (seen := _seen_classes.get(description)) is not None:
+    seen = _seen_classes.get(description)
+    if seen is not None:
         return seen
     module_name, _, qualified_name = description.partition(":")
     for module in _modules_called(current_name(module_name)):
@@ -179,7 +180,9 @@ def _search(module: str, qualified_name: str) -> type | None:
 
     This also finds classes defined inside functions. If several match, the latest definition wins.
     """
-    found, pending, visited = None, [object], set()
+    found = None
+    pending = [object]
+    visited = set()
     while pending:
         for kind in type.__subclasses__(pending.pop()):
             if id(kind) not in visited:

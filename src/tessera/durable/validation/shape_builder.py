@@ -91,12 +91,14 @@ class _Encoded(Shape):
 
 class _Builder:
     def __init__(self, namespace: Mapping[str, Any], *, codecs: bool = False) -> None:
-        self._namespace, self._codecs = namespace, codecs
+        self._namespace = namespace
+        self._codecs = codecs
         self._started: list[tuple[Any, Shape]] = []  # types that may refer to themselves
 
     def shape(self, hint: Any, variables: Variables) -> Shape:
         hint = _substituted(hint, variables)
-        origin, arguments = get_origin(hint) or hint, get_args(hint)
+        origin = get_origin(hint) or hint
+        arguments = get_args(hint)
         if hint is Any or hint is object:
             return ANY
         if started := next((shape for other, shape in self._started if other == hint), None):
@@ -247,7 +249,8 @@ class _Builder:
         An inherited field's annotation is evaluated in the scope of the base class that declared it.
         """
         self._started.append((hint, record))
-        kind, shapes = get_origin(hint) or hint, {}
+        kind = get_origin(hint) or hint
+        shapes = {}
         variables = _variables_by_class(hint)
         for name in names:
             owner = next((base for base in kind.__mro__ if name in inspect.get_annotations(base)), None)

@@ -71,7 +71,9 @@ class Converted(Shape):
     """
 
     def __init__(self, inner: Shape, build: Callable[[Any], Any], extra: Schema | None = None) -> None:
-        self.inner, self.build, self.extra = inner, build, extra or {}
+        self.inner = inner
+        self.build = build
+        self.extra = extra or {}
 
     def decode(self, data: Any) -> Any:
         return _built(self.build, self.inner.decode(data))
@@ -107,7 +109,8 @@ class Array(Shape):
     """A list, set or tuple of any length."""
 
     def __init__(self, build: Callable[[Any], Any], item: Shape) -> None:
-        self.build, self.item = build, item
+        self.build = build
+        self.item = item
         if build is list and (inner := _plain_type(item)):
             self.plain = GenericAlias(list, inner)
 
@@ -126,7 +129,8 @@ class Dictionary(Shape):
     """Validates and converts the JSON for a `dict` type, whose keys are stored as strings."""
 
     def __init__(self, key: Shape, item: Shape) -> None:
-        self.key, self.item = key, item
+        self.key = key
+        self.item = item
         if _plain_type(key) in (str, Any) and (inner := _plain_type(item)):
             self.plain = GenericAlias(dict, (str, inner))
 
@@ -171,7 +175,9 @@ class Record(Shape):
         self, build: Callable[[dict[str, Any]], Any], *, as_array: bool = False, unknown: str = "ignore"
     ) -> None:
         self.fields: list[Field] = []
-        self.build, self.as_array, self.unknown = build, as_array, unknown
+        self.build = build
+        self.as_array = as_array
+        self.unknown = unknown
 
     def decode(self, data: Any) -> Any:
         _expect(data, list if self.as_array else dict)
@@ -214,7 +220,8 @@ class Choice(Shape):
         self.members = members
 
     def decode(self, data: Any) -> Any:
-        accepted, errors = [], []
+        accepted = []
+        errors = []
         for member in self.members:
             try:
                 accepted.append(member.decode(data))

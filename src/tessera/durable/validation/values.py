@@ -78,7 +78,8 @@ def round_trip(value: object, shape: Shape) -> tuple[Any, Any]:
         return data, _faithful_copy(value, data, shape)
     except InvalidValue:
         # A Pydantic field may be written under an alias that it is not read from.
-        if (by_name := plain_json(value, aliases=False)) == data:
+        by_name = plain_json(value, aliases=False)
+        if by_name == data:
             raise
     return by_name, _faithful_copy(value, by_name, shape)
 
@@ -130,7 +131,8 @@ def fingerprint(value: object) -> tuple[str, list[object]]:
 def _copy_if_json(value: object) -> Any:
     """Return a copy of a value that consists only of JSON's types, or None. No Python code visits items."""
     try:
-        copy, level = msgspec.json.decode(msgspec.json.encode(value)), [value]
+        copy = msgspec.json.decode(msgspec.json.encode(value))
+        level = [value]
     except (TypeError, ValueError, RecursionError):
         return None
     while level and set(map(type, level)) <= _JSON_TYPES:
@@ -168,7 +170,8 @@ def _compare(value: Any, copy: Any) -> None:
             "Use the exact class in the type annotation. If the annotation is a union, add a Literal field "
             "that tells its classes apart"
         )
-    if (members := _members(value)) is None:
+    members = _members(value)
+    if members is None:
         # Equal times can have different offsets, and NaN is a decimal that does not equal itself.
         if not _equals(value, copy) and repr(value) != repr(copy):
             raise InvalidValue(
@@ -220,7 +223,8 @@ def _members(value: Any) -> Mapping[Any, Any] | None:
         return None
     if isinstance(value, _SEQUENCES):
         return dict(enumerate(value))
-    if (fields := fields_of(value)) is None:
+    fields = fields_of(value)
+    if fields is None:
         return value if isinstance(value, Mapping) else None
     for name, item in (getattr(value, "__pydantic_private__", None) or {}).items():
         with suppress(InvalidValue):  # a private client or lock is not data
@@ -245,7 +249,8 @@ def _outline(value: Any, opaque: list[object], outer: set[int]) -> Any:
         return {"cycle": None}
     outer.add(id(value))
     try:
-        if (fields := fields_of(value)) is not None:
+        fields = fields_of(value)
+        if fields is not None:
             return {"class": _family(value).__name__, "fields": _outline(fields, opaque, outer)}
         if isinstance(value, _SEQUENCES):
             return [_outline(item, opaque, outer) for item in value]

@@ -23,7 +23,8 @@ class Family:
 
     def __init__(self, execution: Execution) -> None:
         self._execution = execution
-        self._store, self._task_id = execution.held.link.store, execution.held.lease.task_id
+        self._store = execution.held.link.store
+        self._task_id = execution.held.lease.task_id
         self._keys = Keys()
         self._legacy_outcomes: dict[str, Any] = {}
 
@@ -42,14 +43,16 @@ class Family:
 
     async def outcomes(self, groups: Sequence[str]) -> dict[str, Any]:
         """Return the outcomes of the finished children in some groups, by their original ids."""
-        journal, outcomes = self._execution.journal, {}
+        journal = self._execution.journal
+        outcomes = {}
         for start in range(0, len(groups), _GROUPS_PER_READ_MAX):
             some = list(groups[start : start + _GROUPS_PER_READ_MAX])
             read = partial(self._store.group_results, self._task_id, some, limit=PAGE_MAX)
             for child in await journal.pages("children", read):
                 if child.state in ENDED_STATES:
                     outcome = outcomes[child.original_id] = child_outcome(child)
-                    if (exact := child.exact) is not None:
+                    exact = child.exact
+                    if exact is not None:
                         large = exact.blobs and await journal.download(exact.blobs, child.task_id)
                         outcome["exact"] = large or exact.output
         return outcomes
@@ -65,7 +68,8 @@ class Family:
 
     async def withdraw_requeued(self) -> None:
         """Wait again for failed children that were requeued, if only questions and sleeps have followed."""
-        history, later = self._execution.history, 0
+        history = self._execution.history
+        later = 0
         for entry in reversed(history.entries):
             if isinstance(entry.event, events.Forked):  # earlier children belong to another task
                 return
@@ -83,7 +87,8 @@ class Family:
 
     def _ids(self, name: str, spec: dict[str, Any]) -> Iterator[str]:
         brief = values.fingerprint(spec["brief"])[0]
-        scope, ending = self._execution.journal.scope, self._execution.history.cancellation
+        scope = self._execution.journal.scope
+        ending = self._execution.history.cancellation
         if ending and not self._execution.journal.is_legacy:  # a retry may later start the same child
             scope = digest(scope, ending.output["task_id"])
         while True:

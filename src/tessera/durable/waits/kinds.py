@@ -93,7 +93,10 @@ class Question(Wait):
 
     def __init__(self, text: str, hint: Any, timeout: float | None, remark: str = "") -> None:
         super().__init__("question", "approval", Inputs.of_data(text))
-        self.text, self.hint, self.seconds, self.remark = text, hint, timeout, remark
+        self.text = text
+        self.hint = hint
+        self.seconds = timeout
+        self.remark = remark
 
     def adopt(self, record: Record, history: History) -> bool:
         """Take a recorded question, unless the caller has a result that it lacked when that was asked."""
@@ -114,7 +117,9 @@ class Receive(Wait):
 
     def __init__(self, mailbox: str, hint: Any, timeout: float | None) -> None:
         super().__init__("message", "receive", _mailbox_inputs(mailbox))
-        self.mailbox, self.hint, self.seconds = mailbox, hint, timeout
+        self.mailbox = mailbox
+        self.hint = hint
+        self.seconds = timeout
 
     def offer(self, message: models.WaitMessage) -> bool:
         """Make a message the wait's outcome, unless it came too late. Return True if it did not.

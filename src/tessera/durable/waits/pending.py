@@ -99,7 +99,8 @@ class PendingWaits:
             news = await self.send(**await self._prepare(waits.values()))
             ended = await self._ended_children(news.groups, waits)
         for answer in news.answers:
-            ended.append(wait := waits[answer.key])
+            wait = waits[answer.key]
+            ended.append(wait)
             wait.outcome = events.Returned(wait.identity), answer.answer
             wait.ended_us = instant_us(answer.answered_at)
         receivers = _receivers(self.remote)
@@ -113,7 +114,8 @@ class PendingWaits:
 
     async def suspension(self, waits: list[Wait], *, until_all: bool = False) -> Suspend:
         """Return the instruction that ends the lease until the first of `waits` has ended."""
-        execution, fields = self._execution, await self._prepare(waits)
+        execution = self._execution
+        fields = await self._prepare(waits)
         deadlines = [wait.until_us for wait in waits if wait.until_us is not None]
         delays = [max(0.0, self._seconds_until(min(deadlines)))] if deadlines else []
         if self._has_news and len(fields["groups"]) > PROMPT_GROUPS_MAX and not until_all:
@@ -123,7 +125,8 @@ class PendingWaits:
         fields |= {"wake_in": wake_in, "wake_on_all": until_all, "needs_cleanup": execution.needs_cleanup}
         reason = "waiting for a message" if fields["mailboxes"] else "sleeping"
         if execution.awaits_limit:
-            fields["await_limit"], reason = True, "waiting for a limit"
+            fields["await_limit"] = True
+            reason = "waiting for a limit"
         if fields["questions"] or fields["groups"]:
             return Suspend(fields, reports.PARKED if fields["questions"] else reports.SPLIT)
         return Suspend(fields, reports.RELEASED, reason)
@@ -165,7 +168,8 @@ class PendingWaits:
     async def _prepare(self, waits: Iterable[Wait]) -> dict[str, Any]:
         """Create and cancel children, and return the fields that list `waits`."""
         history = self._execution.history
-        abandoned, self._abandoned = [wait for wait in self._abandoned if isinstance(wait, Children)], []
+        abandoned = [wait for wait in self._abandoned if isinstance(wait, Children)]
+        self._abandoned = []
         for wait in abandoned:
             history.rely_on(wait.seen)
         await self._execution.journal.flush()
@@ -202,7 +206,8 @@ class PendingWaits:
 
     def _question(self, wait: Question) -> dict[str, Any]:
         seconds = None if wait.until_us is None else self._seconds_until(wait.until_us)
-        text, schema = wait.text + wait.remark, values.schema_of(wait.hint)
+        text = wait.text + wait.remark
+        schema = values.schema_of(wait.hint)
         return {"key": wait.store_key, "text": text, "schema": schema, "expires_in": seconds}
 
     def _seconds_until(self, time_us: int) -> float:

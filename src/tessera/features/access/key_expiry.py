@@ -37,7 +37,8 @@ def expiring_keys(
     An admin sees all such keys. Any other caller sees only its own.
     """
     found = in_use(tx, runtime) if caller.admin and not request.own else []
-    if (own := _own(tx, caller)) and own not in found:
+    own = _own(tx, caller)
+    if own and own not in found:
         found.append(own)
     return ExpiringKeys(sorted(found, key=lambda key: key.expires_at), caller.key_id)
 
@@ -56,7 +57,8 @@ def in_use(tx: Transaction, runtime: Runtime) -> list[ExpiringKey]:
 
 def warning_for(tx: Transaction, caller: Caller) -> str | None:
     """Return a warning if the caller's own key expires soon."""
-    return None if (own := _own(tx, caller)) is None else own.warning
+    own = _own(tx, caller)
+    return None if own is None else own.warning
 
 
 def describe(key_id: str, name: str | None, expires_at: int, now: int) -> str:

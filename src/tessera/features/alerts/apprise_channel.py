@@ -84,7 +84,8 @@ def _bodies(service: Any, title: str, sections: list[Section]) -> list[str]:
 
     A long alert may be split into several texts to fit a chat service's length limit.
     """
-    name, sent_as = str(service.service_name), service.resolve_format("text")
+    name = str(service.service_name)
+    sent_as = service.resolve_format("text")
     if name in chat_text.HAVE_MENTIONS or sent_as == "markdown":
         sections = [Section(chat_text.without_mentions(section.text), section.link) for section in sections]
     if name not in chat_text.RENDER_MARKDOWN or sent_as != "text":

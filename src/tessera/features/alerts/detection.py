@@ -114,7 +114,8 @@ def detect(
         since = tx.now
         last_activity = _recent_activity(tx, rules, before)
     else:
-        since, last_activity = known.since, dict(known.last_activity)
+        since = known.since
+        last_activity = dict(known.last_activity)
     place = tx.one("log_reaches", after=before, limit=ALERT_EVENTS_PER_CHECK).value or before
     alerts: list[AlertRow] = tx.all("alerts_open")
     changes: list[AlertChange] = []
@@ -258,7 +259,8 @@ def _resolved_deaths(
     change_index = {change.alert_id: index for index, change in enumerate(changes)}
     closed = {}
     for alert_id, alert in by_id.items():
-        index, resolutions = change_index.get(alert_id), resolved[alert_id]
+        index = change_index.get(alert_id)
+        resolutions = resolved[alert_id]
         stored = details_of(alert)
         details = stored if index is None else changes[index].details
         assert isinstance(stored, Dead)
@@ -345,7 +347,8 @@ def _check_keys(
     closed: dict[str, str],
 ) -> None:
     """Add an alert to `changes` for each newly expiring API key, and the alerts that are over to `closed`."""
-    open_alerts, has_rule = [alert for alert in alerts if alert.about == KEY], rules.covers(KEY, "")
+    open_alerts = [alert for alert in alerts if alert.about == KEY]
+    has_rule = rules.covers(KEY, "")
     if not (has_rule or open_alerts):
         return
     keys = {f"key {key.key_id}": key for key in key_expiry.in_use(tx, runtime)}

@@ -55,10 +55,12 @@ def message_about(
     is_closing = alert.closed_at is not None
     if is_closing and isinstance(details, Dead):
         details = replace(details, requeued=0)  # the closing message counts all of the tasks
-    title, text = title_of(details), text_of(details, now)
+    title = title_of(details)
+    text = text_of(details, now)
     action = "closed" if is_closing else "repeated" if was_delivered else "opened"
     if is_closing:
-        title, text = f"Closed: {title}", reveal_controls(f"{str(alert.outcome).capitalize()}.")
+        title = f"Closed: {title}"
+        text = reveal_controls(f"{str(alert.outcome).capitalize()}.")
     elif was_delivered:
         title = f"Reminder: {title}"
     link = link_of(details, web_url)
@@ -89,7 +91,8 @@ def message_about(
 
 def trial_message(alert_id: str, now: int) -> Message:
     """Return the message that `tessera alerts test` sends."""
-    title, text = "Tessera: test message", "This channel receives alerts. No action is needed."
+    title = "Tessera: test message"
+    text = "This channel receives alerts. No action is needed."
     data = {"alert_id": alert_id, "title": title, "text": text}
     return Message(alert_id, "alert.test", title, text, _payload("alert.test", now, data))
 

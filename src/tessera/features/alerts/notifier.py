@@ -175,7 +175,8 @@ class Notifier:
 
     async def _deliver(self, name: str, transport: Transport, messages: list[Message]) -> None:
         """Send messages and remember the outcome. Raise `NotDelivered` if they were not accepted."""
-        now_us, is_test = self._runtime.now_us(), messages[0].type == "alert.test"
+        now_us = self._runtime.now_us()
+        is_test = messages[0].type == "alert.test"
         title, _ = combine(messages)
         try:
             await transport.send(messages, now_us // SECOND_US)

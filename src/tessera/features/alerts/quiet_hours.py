@@ -42,7 +42,8 @@ def daily_hours(text: str, zone: ZoneInfo) -> DailyHours:
     match = _HOURS.fullmatch(text.strip())
     if match is None:
         raise ValueError(f"invalid quiet hours: expected {HOURS}")
-    begin, end = int(match[1]) * 60 + int(match[2]), int(match[3]) * 60 + int(match[4])
+    begin = int(match[1]) * 60 + int(match[2])
+    end = int(match[3]) * 60 + int(match[4])
     if max(begin, end) > _DAY_MINUTES or begin % _DAY_MINUTES == end % _DAY_MINUTES:
         raise ValueError("quiet hours need two different times, each between 00:00 and 24:00")
     return DailyHours(begin % _DAY_MINUTES, end % _DAY_MINUTES, zone)

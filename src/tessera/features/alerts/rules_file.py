@@ -22,7 +22,10 @@ from tessera.core.toml_documents import parse_toml, with_line_feeds
 from tessera.features.alerts.quiet_hours import DailyHours, daily_hours, time_zone
 
 About = Literal["question", "dead", "stalled", "key"]
-QUESTION, DEAD, STALLED, KEY = "question", "dead", "stalled", "key"
+QUESTION = "question"
+DEAD = "dead"
+STALLED = "stalled"
+KEY = "key"
 NEVER: Final = "never"
 SECRET_PREFIX: Final = "whsec_"  # noqa: S105 - as defined by Standard Webhooks
 _SECRET_BYTES_MIN: Final = 24
@@ -202,7 +205,8 @@ def _rules(file: str, document: dict[str, Any]) -> Rules:
                 raise _RulesError((*at, "tell"), f"channel {label} is not defined: {hint}")
         if rule.when == KEY and "queues" in fields:
             raise _RulesError((*at, "queues"), "a rule for keys covers the whole store: remove `queues`")
-        repeat, after = rule.repeat or _DEFAULT_REPEAT[rule.when], rule.after or _DEFAULT_AFTER[rule.when]
+        repeat = rule.repeat or _DEFAULT_REPEAT[rule.when]
+        after = rule.after or _DEFAULT_AFTER[rule.when]
         rules.append(
             Rule(
                 about=rule.when,

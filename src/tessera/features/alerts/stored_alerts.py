@@ -98,7 +98,8 @@ def begin_delivery(
     if not holds_role(tx, holder):
         return []
     closed_at, stored = _current(tx, channel, [alert.alert_id for alert in wanted])
-    sent, rows = [], []
+    sent = []
+    rows = []
     for alert in wanted:
         before = stored.get(alert.alert_id)
         if before != seen.get((alert.alert_id, channel)) or closed_at[alert.alert_id] != alert.closed_at:
@@ -136,9 +137,11 @@ def finish_delivery(
             never_delivered = (
                 closed_at[row.alert_id] is not None and row.told_at is None and not delivery.is_closing
             )
-            sends, ends = row.sends, row.ends
+            sends = row.sends
+            ends = row.ends
             if not was_reached:
-                sends, ends = sends - (not delivery.is_closing), ends - delivery.is_closing
+                sends = sends - (not delivery.is_closing)
+                ends = ends - delivery.is_closing
             rows.append(replace(row, sends=sends, ends=ends, sent_at=None, is_over=int(never_delivered)))
     tx.save_all("put_alert_message", rows)
 

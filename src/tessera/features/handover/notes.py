@@ -27,7 +27,8 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
     text_sizes.check_text_size(request.text, "text", NOTE_BYTES_MAX)
     if (request.task_id is None) == (request.queue is None):
         raise InvalidRequest("task_id: specify exactly one of task_id and queue")
-    serial, worker = None, request.worker
+    serial = None
+    worker = request.worker
     if request.task_id is not None:
         task = tasks.get_task(tx, caller, request.task_id)
         queue = tasks.queue_of(tx, task)

@@ -51,7 +51,8 @@ def overview(tx: Transaction, runtime: Runtime, caller: Caller, request: ListOve
     serials = json_text([task.serial for task in page])
     details: dict[int, OverviewRow] = {row.serial: row for row in tx.all("overview_of", serials=serials)}
     titles = task_handover.titles_of(tx, [task.serial for task in page if tasks.shows_brief(caller, task)])
-    successor_ids, reasons = successors(tx, page), wait_reasons(tx, page)
+    successor_ids = successors(tx, page)
+    reasons = wait_reasons(tx, page)
     lines = [
         replace(
             _summary(

@@ -97,7 +97,8 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     grants.require_task_access(caller, row.queue, task.kind)
     grants.may_start(caller, task.effect)
     question = handover.question(row, tx.now)
-    worker, withdraws = request.worker, request.withdraw
+    worker = request.worker
+    withdraws = request.withdraw
     if withdraws is None:
         withdraws = old_markers.is_withdrawal(question.purpose, worker, row.worker)
     if withdraws:
@@ -105,7 +106,8 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
             raise InvalidState(
                 "only Tessera's own questions can be withdrawn: answer this one, or cancel its task"
             )
-        document, worker = "null", old_markers.withdrawer(question.purpose)
+        document = "null"
+        worker = old_markers.withdrawer(question.purpose)
     if question.answered_at is not None:
         if (bytes(question.answer).decode(), bool(question.withdrawn_at)) == (document, withdraws):
             return question
@@ -115,7 +117,8 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     if question.awaited is False:
         cause = "its deadline has passed" if question.timed_out else "the task no longer waits for it"
         raise InvalidState(f"the question cannot be answered: {cause}")
-    resumption, after = None, task if row.wait_key is None else after_answer(tx, task)
+    resumption = None
+    after = task if row.wait_key is None else after_answer(tx, task)
     if (
         row.wait_key is None
         and task.state == WAITING

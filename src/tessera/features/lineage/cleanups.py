@@ -31,7 +31,8 @@ class Cleanups:
     """The clean-up tasks of the tasks that one transaction may requeue."""
 
     def __init__(self, tx: Transaction, links: Links) -> None:
-        self._tx, self._links = tx, links
+        self._tx = tx
+        self._links = links
         self._current: dict[int, TaskRow] = {}  # by the serial of the cancelled or crashed task
         self._begun: set[int] = set()  # the tasks whose clean-up may have had an effect
         self._calls: defaultdict[int, dict[Item, None]] = defaultdict(dict)  # those effects
@@ -40,7 +41,8 @@ class Cleanups:
 
     def load(self, sources: Sequence[TaskRow]) -> None:
         """Read the clean-up tasks of finished tasks."""
-        tx, lineages = self._tx, self._links.lineages
+        tx = self._tx
+        lineages = self._links.lineages
         first = {
             row.serial: next((each.task_id for each in lineages.members(row.serial)), row.task_id)
             for row in sources
@@ -95,7 +97,8 @@ class Cleanups:
 
     def supersede(self, source: TaskRow) -> None:
         """Record that `source` continues, so that its clean-up task must not run."""
-        if (cleanup := self._current.get(source.serial)) is not None:
+        cleanup = self._current.get(source.serial)
+        if cleanup is not None:
             self.superseded[cleanup.serial] = cleanup
 
     def _with_step(self, key: str, serials: list[int]) -> set[int]:

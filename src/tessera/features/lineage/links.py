@@ -117,7 +117,8 @@ class Links:
             self._load_undone([*undone.values()])
 
     def _load_prerequisites(self, serials: list[int]) -> None:
-        tx, rows = self._tx, [self.rows[serial] for serial in serials]
+        tx = self._tx
+        rows = [self.rows[serial] for serial in serials]
         lineages = sorted({item for serial in serials for item in self.lineages.serials(serial)})
         self._incomplete |= {
             item.value for item in tx.all("with_missing_inputs", serials=json_text(lineages))

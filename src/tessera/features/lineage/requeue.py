@@ -44,7 +44,8 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
         raise InvalidState(
             f"nothing was requeued: the related task {task_id} must also be requeued, but cannot be: {reason}"
         )
-    succession, warnings = Succession(tx, selection), selection.warnings()
+    succession = Succession(tx, selection)
+    warnings = selection.warnings()
     runtime.reach("requeue.read")
 
     succession.write(tx, caller.key_id)

@@ -85,8 +85,11 @@ class Selection:
         from_failure: bool = False,
         is_preview: bool = False,
     ) -> None:
-        self._tx, self._runtime, self._caller = tx, runtime, caller
-        self._from_failure, self._is_preview = from_failure, is_preview
+        self._tx = tx
+        self._runtime = runtime
+        self._caller = caller
+        self._from_failure = from_failure
+        self._is_preview = is_preview
         self._plans: dict[int, Plan] = {}
         self.handled: dict[int, Handled] = {}  # in a preview, by the source's serial
         self.links = Links(tx)
@@ -119,7 +122,8 @@ class Selection:
         """
         if selected := self.selected.get(self.links.lineages.origin(task.serial)):
             return selected.new.task_id
-        if (current := self.current(task)).state not in ENDED:
+        current = self.current(task)
+        if current.state not in ENDED:
             return current.task_id
         later = self.links.lineages.successor(task.serial)
         return None if later is None else later.task_id
@@ -206,7 +210,8 @@ class Selection:
         - Otherwise select the children that were cancelled because the parent died or was cancelled.
         - If it continues from the failure, also select the failed children of the calls that run again.
         """
-        parents, origin = list(self.selected.values()), self.links.lineages.origin
+        parents = list(self.selected.values())
+        origin = self.links.lineages.origin
         while parents:
             blaming = self._died_of_children(parents)
             children = [

@@ -96,7 +96,8 @@ class Succession:
         """
         if not self._new:
             return
-        rows, selected = self._links.rows, self._selected.values()
+        rows = self._links.rows
+        selected = self._selected.values()
         # Bumping the revision forces a concurrent removal of the source task to retry.
         changed = [transitions.revised(item.source) for item in selected]
         changed += [transitions.dismissed(row, SUPERSEDED) for row in self._failed_cleanups]

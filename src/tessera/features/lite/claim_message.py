@@ -152,7 +152,8 @@ def decode(message: bytes) -> LiteClaim | None:
     if found is None or len(message) > TOPIC_MESSAGE_BYTES_MAX:
         return None
     claim_id, workspace, queue, role, task, agent, token, seconds, key, created_at = found.groups()
-    fencing_token, lease_seconds = int(token), int(seconds)
+    fencing_token = int(token)
+    lease_seconds = int(seconds)
     if fencing_token > INTEGER_MAX or lease_seconds > INTEGER_MAX:
         return None
     return LiteClaim(

@@ -76,7 +76,8 @@ def _claim(request: ClaimRequest, log: OrderedLog) -> Operation[ClaimAnswer]:
             raise Unauthorized
         if settled.why == "inactive_agent":
             return Rejected("inactive_agent", retryable=False)
-        tried, last = (*tried, reserved.claim.serial), reserved.claim.claim_id
+        tried = (*tried, reserved.claim.serial)
+        last = reserved.claim.claim_id
     return _BUSY if log.is_local else _MIRROR_BEHIND
 
 

@@ -45,9 +45,11 @@ def define_workspace(
     """Create a workspace with a new secret, or rename an existing one."""
     grants.require_admin(caller)
     before: WorkspaceRow | None = tx.one("workspace_named", workspace_id=request.workspace_id)
-    secret, created_at = digest(runtime.token()), tx.now
+    secret = digest(runtime.token())
+    created_at = tx.now
     if before is not None:
-        secret, created_at = before.secret, before.created_at
+        secret = before.secret
+        created_at = before.created_at
     runtime.reach("define_workspace.read")
 
     tx.write(

@@ -128,7 +128,8 @@ class Network:
         """
         client = self._client()
         first = self._message(topic_id, message).freeze_with(client)
-        transaction_id, nodes = first.transaction_id, first.node_account_ids
+        transaction_id = first.transaction_id
+        nodes = first.node_account_ids
         for_nodes = []
         for node in nodes:
             transaction = self._message(topic_id, message)

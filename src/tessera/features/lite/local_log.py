@@ -134,9 +134,11 @@ class _TopicTail:
     def __init__(self, tx: Transaction, topic_id: str, requests: Sequence[AppendMessage]) -> None:
         head: TopicRow = tx.one("topic_head", topic_id=topic_id)
         self.latest_ns = head.latest_ns or 0
-        self._topic_id, self._payer = topic_id, account_of(head.store_id)
+        self._topic_id = topic_id
+        self._payer = account_of(head.store_id)
         self._before = self._number = head.sequence_number or 0
-        self._running_hash, self._consensus_ns = head.running_hash or GENESIS, 0
+        self._running_hash = head.running_hash or GENESIS
+        self._consensus_ns = 0
         wanted = [self._before, *(request.after for request in requests if request.after is not None)]
         self._loaded_after = max(min(wanted), self._before - ROWS_PER_APPEND_MAX)
         self._rows: list[TopicMessage] = []
@@ -145,10 +147,14 @@ class _TopicTail:
 
     def put(self, message: bytes, consensus_ns: int) -> _Placed:
         """Give `message` the next sequence number and hash, and return the row for the caller to store."""
-        payer, topic, number = entity(self._payer), entity(self._topic_id), self._number + 1
+        payer = entity(self._payer)
+        topic = entity(self._topic_id)
+        number = self._number + 1
         digest = running_hash(self._running_hash, payer, topic, consensus_ns, number, message)
         row = _Placed(number, consensus_ns, self._payer, message, digest, self._topic_id)
-        self._number, self._consensus_ns, self._running_hash = number, consensus_ns, digest
+        self._number = number
+        self._consensus_ns = consensus_ns
+        self._running_hash = digest
         self._rows.append(to_model(row, self._topic_id))
         return row
 

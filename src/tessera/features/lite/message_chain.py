@@ -55,7 +55,8 @@ class Chain:
         if row.running_hash_version != VERSION:
             return f"has a running hash version other than {VERSION}"
         try:
-            payer, consensus_ns = entity(row.payer_account_id), nanoseconds(row.consensus_timestamp)
+            payer = entity(row.payer_account_id)
+            consensus_ns = nanoseconds(row.consensus_timestamp)
         except ValueError as error:
             return f"is malformed: {error}"
         if consensus_ns <= self.consensus_ns:
@@ -65,11 +66,14 @@ class Chain:
         )
         if digest != row.running_hash:
             return "has a running hash that does not match its content and the previous row"
-        self.sequence_number, self.running_hash, self.consensus_ns = row.sequence_number, digest, consensus_ns
+        self.sequence_number = row.sequence_number
+        self.running_hash = digest
+        self.consensus_ns = consensus_ns
         return None
 
     def _out_of_order(self, rows: Sequence[TopicMessage]) -> Break:
-        expected, found = self.sequence_number + 1, rows[0].sequence_number
+        expected = self.sequence_number + 1
+        found = rows[0].sequence_number
         if found < expected:
             return Break(found, f"appears where row {expected} was expected")
         if len(rows) > 1 and rows[1].sequence_number == expected:

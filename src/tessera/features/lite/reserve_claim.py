@@ -138,7 +138,8 @@ def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> C
             return Rejected("queue_not_found", retryable=False)
     if queue.workspace_id is None:
         return Rejected("queue_not_found", retryable=False)
-    kinds, effects = caller.kinds, caller.effects
+    kinds = caller.kinds
+    effects = caller.effects
     covered = (kinds is None or LITE in kinds) and (effects is None or READ in effects)
     if not covered or not grants.sees_queue(caller, queue.name):
         return Rejected("unauthorized_scope", retryable=False)
@@ -195,9 +196,8 @@ def _candidate(
     capabilities = frozenset(names(agent.capabilities))
     if target.task is not None:
         required: RequirementRow = tx.one("requirement_numbered", requirement=target.task.requirement)
-        if (
-            lacking := unmet_requirement(required.role_id, names(required.capabilities), roles, capabilities)
-        ) is not None:
+        lacking = unmet_requirement(required.role_id, names(required.capabilities), roles, capabilities)
+        if lacking is not None:
             return Rejected(lacking, retryable=False)
         free = target.task.state == READY and target.task.due is None and not target.queue.paused
         return target.task if free else _no_task(tx, target, reserve)
@@ -226,9 +226,11 @@ def _first_task(tx: Transaction, requirements: list[int], tried: tuple[int, ...]
     """Return the next ready task, preferring one that no other agent is trying to claim."""
     if not requirements:
         return None
-    statement, params = "heads_to_win", dict[str, object](requirements=json_text(requirements))
+    statement = "heads_to_win"
+    params = dict[str, object](requirements=json_text(requirements))
     if len(requirements) == 1:
-        statement, params = "head_to_win", dict(requirement=requirements[0])
+        statement = "head_to_win"
+        params = dict(requirement=requirements[0])
     for contested in (0, 1):
         found: TaskRow | None = tx.one(statement, contested=contested, tried=json_text(list(tried)), **params)
         if found is not None:
@@ -261,7 +263,8 @@ def _build_claim(
         raise Unavailable(_OTHER_LOG, definite=True)
     token = task.fencing_token + 1
     lease_seconds = request.lease_seconds or role.lease_seconds or target.queue.lease_seconds
-    claim_id, key_sha256 = runtime.new_id("clm_"), idempotency.key_hash(request)
+    claim_id = runtime.new_id("clm_")
+    key_sha256 = idempotency.key_hash(request)
     message = claim_message(
         commitments,
         claim_id=claim_id,

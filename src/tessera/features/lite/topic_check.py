@@ -94,7 +94,8 @@ class TopicCheck:
     def _check_claim(self, claim: PlacedClaim) -> str | None:
         number = claim.sequence_number
         index = number - self._page[0].sequence_number
-        row, logged = self._page[index], self._logged[index]
+        row = self._page[index]
+        logged = self._logged[index]
         if claim.running_hash != b64encode(row.running_hash).decode():
             return f"its proof's running hash differs from row {number}"
         if claim.consensus_timestamp not in (None, row.consensus_timestamp):
@@ -102,7 +103,8 @@ class TopicCheck:
         if logged is None:  # the message arrived late or came from an untrusted account
             problem = f"is recorded as won, but row {number} is not a valid claim"
             return problem if claim.state == CLAIMED else None
-        if logged != (expected := self._expected_message(claim)):
+        expected = self._expected_message(claim)
+        if logged != expected:
             return f"its {_first_difference(logged, expected)} differs from row {number}"
         won = self.winners.found[logged.task, logged.fencing_token].claim.claim_id == claim.claim_id
         if claim.state == CLAIMED and not won:

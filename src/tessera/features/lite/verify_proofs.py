@@ -77,7 +77,8 @@ def verify_proofs(ordered_log: OrderedLog) -> Operation[int]:
 
 
 def _verify_topic(topic_id: str, ordered_log: OrderedLog) -> Operation[int]:
-    verified, after = 0, 0
+    verified = 0
+    after = 0
     while True:
         pending: PendingProofs = yield ReadStep(_PENDING, ProofsAfter(topic_id, after))
         if not pending.proofs:

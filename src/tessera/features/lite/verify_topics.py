@@ -90,7 +90,10 @@ def _unread(topic: RoleTopic) -> TopicVerified:
 
 def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback) -> Operation[TopicVerified]:
     trusted = names(topic.accounts) or [(yield from log.payer())]
-    check, compared, unseen, finding = TopicCheck(topic.topic_id, trusted), 0, 0, None
+    check = TopicCheck(topic.topic_id, trusted)
+    compared = 0
+    unseen = 0
+    finding = None
     last: int = yield ReadStep(_LAST, topic.topic_id)
     while finding is None:
         after = check.chain.sequence_number

@@ -69,7 +69,8 @@ def before_edits(tx: Transaction, task: TaskRow) -> Raw | None:
 def each_intact(tx: Transaction, tasks: Sequence[TaskRow]) -> dict[int, Brief]:
     """Return the inputs of several tasks, keyed by serial (row number). Corrupt inputs are omitted."""
     if len(tasks) == 1:
-        return {} if (single := intact(tx, tasks[0])) is None else {tasks[0].serial: single}
+        single = intact(tx, tasks[0])
+        return {} if single is None else {tasks[0].serial: single}
     stored: list[BriefRow] = tx.all("briefs_of", serials=json_text([task.serial for task in tasks]))
     return {row.serial: brief for row in stored if (brief := read(row)) is not None}
 

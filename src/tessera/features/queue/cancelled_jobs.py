@@ -49,5 +49,6 @@ def request_stop(
     tx.write("stop_jobs", serials=json_text(sorted(jobs)), now=tx.now)
     for serial, number in jobs.items():
         task = tasks[serial]
-        token, data = task.fencing_token or None, json_text({"jobs": number})
+        token = task.fencing_token or None
+        data = json_text({"jobs": number})
         tx.event("jobs_cancel_requested", task.queue, task.task_id, task.worker, token, key_id, data)

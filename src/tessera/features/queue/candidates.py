@@ -190,7 +190,8 @@ class CandidateTasks(Struct):
         single = len(self.requests) == 1 and limit == 1
         found = self.capacity.first(queue, filters, limit, demand, self.taken, single=single)
         if found and isinstance(found[0], GroupedRow):  # the fast path reads the brief with the task
-            if (brief := briefs.read(found[0])) is not None:
+            brief = briefs.read(found[0])
+            if brief is not None:
                 self.intact_briefs[found[0].serial] = brief
         elif unread := [task for task in found if task.serial not in self.intact_briefs]:
             self.intact_briefs |= briefs.each_intact(self.tx, unread)

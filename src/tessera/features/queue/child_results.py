@@ -75,7 +75,8 @@ def _within_page(children: Sequence[ChildRow]) -> list[ChildRow]:
 
 
 def _result(original_id: str, child: ChildRow, text: ChildText) -> ChildResult:
-    output, error = NULL, None
+    output = NULL
+    error = None
     if child.state in FAILED:
         error = text.reason or "no reason was given"
     elif text.output == stored_results.REMOVED_OUTPUT:

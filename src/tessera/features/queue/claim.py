@@ -145,7 +145,8 @@ def plan(
     tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Claim]], schedules: ScheduleHooks
 ) -> PlannedClaims:
     """Decide the outcome of each claim, without writing anything."""
-    capacity, assignments = LimitCapacity(tx), Assignments()
+    capacity = LimitCapacity(tx)
+    assignments = Assignments()
     group = _ClaimGroup(schedules, CandidateTasks(tx, requests, capacity), assignments)
     outcomes = [result_or_error(_decide, tx, runtime, caller, request, group) for caller, request in requests]
     runtime.reach("claim.read")
@@ -163,7 +164,8 @@ def preview(
     claim = ClaimBatch(
         worker="", kinds=request.kinds, effect_classes=request.effect_classes, limit=request.limit
     )
-    filters, candidates = _filters(caller, claim), CandidateTasks(tx, [(caller, claim)], LimitCapacity(tx))
+    filters = _filters(caller, claim)
+    candidates = CandidateTasks(tx, [(caller, claim)], LimitCapacity(tx))
     _require_current(tx, runtime, queues, schedules)
     found = [
         ClaimableTask(queue.name, task.task_id, task.attempts)
@@ -180,7 +182,8 @@ def preview(
 
 def repeated(tx: Transaction, caller: Caller, request: ClaimBatch) -> Leases | None:
     """Return the live leases that were claimed with the request's idempotency key, or None."""
-    if (key := request.idempotency_key) is None:
+    key = request.idempotency_key
+    if key is None:
         return None
     queues, _ = _permitted_sources(tx, caller, request)
     existing = _existing_leases(tx, caller, request, queues, key, Assignments())
@@ -199,7 +202,8 @@ def _decide(
     if group.last_checked is None or group.last_checked[0] != signature:
         group.last_checked = signature, _checked_sources(tx, runtime, caller, request, group.schedules)
     queues, filters = group.last_checked[1]
-    if (key := request.idempotency_key) is not None:
+    key = request.idempotency_key
+    if key is not None:
         existing = _existing_leases(tx, caller, request, queues, key, group.assignments)
         if existing:
             return existing
@@ -211,7 +215,9 @@ def _decide(
 
 
 def _write(tx: Transaction, assignments: list[Assignment]) -> None:
-    before, after, key_ids = [], [], []
+    before = []
+    after = []
+    key_ids = []
     shown: dict[tuple[int, str, str], ShownRow] = {}
     for assignment in assignments:
         before.append(assignment.before)

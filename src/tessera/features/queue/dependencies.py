@@ -66,7 +66,8 @@ def release(tx: Transaction, waiters: list[Waiter]) -> None:
     """
     ended = None
     for waiter in waiters:
-        task, ended = waiter.task, ended or waiter.ended
+        task = waiter.task
+        ended = ended or waiter.ended
         fewer = waiter.dependencies - len(waiter.inherits)
         after = transitions.resolved(task, tx.now, waiter.children, fewer, waiter.wakes)
         if after.state == task.state:

@@ -229,7 +229,8 @@ def _planned(
     """
     unique_tasks.validate_uniqueness(spec)
     target = spec.queue, spec.kind, spec.effect_class
-    if (queue := known.queues.get(target)) is None:
+    queue = known.queues.get(target)
+    if queue is None:
         queue = known.queues[target] = queue_for(tx, caller, spec)
     if spec.task_id is not None and (existing := known.named(spec.task_id)) is not None:
         if existing.queue != queue.queue and not tx.one(
@@ -239,7 +240,8 @@ def _planned(
         return existing
     holder: KeyHolder | None = None
     if spec.unique_key is not None:
-        if (added := known.added.get((queue.queue, spec.unique_key))) is not None:
+        added = known.added.get((queue.queue, spec.unique_key))
+        if added is not None:
             return known.tasks[added.task_id]
         holder = known.holders.get((queue.queue, spec.unique_key))
         if holder is not None and unique_tasks.holds_key(holder, tx.now):

@@ -17,7 +17,8 @@ def first_event_at(tx: Transaction, instant: int, last: int) -> int:
 
     Event times never decrease, so a binary search works.
     """
-    low, high = 0, last + 1
+    low = 0
+    high = last + 1
     while low < high:
         middle = (low + high) // 2
         mark: EventMark | None = tx.one("event_from", seq=middle)

@@ -61,7 +61,8 @@ def write(tx: Transaction, failure: Failure, key_id: str | None, **data: object)
 
     Dead-lettering also stores a searchable record of the failure.
     """
-    before, after = failure.before, failure.after
+    before = failure.before
+    after = failure.after
     if failure.tombstone is None:
         event = "retry_scheduled" if after.failures > before.failures else "released"  # an uncounted crash
         tasks.move(tx, before, after, event, key_id, failures=after.failures, **data)

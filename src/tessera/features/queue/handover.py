@@ -101,7 +101,8 @@ def instructions_for(
     shown: dict[str, ShownRow] = {
         row.kind: row for row in tx.all("instructions_shown", queue=queue.queue, worker=worker)
     }
-    delivered, new = [], []
+    delivered = []
+    new = []
     for row in rows:
         before = shown.get(row.kind or "")
         # A delivery during this lease does not count: the response may have been lost and the claim retried.
@@ -174,12 +175,16 @@ def question_rows(tx: Transaction, numbers: Sequence[int]) -> list[QuestionRow]:
 
 def question(row: QuestionRow, now: int) -> Question:
     """Convert a question row to its API model, including the answer if there is one."""
-    answer, author, at = row.answer, row.answered_by, row.answered_at
+    answer = row.answer
+    author = row.answered_by
+    at = row.answered_at
     timed_out = at is None and row.expires_at is not None and row.expires_at <= now
     if answer is None and row.park_input is not None:
         timed_out = at is None and row.park_input == TIMED_OUT
         if not timed_out:
-            answer, author, at = row.park_input, author or row.park_answered_by, at or row.park_ended_at
+            answer = row.park_input
+            author = author or row.park_answered_by
+            at = at or row.park_ended_at
     purpose, subject = old_markers.meaning(row.purpose, row.subject, row.text, row.answer_schema)
     is_withdrawn = (
         row.closed_as == "withdrawn"

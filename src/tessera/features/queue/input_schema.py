@@ -16,7 +16,10 @@ import msgspec
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DETAIL_CHARS_MAX
 
-_CHOICES_SHOWN, _FIELDS_SHOWN, _LEVELS_SHOWN = 4, 6, 2  # size limits of a template
+# Size limits of a template.
+_CHOICES_SHOWN = 4
+_FIELDS_SHOWN = 6
+_LEVELS_SHOWN = 2
 _SHAPES = ("const", "enum", "properties", "type")  # the keywords from which a template is built
 _REFERENCES = frozenset({"$ref", "$dynamicRef", "$recursiveRef"})
 _UNEVALUATED = frozenset({"unevaluatedItems", "unevaluatedProperties"})
@@ -110,7 +113,8 @@ def _template(schema: Any, depth: int) -> str:
     choices = [schema["const"]] if "const" in schema else schema.get("enum")
     if isinstance(choices, list) and choices:
         return "|".join(msgspec.json.encode(choice).decode() for choice in choices[:_CHOICES_SHOWN])
-    fields, kind = schema.get("properties"), schema.get("type")
+    fields = schema.get("properties")
+    kind = schema.get("type")
     if kind == "boolean":
         return "true|false"
     if kind == "object" or (kind is None and isinstance(fields, dict)):

@@ -53,7 +53,8 @@ def reprieved(tx: Transaction, task: TaskRow) -> TaskRow | None:
 
     That is so if the task would die, or if another task could take its lock or its place under a limit.
     """
-    queue, last = tasks.queue_of(tx, task), read(task.lapse)
+    queue = tasks.queue_of(tx, task)
+    last = read(task.lapse)
     until = tx.now + _hold_seconds(queue, task, last) * SECOND_US
     if not queue.max_crashes or not tx.now < until < (task.hard_expires_at or 0):
         return None
@@ -63,7 +64,8 @@ def reprieved(tx: Transaction, task: TaskRow) -> TaskRow | None:
 
 def plan(tx: Transaction, runtime: Runtime, task: TaskRow) -> failures.Failure:
     """Plan the retry or the death of a task whose lease has expired."""
-    queue, last = tasks.queue_of(tx, task), read(task.lapse)
+    queue = tasks.queue_of(tx, task)
+    last = read(task.lapse)
     task = noted(task, msgspec.convert(task, Lapse, from_attributes=True), crashes=last.crashes + 1)
     if not queue.max_crashes or task.expires_at == task.hard_expires_at:
         return failures.plan(tx, runtime, task, LAPSED)

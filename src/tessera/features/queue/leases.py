@@ -151,7 +151,8 @@ def _outcomes(rows: list[OutcomeRow], room: int) -> tuple[list[Outcome], int]:
     for row in rows:
         output = NULL
         if row.output is not None and len(row.output) <= room and _is_intact(row):
-            output, room = Raw(row.output), room - len(row.output)
+            output = Raw(row.output)
+            room = room - len(row.output)
         outcomes.append(
             Outcome(
                 task_id=row.task_id,

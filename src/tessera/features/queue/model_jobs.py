@@ -119,7 +119,8 @@ def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -
 
     The list covers one task, or every queue that the caller can access.
     """
-    serial, queues = None, tasks.all_covered(tx, caller)
+    serial = None
+    queues = tasks.all_covered(tx, caller)
     if request.task_id is not None:
         serial = tasks.readable_task(tx, caller, request.task_id).serial
     last = 0 if not request.after else _get_job(tx, caller, request.after).job

@@ -136,7 +136,8 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         task_groups.ready(tx, startable)
         tx.ready(due[-1].queue)
     for failure in lapsed:
-        task, holder = failure.before, failure.before.key_id
+        task = failure.before
+        holder = failure.before.key_id
         event_log.note(tx, "lease_lapsed", task, holder)
         failures.write(tx, failure, holder)
         if task.serial in running:

@@ -110,9 +110,11 @@ def _d1_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
 
 def _named_reads(operation: str, request: object) -> Iterator[Read]:
     """Yield the queries that load the queue and the task that `request` refers to, if any."""
-    if isinstance(queue := getattr(request, "queue", None), str):
+    queue = getattr(request, "queue", None)
+    if isinstance(queue, str):
         yield Read("queue_named", (queue,))
-    if isinstance(task_id := getattr(request, "task_id", None), str):
+    task_id = getattr(request, "task_id", None)
+    if isinstance(task_id, str):
         task = Read("task_named", (task_id,))
         for name, columns in (("queue_numbered", "queue"), *_TASK_READS.get(operation, ())):
             values = (ColumnOf(task, column.strip("[]"), column[0] == "[") for column in columns.split())
@@ -213,7 +215,8 @@ def _postgres_claim_reads(planner: Planner, calls: Calls, *, after_submits: bool
         return
     numbers = json_text([queue.queue])
     for caller, request in calls:
-        if (key := request.idempotency_key) is not None and _queue_names(request) == names:
+        key = request.idempotency_key
+        if key is not None and _queue_names(request) == names:
             yield planner.read("tasks_claimed_under", claim_key=key, key_id=caller.key_id, queues=numbers)
     yield Read("earliest_due", (queue.queue,))
     if queue.paused or (claim_filter := _claim_filter(calls)) is None:
@@ -250,12 +253,15 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
         names = _queue_names(request)
         for name in names:
             yield Read("queue_named", (name,))
-            if (row := planner.recall("queue_named", name=name)) is not None:
+            row = planner.recall("queue_named", name=name)
+            if row is not None:
                 queues[name] = row
-        if (key := request.idempotency_key) is not None:
+        key = request.idempotency_key
+        if key is not None:
             numbers = json_text([queues[name].queue for name in names if name in queues])
             yield planner.read("tasks_claimed_under", claim_key=key, key_id=caller.key_id, queues=numbers)
-    if (claim_filter := _claim_filter(calls)) is None:
+    claim_filter = _claim_filter(calls)
+    if claim_filter is None:
         return
     kinds, effects, limit = claim_filter
     for row in queues.values():

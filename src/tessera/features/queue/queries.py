@@ -99,7 +99,8 @@ def tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTasks)
     """
     rows = page_of_tasks(tx, caller, request)
     page: list[TaskView] = []
-    size, reasons = 0, wait_reasons(tx, rows)
+    size = 0
+    reasons = wait_reasons(tx, rows)
     for row in rows[: request.limit]:
         page.append(replace(task_rows.view(tx, caller, row), wait_reason=reasons.get(row.serial)))
         size += len(bytes(page[-1].brief))
@@ -112,7 +113,8 @@ def page_of_tasks(tx: Transaction, caller: Caller, request: ListTasks) -> list[T
     """Return the rows for a page of tasks, plus one extra row if there is a next page."""
     after = 0 if not request.after else task_rows.get_task(tx, caller, request.after).serial
     queues = task_rows.covered(tx, caller, request.queue)
-    labels, size = label_text.of_filter(request.labels), request.limit + 1
+    labels = label_text.of_filter(request.labels)
+    size = request.limit + 1
     if not labels and request.state is request.kind is queues is None:
         return tx.all("tasks_page", after=after, limit=size)
     states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
@@ -124,7 +126,8 @@ def page_of_tasks(tx: Transaction, caller: Caller, request: ListTasks) -> list[T
         found += [row for row in rows if label_text.has_all(row.labels, labels)]
         if len(found) > request.limit or len(rows) < size:
             break
-        after, size = rows[-1].serial, PAGE_MAX
+        after = rows[-1].serial
+        size = PAGE_MAX
     return found[: request.limit + 1]
 
 
@@ -144,7 +147,8 @@ def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts
     counts.
     """
     visible = {queue.name for queue in task_rows.visible_queues(tx, caller)}
-    stored, as_of = _by_queue(tx.all("counts"), visible), rfc3339(tx.now)
+    stored = _by_queue(tx.all("counts"), visible)
+    as_of = rfc3339(tx.now)
     if not request.recount:
         return Counts(as_of=as_of, queues=stored)
     counted = _by_queue(tx.all("recount"), visible)
@@ -182,7 +186,8 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
 
 def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Health:
     """Report the health of the store and its queues. No API key is required."""
-    reaped, visible = tx.one("reaper_last_run"), task_rows.visible_queues(tx, caller)
+    reaped = tx.one("reaper_last_run")
+    visible = task_rows.visible_queues(tx, caller)
     rows: dict[str, HealthRow] = {row.name: row for row in tx.all("health", now=tx.now)}
     stalled_names = stalled.stalled_queues(tx, visible, rows)
     return Health(
@@ -226,7 +231,9 @@ def _health(tx: Transaction, queue: QueueRow, row: HealthRow, is_stalled: bool) 
 
 
 def _result(task: TaskRow, row: StoredResultRow) -> Result:
-    ok, output, error = bool(row.ok), NULL, None if row.error is None else row.error.decode(errors="replace")
+    ok = bool(row.ok)
+    output = NULL
+    error = None if row.error is None else row.error.decode(errors="replace")
     if row.output == stored_results.REMOVED_OUTPUT:
         error = stored_results.REMOVED
     elif not stored_results.is_intact(task.task_id, row.fencing_token, ok, row.output, row.error, row.sha256):

@@ -26,7 +26,8 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     If the lease's API key is revoked or expired, any key that may claim the task can take the lease over.
     """
     task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
-    queue, lapse = tasks.queue_of(tx, task), lapses.read(task.lapse)
+    queue = tasks.queue_of(tx, task)
+    lapse = lapses.read(task.lapse)
     grants.require_task_access(caller, queue.name, task.kind)
     grants.reject_workspace_queue(queue.workspace_id)
     grants.reject_delegate(caller, "claim tasks")
@@ -46,7 +47,8 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     if task.cancel_at is not None and task.cancel_at <= tx.now:
         raise Overdue(partial(overdue.settle_task, task.serial))
     capacity = LimitCapacity(tx)
-    if (may_start := not queue.limited or capacity.try_take(queue, task)) is None:
+    may_start = not queue.limited or capacity.try_take(queue, task)
+    if may_start is None:
         raise Unavailable("another request is using the task's resources: try again", definite=True)
     if not may_start or (lapse.expires_at == lapse.hard_expires_at and not request.after_deadline):
         raise StaleLease

@@ -34,10 +34,13 @@ class Ending(Struct, frozen=True):
 
 def of_task(tx: Transaction, caller: Caller, task_id: str) -> Ending | None:
     """Return the ending of a removed task, or None if the caller may not read its queue."""
-    ending, ended_at, seen = None, 0, set[str]()
+    ending = None
+    ended_at = 0
+    seen = set[str]()
     while task_id and task_id not in seen:
         seen.add(task_id)
-        if not (rows := removed_tasks.visible(tx, caller, task_id)):
+        rows = removed_tasks.visible(tx, caller, task_id)
+        if not rows:
             return Ending(task_id) if ending else None
         last = rows[-1]
         if not grants.sees_queue(caller, last.queue_name):

@@ -68,7 +68,8 @@ def resumable_task(
     """
     task = tasks.writable_task(tx, caller, task_id)
     grants.may_start(caller, task.effect)
-    if (question := questions.open_question(tx, task, park)) is None:
+    question = questions.open_question(tx, task, park)
+    if question is None:
         require_parked(tx, task)
     grants.may_resume(caller, task.parked_by if question is None else question.key_id)
     return task, question

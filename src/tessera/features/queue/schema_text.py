@@ -56,7 +56,8 @@ def _inlined(schema: Any, where: str) -> Any:
 
     def copy(part: Any, outer: tuple[str, ...]) -> Any:
         nonlocal values_left
-        if (values_left := values_left - 1) < 0:
+        values_left = values_left - 1
+        if values_left < 0:
             raise InvalidRequest(
                 f"{where}: the schema is too large once each `$ref` is replaced by its definition"
             )

@@ -91,10 +91,8 @@ class NewChildren:
             raise InvalidRequest(
                 "children: the `task_id` of a child is already in use: choose new ids, or omit them"
             )
-        queue, trace = (
-            tasks.queue_of(tx, parent),
-            well_formed(traceparent) or briefs.trace_of(tx, runtime, parent.task_id),
-        )
+        queue = tasks.queue_of(tx, parent)
+        trace = well_formed(traceparent) or briefs.trace_of(tx, runtime, parent.task_id)
         children = [
             _child(tx, caller, parent, queue, task_ids, index, child, documents[index], trace)
             for index, child in enumerate(entries)

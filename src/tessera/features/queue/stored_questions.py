@@ -34,7 +34,8 @@ class Resumption(Struct, frozen=True):
 def checked_schema(document: Raw, where: str, purpose: Purpose | None, subject: Subject) -> str | None:
     """Validate a question's answer schema and subject, and return the schema's text to store."""
     text_sizes.check_text_size(json_text(subject), "subject", SUBJECT_BYTES_MAX)
-    if (schema := schema_text.stored(document, where)) is not None:
+    schema = schema_text.stored(document, where)
+    if schema is not None:
         input_schema.validate_schema(schema, where)
     if purpose is None:
         return schema

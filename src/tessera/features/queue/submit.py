@@ -52,7 +52,8 @@ class SubmitGroup:
         self.endings = endings.NONE  # the changes to the relatives of the ended tasks
         self.submitted: set[int] = set()  # serials of the tasks submitted so far
         self.permitted: tuple[Caller, int, str] | None = None  # the last caller, queue and kind to pass
-        task_ids, keys = [], []
+        task_ids = []
+        keys = []
         for _, request in requests:
             task_ids.append(request.task_id)
             if request.idempotency_key is not None:
@@ -142,7 +143,8 @@ def _decide(
             raise NotFound("the task does not exist")
         grants.require_task_access(caller, queue.name, task.kind)
         group.permitted = access
-    if (first := group.results.get(key)) is not None:
+    first = group.results.get(key)
+    if first is not None:
         return _replayed(task, first)
     if key in group.removed:
         raise IdempotencyConflict(_KEY_CONFLICT)
@@ -178,7 +180,10 @@ def _results(tx: Transaction, keys: Sequence[str]) -> dict[str, ResultRow]:
 
 
 def _write(tx: Transaction, ended: list[PlannedSubmit]) -> None:
-    results, before, after, key_ids = [], [], [], []
+    results = []
+    before = []
+    after = []
+    key_ids = []
     for planned in ended:
         results.append(planned.result)
         if planned.failure is None:

@@ -34,7 +34,8 @@ class Suspects(Struct):
             slots = self.tx.one("slots_of_worker", worker=worker).value
             rows = self.tx.all("suspects_of_worker", worker=worker, now=self.tx.now) if slots else []
             self._workers[worker] = slots, {row.serial: self._suspect(row) for row in rows}
-        (slots, held), new = self._workers[worker], self._suspect(task)
+        (slots, held) = self._workers[worker]
+        new = self._suspect(task)
         if not slots or not new.crashes or task.serial in held:
             return True
         others = [
@@ -49,7 +50,8 @@ class Suspects(Struct):
         return True
 
     def _suspect(self, task: TaskRow | HeldSuspect) -> _Suspect:
-        lapse, now = lapses.read(task.lapse), self.tx.now
+        lapse = lapses.read(task.lapse)
+        now = self.tx.now
         return _Suspect(
             lapse.crashes,
             lapses.is_last_chance(self.tx.one("queue_numbered", queue=task.queue), lapse, task.failures),

@@ -177,9 +177,11 @@ def move_all(
     All tasks must have the same old state and the same new state. Leases, task counts and timers are updated
     too. `key_ids` gives the API key that caused each change.
     """
-    old_state, new_state = before[0].state, after[0].state
+    old_state = before[0].state
+    new_state = after[0].state
     assert event in states.TASK[old_state, new_state], event
-    begins, ends = new_state == LEASED, old_state == LEASED
+    begins = new_state == LEASED
+    ends = old_state == LEASED
     tx.save_all("save_task", after)
     if begins:
         tx.save_all("insert_lease", after)
@@ -224,7 +226,8 @@ def renew(tx: Transaction, before: TaskRow, after: TaskRow, key_id: str | None) 
 def save(tx: Transaction, after: TaskRow) -> None:
     """Write a task's row. Raise `LostRace` if another transaction has changed the row since it was read."""
     tx.save("save_task", after)
-    if (due := next_due(after)) is not None:
+    due = next_due(after)
+    if due is not None:
         tx.alarm(after.queue, due)
 
 
@@ -244,7 +247,8 @@ def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
     if after.state == READY and after.due is None:
         task_groups.ready(tx, [after])
         tx.ready(after.queue)
-    if (due := next_due(after)) is not None:
+    due = next_due(after)
+    if due is not None:
         tx.alarm(after.queue, due)
 
 

@@ -67,7 +67,8 @@ def of_beginning(brief: str) -> str:
         return "" if brief in ("{}", "") else _short(brief, whole=True)
     any_name, named, other = _patterns()
     for pattern in named if any_name.search(brief) else ():
-        if (found := pattern.search(brief)) and (value := _plain(found["text"])):
+        found = pattern.search(brief)
+        if found and (value := _plain(found["text"])):
             return _short(value, whole=bool(found["end"]))
     for found in other.finditer(brief):
         if not holds_secret(found["name"], found["text"]):
@@ -81,7 +82,9 @@ def of_call(name: str, arguments: Mapping[str, Any]) -> str:
     """Derive a durable task's title from its function's name and arguments, as in "index (docs: 120)"."""
     if any(map(holds_secret, arguments, arguments.values())):
         arguments = {key: value for key, value in arguments.items() if not holds_secret(key, value)}
-    sizes, numbers, has_text = [], [], False
+    sizes = []
+    numbers = []
+    has_text = False
     for key, value in arguments.items():
         if isinstance(value, str):
             has_text = True

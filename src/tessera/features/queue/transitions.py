@@ -257,7 +257,8 @@ def resolved(task: TaskRow, now: int, children: int, dependencies: int, wakes: b
     When both counts reach zero, the task becomes ready, unless it is parked (waiting for input). For a
     suspended task, `wakes` decides instead.
     """
-    children, dependencies = task.pending_children - children, task.pending_deps - dependencies
+    children = task.pending_children - children
+    dependencies = task.pending_deps - dependencies
     updated = replace(task, pending_children=children, pending_deps=dependencies)
     if wakes:
         return woken(updated, now)
@@ -285,7 +286,8 @@ def started(task: TaskRow, now: int) -> TaskRow:
 
     If a child or dependency is still unfinished, the task waits for that instead.
     """
-    if (reason := _wait_reason(task)) is not None:
+    reason = _wait_reason(task)
+    if reason is not None:
         return replace(_with_state(task, now, WAITING), wait_reason=reason)
     return woken(task, now)
 

@@ -106,7 +106,8 @@ class Inheritance:
         if key is None:
             return new
         place = new.queue, key.unique_key
-        holder, other = self._holders.get(place), self._taken.get(place)
+        holder = self._holders.get(place)
+        other = self._taken.get(place)
         if holder is not None and holder.serial not in lineage and holds_key(holder, self._tx.now):
             other = holder.task_id
         if other is not None:
@@ -152,7 +153,8 @@ def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[
             continue
         holder = tx.one("key_holders", queue=task.queue, keys=json_text([key.unique_key]))
         standing = holder if holder is not None and holds_key(holder, tx.now) else None
-        if (other := moves.get((task.queue, key.unique_key), standing)) is not None:
+        other = moves.get((task.queue, key.unique_key), standing)
+        if other is not None:
             taken[task.task_id] = other.task_id
         else:
             before = 0 if holder is None else holder.serial

@@ -42,7 +42,8 @@ class Tree:
         Each node is `(level, index, hash)`. To save space, a node is yielded only if the number of leaves
         below it is a power of 256.
         """
-        digest, height = leaf_hash(entry), 0
+        digest = leaf_hash(entry)
+        height = 0
         while self.size >> height & 1:
             digest = node_hash(self.peaks.pop(), digest)
             height += 1

@@ -31,7 +31,8 @@ class NeededTasks:
     """Decides which expired tasks and outputs must be kept because other tasks still need them."""
 
     def __init__(self, tx: Transaction, sweep: Sweep) -> None:
-        self._tx, self._sweep = tx, sweep
+        self._tx = tx
+        self._sweep = sweep
         self.lineages = Lineages(tx)
         periods = sweeps.periods(tx)
         queues = tx.all("all_queues")

@@ -145,7 +145,8 @@ def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
 
     One transaction may remove only a limited number of versions, so the selection stops at that limit.
     """
-    selected, number = [], 0
+    selected = []
+    number = 0
     for entry in page:
         if entry.latest is not None and entry.latest > entry.oldest and number < REMOVED_ROWS_PAGE:
             selected.append(entry)

@@ -46,12 +46,14 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
             continue
         room -= sum(steps.get(task.serial, 0) for task in family)
         if to_remove and (len(to_remove) + len(family) > REMOVED_TASKS_PAGE or room < 0):
-            place, is_finished = str(root.serial - 1), False  # start the next page with this task
+            place = str(root.serial - 1)  # start the next page with this task
+            is_finished = False
             break
         to_remove += family
         removed = removed_after
         if root not in family and family:
-            place, is_finished = _within_family(root), False  # continue this large family on the next page
+            place = _within_family(root)  # continue this large family on the next page
+            is_finished = False
             break
     if task_deletion.is_uncounted(tx, to_remove):
         rollup.count_page(tx, runtime)  # the sweep stays due, and tries again
@@ -168,7 +170,8 @@ def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     serials = [row.value for row in tx.all("tasks_with_transcripts", serials=candidates)] if page else []
     if len(serials) > REMOVED_TRANSCRIPTS_PAGE:
         serials = serials[:REMOVED_TRANSCRIPTS_PAGE]
-        place, is_finished = str(serials[-1]), False
+        place = str(serials[-1])
+        is_finished = False
     runtime.reach("remove_transcripts.read")
 
     if serials:

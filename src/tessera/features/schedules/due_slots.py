@@ -194,7 +194,8 @@ def _plan_together(
     outcomes: list[ScheduleChanges] = []
     replaced: list[TaskRow] = []
     for slots, wanted in zip(page, specs, strict=True):
-        row, before = slots.row, unfinished.get(slots.row.name)
+        row = slots.row
+        before = unfinished.get(slots.row.name)
         last_task_id = row.last_task_id if before is None else before.task_id
         for _ in wanted:
             last_task_id = next(resulting_ids)
@@ -213,7 +214,8 @@ def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
     `before` is the schedule's previous task, if it is still unfinished. With `overlap="skip"`, no task is
     created while `before` is unfinished. With `overlap="wait"`, the new tasks run after it.
     """
-    row, wanted = slots.row, slots.task_ids
+    row = slots.row
+    wanted = slots.task_ids
     if row.overlap in ("skip", "cancel"):  # one task at a time, so keep only the last slot
         wanted = [] if row.overlap == "skip" and before is not None else wanted[-1:]
     specs: list[TaskSpec] = []

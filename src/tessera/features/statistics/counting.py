@@ -74,7 +74,8 @@ class Counting:
 
     def add_events(self, events: Iterable[CountedEvent]) -> None:
         """Add task events to the counters in `self.tallies`. Pass them oldest first, with no gaps."""
-        marks, minutes_from = self.marks, self._minutes_from_us
+        marks = self.marks
+        minutes_from = self._minutes_from_us
         sources: defaultdict[tuple[int, int, str | None], tuple[Tally, list[int], list[int]]]
         sources = defaultdict(lambda: (Tally(), [], []))
         for at, kind, queue, task_id, worker, data, marked, created_at in map(astuple, events):
@@ -111,7 +112,8 @@ class Counting:
                     tally.seen_at = at
                 marks[task_id] = at if kind in _READY else None
         for (start, queue, worker), (tally, waits, runs) in sources.items():
-            tally.waits, tally.runs = histograms.of_durations(waits), histograms.of_durations(runs)
+            tally.waits = histograms.of_durations(waits)
+            tally.runs = histograms.of_durations(runs)
             self.tallies[start, queue, worker or "", ""].add(tally)
 
     def add_job(self, job: UncountedJob) -> int:
@@ -119,7 +121,8 @@ class Counting:
 
         A call is counted again when its record changes. The new values then replace the old ones.
         """
-        minute, worker = job.created_at // _MINUTE_US * 60, job.worker or UNKNOWN
+        minute = job.created_at // _MINUTE_US * 60
+        worker = job.worker or UNKNOWN
         if job.counted_queue is not None:
             old = self.tallies[minute, job.counted_queue, worker, job.model]
             old.jobs -= 1

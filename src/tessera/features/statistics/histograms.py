@@ -53,7 +53,9 @@ def percentiles(histogram: str) -> tuple[float | None, float | None]:
     if not histogram:
         return None, None
     counts = _decode(histogram)
-    total, seen, median = sum(counts.values()), 0, None
+    total = sum(counts.values())
+    seen = 0
+    median = None
     for index in sorted(counts):
         seen += counts[index]
         if median is None and seen * 2 >= total:

@@ -44,7 +44,8 @@ def period_of(request: AskStatistics, now_us: int) -> Period:
 
     Raise `InvalidRequest` if the range is empty, starts too long ago, or has too many time buckets.
     """
-    since_us, until_us = parse_time(request.since, "since"), parse_time(request.until, "until")
+    since_us = parse_time(request.since, "since")
+    until_us = parse_time(request.until, "until")
     until = now_us // SECOND_US + 1 if until_us is None else -(-until_us // SECOND_US)
     since = until - _DEFAULT_SECONDS if since_us is None else since_us // SECOND_US
     if since >= until:
@@ -74,7 +75,8 @@ def cover(since: int, until: int, level: int = 0) -> list[Period]:
     if since >= until:
         return []
     span = _SPANS[level]
-    first, last = -(-since // span) * span, until // span * span
+    first = -(-since // span) * span
+    last = until // span * span
     if first >= last:
         return cover(since, until, level + 1)
     return [*cover(since, first, level + 1), Period(first, last, span), *cover(last, until, level + 1)]

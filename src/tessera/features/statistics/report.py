@@ -56,7 +56,8 @@ def counters(tx: Transaction, runtime: Runtime, caller: Caller, request: AskStat
 
 
 def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: Durations) -> Statistics:
-    period, by = period_of(request, tx.now), request.by
+    period = period_of(request, tx.now)
+    by = request.by
     is_table = of_series != Durations.ALL
     of_total = Durations.NONE if is_table and by else of_series
     to_rank = Durations.RUNS if request.order == "slowest" else Durations.NONE
@@ -75,7 +76,8 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
     ranked = sorted(totals, key=lambda group: names.get(group) or str(group))
     ranks = _ranks(totals, request)
     ranked.sort(key=ranks.__getitem__, reverse=True)
-    shown, omitted = ranked[: request.limit], ranked[request.limit :]
+    shown = ranked[: request.limit]
+    omitted = ranked[request.limit :]
 
     overall: list[Tally] = []
     buckets: dict[Group, list[Tally]] = {group: [] for group in shown}
@@ -85,10 +87,8 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
                 f"the report would have more than {STATISTICS_VALUES_MAX:,} data points: "
                 "reduce `limit`, increase `bucket_seconds` or set `totals_only`"
             )
-        overall, buckets = (
-            selection.buckets(period, of_total)[""],
-            selection.buckets(period, of_series, by, shown),
-        )
+        overall = selection.buckets(period, of_total)[""]
+        buckets = selection.buckets(period, of_series, by, shown)
         for tally in () if is_table else chain(overall, *buckets.values()):
             tally.compact()
         totals |= {group: _sum(values) for group, values in buckets.items()}
@@ -195,7 +195,8 @@ def _series(name: str, total: Tally, values: Sequence[Tally], backlog: list[int 
 
 
 def _totals(tally: Tally) -> Totals:
-    (wait_p50, wait_p95), (run_p50, run_p95) = percentiles(tally.waits), percentiles(tally.runs)
+    (wait_p50, wait_p95) = percentiles(tally.waits)
+    (run_p50, run_p95) = percentiles(tally.runs)
     attempts = tally.done + tally.failed
     return Totals(
         done=tally.done,

@@ -78,7 +78,8 @@ def count_page(tx: Transaction, runtime: Runtime) -> StatisticsUpdated:
     Write nothing if there is no new activity.
     """
     cursor: RollupCursor = tx.one("rollup_cursor")
-    counting, page = Counting(kept_from(60, tx.now)), EventPage(0, None)
+    counting = Counting(kept_from(60, tx.now))
+    page = EventPage(0, None)
     if cursor.next_at is not None:
         page = tx.one("event_page", after=cursor.seq, limit=STATISTICS_EVENTS_PAGE)
         counting.add_events(tx.all("events_to_count", after=cursor.seq, until=page.seq, types=EVENT_MASK))
@@ -154,7 +155,8 @@ def _by_bucket(tallies: Mapping[Source, Tally], now: int) -> dict[Key, Tally]:
     spans = [(span, kept_from(span, now)) for span in STATISTICS_KEPT_SECONDS]
     for (minute, queue, worker, model), tally in tallies.items():
         for detail in details_of(worker, model):
-            by_worker, by_model = worker if detail & BY_WORKER else "", model if detail & BY_MODEL else ""
+            by_worker = worker if detail & BY_WORKER else ""
+            by_model = model if detail & BY_MODEL else ""
             for span, oldest in spans:
                 if minute >= oldest:
                     buckets[span, detail, minute - minute % span, queue, by_worker, by_model].add(tally)

@@ -97,7 +97,8 @@ class Selection:
         return found
 
     def _uncounted_with(self, durations: Durations) -> Iterator[_Uncounted]:
-        waits, runs = Durations.WAITS in durations, Durations.RUNS in durations
+        waits = Durations.WAITS in durations
+        runs = Durations.RUNS in durations
         for minute, groups, tally in self._uncounted:
             yield (
                 minute,

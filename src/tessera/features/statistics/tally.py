@@ -66,7 +66,8 @@ class Tally(Struct, gc=False):
 
     def compact(self) -> None:
         """Shrink the duration histograms by merging their duplicate bins."""
-        self.waits, self.runs = histograms.compact(self.waits), histograms.compact(self.runs)
+        self.waits = histograms.compact(self.waits)
+        self.runs = histograms.compact(self.runs)
 
     def without(self, part: Tally) -> Tally:
         """Return these totals minus `part`.

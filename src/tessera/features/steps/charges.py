@@ -89,12 +89,15 @@ class Charges:
         costs: Sequence[NewStep | StepCost],
     ) -> list[str]:
         """Accept the costs of one lease, and return the keys that were charged before."""
-        ids, existing, jobs = job_ids(task.task_id, costs), [], []
+        ids = job_ids(task.task_id, costs)
+        existing = []
+        jobs = []
         known = (
             {row.value for row in tx.all("jobs_among", job_ids=json_text([*ids.values()]))} if ids else set()
         )
         for cost in costs:
-            if (job_id := ids.get(cost.key)) in known:
+            job_id = ids.get(cost.key)
+            if job_id in known:
                 existing.append(cost.key)
                 continue
             if job_id is not None:
@@ -125,7 +128,8 @@ class Charges:
         if self._jobs:
             tx.save_all("insert_job", self._jobs)
         for task, jobs in self._budgeted:
-            usd, tokens = sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(job.usage) for job in jobs)
+            usd = sum(job.cost_usd or 0 for job in jobs)
+            tokens = sum(tokens_in(job.usage) for job in jobs)
             budgets.charge(tx, task, usd, tokens)
         if self._permits:
             tx.save_any("end_permit", self._permits)

@@ -93,7 +93,8 @@ class _NewSteps(Struct):
         task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
         keys = json_text([step.key for step in request.steps])
         known = {row.value for row in tx.all("steps_keyed", task_id=task.task_id, keys=keys)}
-        existing, accepted = [], []
+        existing = []
+        accepted = []
         used: dict[tuple[int, str], StepBlobRow] = {}
         for index, step in enumerate(request.steps):
             if step.key in known or (task.serial, step.key) in self.rows:
@@ -101,7 +102,8 @@ class _NewSteps(Struct):
                 continue
             known.add(step.key)
             for sha256 in (sha256 for sha256 in step.blobs if (task.serial, sha256) not in used):
-                if (blob := blobs.find(tx, task.serial, sha256)) is None:
+                blob = blobs.find(tx, task.serial, sha256)
+                if blob is None:
                     raise InvalidRequest(
                         f"steps[{index}].blobs: the task does not have the blob {sha256}, or it has expired: "
                         "store it with `put_step_blob` first"
@@ -143,8 +145,10 @@ def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps)
 
     A page ends after about 2 MiB. A caller whose API key is limited to one tenant must hold the task's lease.
     """
-    serial, after = access.readable_task(tx, caller, request.task_id).serial, request.after
-    if (prefix := request.from_last) is not None:
+    serial = access.readable_task(tx, caller, request.task_id).serial
+    after = request.after
+    prefix = request.from_last
+    if prefix is not None:
         greatest = prefix.ljust(limits.STEP_NAME_CHARS_MAX, chr(sys.maxunicode))
         if start := tx.one("last_step_with_prefix", serial=serial, first=prefix, last=greatest):
             after = max(after, start.number - 1)

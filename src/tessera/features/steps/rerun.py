@@ -77,7 +77,8 @@ def _step(tx: Transaction, task: TaskRow, key: str) -> StepRow:
 
 
 def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
-    brief, budget = briefs.each_intact(tx, [task]).get(task.serial), budgets.of_task(tx, task)
+    brief = briefs.each_intact(tx, [task]).get(task.serial)
+    budget = budgets.of_task(tx, task)
     if brief is None:
         raise InvalidState("the task's stored input (`brief`) is damaged: enqueue the task again")
     return TaskSpec(

@@ -99,7 +99,8 @@ def _verbatim(document: Raw, where: str, bytes_max: int) -> bytes:
 
 
 def _levels(value: object) -> int:
-    levels, items = 0, [value]
+    levels = 0
+    items = [value]
     while containers := [item for item in items if isinstance(item, list | dict)]:
         levels += 1
         items = [item for each in containers for item in (each.values() if isinstance(each, dict) else each)]

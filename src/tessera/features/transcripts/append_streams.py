@@ -39,7 +39,8 @@ def append_streams(
         leases.held(tx, caller, append.task_id, append.fencing_token, rows.get(append.task_id))[0]
         for append in request.appends
     ]
-    appender, stored = Appender(tx, held), 0
+    appender = Appender(tx, held)
+    stored = 0
     for task, append in zip(held, request.appends, strict=True):
         if not _is_repeat(append.key, appender.last_key(task.serial)):
             appender.add(task, [_entry(append.key, part) for part in append.parts])
@@ -53,7 +54,8 @@ def append_streams(
 
 def _is_repeat(key: str, last_key: str) -> bool:
     """Return True if an append is stored already. A request that timed out can arrive after later ones."""
-    new, last = _NUMBERED_KEY.fullmatch(key), _NUMBERED_KEY.fullmatch(last_key)
+    new = _NUMBERED_KEY.fullmatch(key)
+    last = _NUMBERED_KEY.fullmatch(last_key)
     return new[1] == last[1] and int(new[2]) <= int(last[2]) if new and last else key == last_key
 
 

@@ -48,7 +48,8 @@ class Appender:
     def add(self, task: TaskRow, entries: Iterable[Text]) -> None:
         """Append entries to the task's current attempt."""
         for entry in entries:
-            end, count = self._ends[task.serial], self.count(task)
+            end = self._ends[task.serial]
+            count = self.count(task)
             size = max(1, len(entry.text.encode()))  # or else two entries would have the same position
             cost = size + limits.TRANSCRIPT_ENTRY_OVERHEAD_BYTES
             used = cost + (end.used if count else 0)
@@ -89,7 +90,8 @@ class Appender:
             self._tx.save_all("insert_transcript_entry", self._rows)
         heads = {"head": limits.TRANSCRIPT_HEAD_BYTES, "stream_head": limits.STREAM_HEAD_BYTES}
         for last in self._trim_after.values():
-            if (tail := last.used - limits.TRANSCRIPT_TAIL_BYTES) > limits.TRANSCRIPT_HEAD_BYTES:
+            tail = last.used - limits.TRANSCRIPT_TAIL_BYTES
+            if tail > limits.TRANSCRIPT_HEAD_BYTES:
                 middle = SimpleNamespace(serial=last.serial, attempt=last.attempt, tail=tail, **heads)
                 self._tx.save_any("trim_transcript", [middle])
 
@@ -97,7 +99,8 @@ class Appender:
         """Yield the tasks whose streams include this one's. A successor takes its predecessor's place."""
         row = self._relatives.get(serial)
         while row is not None:
-            parent, row = row.parent, self._relatives.get(row.parent or row.requeued_from or 0)
+            parent = row.parent
+            row = self._relatives.get(row.parent or row.requeued_from or 0)
             if parent and row:
                 while later := self._successors.get(row.serial):
                     if not later.has_inherited:  # it has withdrawn the earlier children
@@ -111,7 +114,8 @@ class Appender:
 
     def _mark(self, serial: int, mark: int, subject: str, size: int = 0) -> TranscriptRow:
         """Append a mark. It repeats the last entry's counters, which belong to the lease's holder."""
-        end, entry = self._ends[serial], Text(CHUNK, "[]", f"{self.last_key(serial)} {subject}", mark)
+        end = self._ends[serial]
+        entry = Text(CHUNK, "[]", f"{self.last_key(serial)} {subject}", mark)
         return self._append(serial, entry, size + _MARK_BYTES, (end.attempt, end.number or 1, end.used))
 
     def _append(self, serial: int, entry: Text, size: int, counters: tuple[int, int, int]) -> TranscriptRow:

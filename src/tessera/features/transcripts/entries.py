@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-CHUNK, RESET = "chunk", "reset"
+CHUNK = "chunk"
+RESET = "reset"
 
 
 class Mark:

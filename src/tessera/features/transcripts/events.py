@@ -14,7 +14,8 @@ from tessera.features.transcripts.entries import CHUNK, LINKS, RESET, Label, Mar
 from tessera.features.transcripts.models import StreamCursor, StreamEvent
 from tessera.features.transcripts.rows import StreamRow
 
-GAP, STEP_END = "gap", "step_end"
+GAP = "gap"
+STEP_END = "step_end"
 _STATES: Final = {Mark.DONE: Raw(b'"done"'), Mark.STOPPED: Raw(b'"stopped"')}
 _CHUNKS: Final = msgspec.json.Decoder(list[Raw])
 
@@ -55,7 +56,8 @@ def _stored(
     missing: set[str | None] = set()  # the tasks whose latest event is a gap
     for row in rows:
         is_link = row.kind == CHUNK and row.exit_code in LINKS
-        if (start := row.position - row.size) > offset and (wanted.children or not is_link):
+        start = row.position - row.size
+        if start > offset and (wanted.children or not is_link):
             yield _Event((start, 0), GAP, task_id=wanted.task_id)
         offset = row.position
         if not is_link:
@@ -72,7 +74,8 @@ def _stored(
 
 def _of_entry(row: StreamRow, entry: StreamRow, task_id: str | None) -> Iterator[_Event]:
     """Yield an entry's events at the place of `row`, which is the entry itself or a link to it."""
-    end, (_, step, name) = (row.position, 0), Label.parse(entry.label)
+    end = (row.position, 0)
+    (_, step, name) = Label.parse(entry.label)
     if entry.kind == RESET or (row.kind, row.exit_code) == (CHUNK, Mark.WITHDRAWAL):
         yield _Event(end, RESET, step, name, NULL, task_id)
     elif entry.kind == CHUNK and entry.exit_code in _STATES:
@@ -93,7 +96,8 @@ def _joined(events: Iterable[_Event]) -> Iterator[_Event]:
         run = of_task.pop(event.step, [])
         is_text = event.type == CHUNK and bytes(event.data).startswith(b'"')
         if not (run and is_text):
-            runs.append(run := [])
+            run = []
+            runs.append(run)
         run.append(event)
         if is_text:
             of_task[event.step] = run

@@ -73,7 +73,8 @@ def _calling_workflow(tx: Transaction, task: TaskRow, request: AppendTranscript)
 def _as_chunks(tx: Transaction, task: TaskRow, key: str, entries: Sequence[Text]) -> list[Text]:
     """Convert a coding agent's messages to the chunks of one step."""
     title = handover.titles_of(tx, [task.serial]).get(task.serial) or ""
-    step, size = hashlib.sha256(task.task_id.encode()).hexdigest()[:12], _COPIED_CHARS_MAX
+    step = hashlib.sha256(task.task_id.encode()).hexdigest()[:12]
+    size = _COPIED_CHARS_MAX
     texts = (entry.text for entry in entries if entry.kind == "message")
     parts = (text[start : start + size] for text in texts for start in range(0, len(text), size))
     return [Text(CHUNK, json_text([part]), f"{key} {step} {title}") for part in parts]
@@ -89,12 +90,14 @@ def transcript(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadT
         return Transcript([], request.after, more=False)
     sizes = tx.all("transcript_sizes", serial=task.serial, after=request.after, limit=request.limit + 1)
     count = text_sizes.fitting((row.size for row in sizes[: request.limit]), limits.TRANSCRIPT_PAGE_BYTES_MAX)
-    entries, cursor = [], request.after
+    entries = []
+    cursor = request.after
     if count:
         last = sizes[count - 1].position
         for row in tx.all("transcript_between", serial=task.serial, after=cursor, last=last):
             omitted = max(0, row.position - row.size - cursor)
-            cursor, at = row.position, rfc3339(row.at)
+            cursor = row.position
+            at = rfc3339(row.at)
             entries.append(
                 TranscriptEntry(
                     cursor, row.attempt, at, row.kind, row.label, row.text, row.exit_code, omitted

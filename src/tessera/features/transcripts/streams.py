@@ -112,7 +112,8 @@ def _read_entries(tx: Transaction, readers: Sequence[_Reader]) -> None:
     behind = [reader for reader in readers if reader.cursor.place[0] < reader.end]
     places = []
     for reader in behind:
-        page_end, offset = reader.cursor.page_end, reader.cursor.place[0]
+        page_end = reader.cursor.page_end
+        offset = reader.cursor.place[0]
         size = limits.TRANSCRIPT_PAGE_BYTES_MAX // (1 if page_end else len(behind))
         places.append((reader.task.serial, offset, page_end or reader.end, size, int(reader.wanted.children)))
     for row in tx.all("stream_entries", places=json_text(places)) if places else ():
@@ -145,7 +146,9 @@ def _targets(tx: Transaction, caller: Caller, rows: Iterable[StreamRow]) -> Targ
 
 
 def _page(tx: Transaction, reader: _Reader, targets: Targets, lineages: Lineages) -> StreamPage:
-    wanted, cursor, task = reader.wanted, reader.cursor, reader.task
+    wanted = reader.wanted
+    cursor = reader.cursor
+    task = reader.task
     if cursor.place[0] < reader.end:
         events = events_of(wanted, cursor, reader.rows, targets) if reader.rows else []
         cursor = Cursor(task.task_id, (reader.rows[-1].position if reader.rows else cursor.place[0], 0))

@@ -70,7 +70,8 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
     if request.preview:
         return _preview(change_id, selection)
     selection.add_needed_children()
-    succession, warnings = Succession(tx, selection), selection.warnings()
+    succession = Succession(tx, selection)
+    warnings = selection.warnings()
     runtime.reach("requeue_tasks.read")
 
     succession.write(tx, caller.key_id, change=change_id)

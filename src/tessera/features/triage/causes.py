@@ -86,7 +86,8 @@ def truncate_error(error: str, *, keep_end: bool = False) -> str:
         return (data[-size:] if keep_end else data[:size]).decode(errors="ignore")
 
     cause = cause_of(whole)
-    if cause_of(plain := part(ERROR_BYTES_MAX)) == cause:
+    plain = part(ERROR_BYTES_MAX)
+    if cause_of(plain) == cause:
         return plain
     header = f"{error_summary(whole)}\n[truncated; cause {cause}]\n"
     return header + part(ERROR_BYTES_MAX - len(header.encode()))

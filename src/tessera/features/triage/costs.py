@@ -38,7 +38,8 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
     since = parse_time(request.since, "since") or 0
     until = INTEGER_MAX if request.until is None else parse_time(request.until, "until") or 0
     queues = tasks.covered(tx, caller, request.queue)
-    labels, key = label_text.of_filter(request.labels), request.by_label
+    labels = label_text.of_filter(request.labels)
+    key = request.by_label
     rows: list[JobCost] = tx.all(
         "labelled_job_costs" if labels else "latest_job_costs",
         labels=json_text(labels),
@@ -47,7 +48,8 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
         queues=queues,
         limit=JOBS_SCANNED_MAX + 1,
     )
-    jobs, whole = [_spent(row) for row in rows[:JOBS_SCANNED_MAX]], len(rows) <= JOBS_SCANNED_MAX
+    jobs = [_spent(row) for row in rows[:JOBS_SCANNED_MAX]]
+    whole = len(rows) <= JOBS_SCANNED_MAX
     if whole:
         removed: list[DailyCost] = tx.all(
             "costs_of_removed", since=since // removed_tasks.DAY_US, queues=queues
@@ -76,7 +78,8 @@ def workflow_cost(tx: Transaction, runtime: Runtime, caller: Caller, request: Wo
     task = tasks.readable_task(tx, caller, request.task_id)
     queues = {row.queue for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
     found: list[ModelUsage] = tx.all("workflow_usage", serial=Lineages(tx, [task.serial]).origin(task.serial))
-    rows, budget = [row for row in found if row.queue in queues], budgets.of_task(tx, task)
+    rows = [row for row in found if row.queue in queues]
+    budget = budgets.of_task(tx, task)
     usages = (usage for row in rows for usage in msgspec.json.decode(row.usages, type=list[msgspec.Raw]))
     return WorkflowCost(
         usd=sum(row.cost_usd for row in rows),
@@ -106,7 +109,8 @@ def costliest_runs(
 
 def _spent(job: JobCost) -> DailyCost:
     """Wrap a single LLM call's cost in a `DailyCost`, so that it can be summed with daily totals."""
-    day, unpriced = job.created_at // removed_tasks.DAY_US, int(job.cost_usd is None)
+    day = job.created_at // removed_tasks.DAY_US
+    unpriced = int(job.cost_usd is None)
     return DailyCost(day, job.queue, job.worker or "", job.model, 1, unpriced, job.cost_usd or 0, job.labels)
 
 

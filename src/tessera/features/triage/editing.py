@@ -162,7 +162,8 @@ def _with_time_to_start(edits: Sequence[Edit], passed_over: dict[str, str]) -> l
     Each rejected edit is added to `passed_over`, with the reason.
     """
     for edit in edits:
-        start, end = edit.after.not_before, edit.after.cancel_at
+        start = edit.after.not_before
+        end = edit.after.cancel_at
         is_new = (start, end) != (edit.before.not_before, edit.before.cancel_at)
         if is_new and start is not None and end is not None and end <= start:
             passed_over[edit.after.task_id] = (
@@ -227,7 +228,8 @@ def _where_allowed(
     for edit in edits:
         try:
             if edit.after.queue != edit.before.queue:
-                source, target = tasks.queue_of(tx, edit.before), tasks.queue_of(tx, edit.after)
+                source = tasks.queue_of(tx, edit.before)
+                target = tasks.queue_of(tx, edit.after)
                 if target.is_removed:
                     raise InvalidState("the task's previous queue was removed: edit the task instead")
                 grants.require_task_access(caller, target.name, edit.before.kind)
@@ -250,7 +252,8 @@ def _move_statements(tx: Transaction, edit: Edit) -> tuple[str, ...]:
 
 
 def _write(tx: Transaction, edit: Edit, change_id: str, key_id: str | None, moves: tuple[str, ...]) -> None:
-    before, after = edit.before, edit.after
+    before = edit.before
+    after = edit.after
     tx.write(
         "keep_edit",
         change_id=change_id,

@@ -25,7 +25,9 @@ from tessera.features.triage.models import TaskFilter
 from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
 
-_FIRST_CHUNK, _CHUNK = 200, 2_000  # rows per read; the first is small because it often fills the page
+# Rows per read; the first is small because it often fills the page.
+_FIRST_CHUNK = 200
+_CHUNK = 2_000
 _ID_PART = 8  # the shortest search word that is matched against task ids
 
 
@@ -48,7 +50,8 @@ class TaskScan:
     def __init__(
         self, tx: Transaction, caller: Caller, request: TaskFilter, *, oldest_first: bool = False
     ) -> None:
-        self._tx, self._request = tx, request
+        self._tx = tx
+        self._request = request
         self._oldest_first = oldest_first
         self._queues = tasks.covered(tx, caller, request.queue)
         self._states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
@@ -56,7 +59,8 @@ class TaskScan:
         self._adds_suspended = request.as_shown and request.state == "waiting"
         self._omits_suspended = request.as_shown and request.state == "ready"
         self._effect = None if request.effect_class is None else EFFECT_RANK[request.effect_class]
-        self._since, self._until = parse_time(request.since, "since"), parse_time(request.until, "until")
+        self._since = parse_time(request.since, "since")
+        self._until = parse_time(request.until, "until")
         self._error = None if request.error is None else request.error.casefold()
         self._words = [] if request.text is None else request.text.casefold().split()
         self._labels = label_text.of_filter(request.labels)
@@ -108,7 +112,8 @@ class TaskScan:
         To bound its cost, the scan stops after a fixed number of tasks or bytes. Afterwards, `self.ended` is
         True if the scan reached the last task.
         """
-        size, step = _FIRST_CHUNK, VERIFY_BYTES_PAGE if self._words else _CHUNK
+        size = _FIRST_CHUNK
+        step = VERIFY_BYTES_PAGE if self._words else _CHUNK
         while self.scanned < TASKS_SCANNED_MAX and self._bytes < TEXT_SCANNED_BYTES_MAX:
             rows = self._rows(last, size)
             for start in range(0, len(rows), step):
@@ -130,7 +135,8 @@ class TaskScan:
 
     def _rows(self, last: int | None, size: int) -> list[TaskRow]:
         lanes = self._lanes()
-        if (prefix := self._request.id_prefix) is not None:
+        prefix = self._request.id_prefix
+        if prefix is not None:
             lanes |= {"states": json_text([READY, WAITING])} if self._adds_suspended else {}
             return self._tx.all("tasks_with_prefix", prefix=prefix, after=last or 0, limit=size, **lanes)
         rows = self._in_stored_states(last, size)

@@ -17,7 +17,8 @@ from tessera.features.queue.lineages import Lineages
 from tessera.features.triage.rows import RunCost, TaskExtras
 from tessera.storage.port import Transaction
 
-_CHARS_BEFORE, _CHARS_AFTER = 40, 90
+_CHARS_BEFORE = 40
+_CHARS_AFTER = 90
 _WHITESPACE: Final = re.compile(r"(?:\s|\\n)+")  # documents are searched as JSON text
 _STRING: Final = re.compile(r'"((?:[^"\\]|\\.)*)"(:?)')
 _REDACTED_CHARS: Final = 4_000  # on each side of a match; a whole document would take too long
@@ -95,12 +96,15 @@ def _excerpt(texts: list[tuple[str, str | None]], words: list[str]) -> tuple[str
     for source, whole in texts:
         if not whole or not (first := pattern.search(whole)):
             continue
-        start, stop = max(0, first.start() - _REDACTED_CHARS), first.end() + _REDACTED_CHARS
+        start = max(0, first.start() - _REDACTED_CHARS)
+        stop = first.end() + _REDACTED_CHARS
         shown = whole[:start] + redact(whole[start:stop])
         for text in _readable(shown) if source in ("output", "brief") else [shown]:
-            if (match := pattern.search(text)) is None:
+            match = pattern.search(text)
+            if match is None:
                 continue
-            begin, end = max(0, match.start() - _CHARS_BEFORE), match.end() + _CHARS_AFTER
+            begin = max(0, match.start() - _CHARS_BEFORE)
+            end = match.end() + _CHARS_AFTER
             before, after = (
                 _WHITESPACE.sub(" ", part) for part in (text[begin : match.start()], text[match.end() : end])
             )

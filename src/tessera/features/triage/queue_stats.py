@@ -41,7 +41,8 @@ def recent_throughput(
     count the last hour, up to 500,000 events.
     """
     last = tx.one("last_seq").value or 0
-    place, since = request, None
+    place = request
+    since = None
     if place is None:
         place = first_event_at(tx, tx.now - HOUR_US, last) - 1
         if place < last - EVENTS_SEARCHED_MAX:

@@ -58,12 +58,14 @@ def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindT
     never returned.
     """
     scan = TaskScan(tx, caller, request, oldest_first=request.sort == "oldest")
-    if (sort_key := _SORT_KEYS.get(request.sort)) is not None:
+    sort_key = _SORT_KEYS.get(request.sort)
+    if sort_key is not None:
         begin = None if not request.after else sort_key(tasks.get_task(tx, caller, request.after))
         found = sorted(
             (row for row in scan.after(None) if begin is None or sort_key(row) > begin), key=sort_key
         )
-        rows, last = found[: request.limit + 1], None
+        rows = found[: request.limit + 1]
+        last = None
     else:
         rows = list(islice(scan.after(_serial(tx, caller, request.after)), request.limit + 1))
         last = None if scan.ended else scan.last
@@ -201,7 +203,9 @@ def _serial(tx: Transaction, caller: Caller, after: str | None) -> int | None:
 def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list[FoundTask]:
     if not rows:
         return []
-    title_of, worker_of, successor_of = titles(tx, caller, rows), workers(tx, rows), successors(tx, rows)
+    title_of = titles(tx, caller, rows)
+    worker_of = workers(tx, rows)
+    successor_of = successors(tx, rows)
     held = {row.serial: row.fencing_token for row in rows if row.state == LEASED}
     overview = overview_rows(tx, [row for row in rows if row.serial in held])
     current = {serial: entry for serial, entry in overview.items() if entry.fencing_token == held[serial]}

@@ -82,7 +82,8 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     names = sorted(name for name in {*held, *lapsed_at} if name is not None and name > (request.beyond or ""))
     page = names[:PAGE_MAX]
     shown = [row for name in page for row in held.get(name, [])]
-    title_of, overview = titles(tx, caller, shown), overview_rows(tx, shown)
+    title_of = titles(tx, caller, shown)
+    overview = overview_rows(tx, shown)
     return Workers(
         workers=[
             WorkerView(

@@ -51,7 +51,8 @@ class _Page:
     """Some tasks of a workflow, with their suspensions and open questions."""
 
     def __init__(self, tx: Transaction, caller: Caller, members: Sequence[WorkflowMember]) -> None:
-        self._tx, self._caller = tx, caller
+        self._tx = tx
+        self._caller = caller
         self.tasks = tasks.numbered(tx, (each.serial for each in members))
         self._suspensions = suspensions.of_tasks(tx, self.tasks)
         self._budgets: dict[tuple[str | None, str | None], tuple[str | None, Question | None]] = {}
@@ -68,7 +69,8 @@ class _Page:
         return asked + [each for each in self._others(task, member.resource) if each not in asked]
 
     def _others(self, task: TaskRow, resource: str | None) -> Iterator[WorkflowWait]:
-        wait, row = partial(WorkflowWait, task.task_id, task.kind), self._suspensions.get(task.serial)
+        wait = partial(WorkflowWait, task.task_id, task.kind)
+        row = self._suspensions.get(task.serial)
         if task.state == LEASED:
             if resource:
                 yield wait("limit", resource)

@@ -58,7 +58,8 @@ class _Audit:
     """
 
     def __init__(self, tx: Transaction, imported_until: int, label: str = "") -> None:
-        self._tx, self._imported_until = tx, imported_until
+        self._tx = tx
+        self._imported_until = imported_until
         self._removed: dict[str | None, list[RemovedSpending]] = defaultdict(list)
         for row in tx.all("removed_label_spending", label=label):
             for name in label_text.pairs(row.labels):
@@ -66,7 +67,8 @@ class _Audit:
 
     def wrong(self, page: Sequence[BudgetRow]) -> Iterator[tuple[BudgetRow, BudgetRow]]:
         """Yield each wrong one of some consecutive budgets in its current period, with its correction."""
-        tx, now = self._tx, rfc3339(self._tx.now)
+        tx = self._tx
+        now = rfc3339(self._tx.now)
         times = dict(imported_until=self._imported_until, commit_us=_COMMIT_US)
         charges = defaultdict(list)
         for row in tx.all("charges_of_budgets", first=page[0].budget, last=page[-1].budget, **times):
@@ -83,7 +85,9 @@ class _Audit:
         self, budget: BudgetRow, charges: Iterable[BudgetCharges], history: CostHistory
     ) -> tuple[_Range, _Range]:
         """Return the possible dollars and tokens."""
-        start, usd, tokens = named_budgets.first_day(budget), _Range(), _Range()
+        start = named_budgets.first_day(budget)
+        usd = _Range()
+        tokens = _Range()
         for row in (each for each in charges if each.commit_day >= start):
             if row.first_day < start <= row.last_day:  # only its change was charged, which is not recorded
                 usd.least = tokens.least = -inf
@@ -127,7 +131,8 @@ def _find_wrong(tx: Transaction, runtime: Runtime) -> tuple[int, list[str]]:
 def _correct(tx: Transaction, runtime: Runtime, request: tuple[str, int]) -> bool:
     """Check a budget again while its charges are locked out. Return True if it had to be corrected."""
     budget_id, imported_until = request
-    if (budget := tx.one("budget_to_change", budget=budget_id)) is None:
+    budget = tx.one("budget_to_change", budget=budget_id)
+    if budget is None:
         return False
     wrong = list(_Audit(tx, imported_until, budget.name or budget_id).wrong([budget]))
 
@@ -142,7 +147,8 @@ def _last_possible_import(tx: Transaction) -> int:
 
 
 def _wrong_budgets(tx: Transaction, imported_until: int) -> Iterator[tuple[BudgetRow, BudgetRow]]:
-    audit, after = _Audit(tx, imported_until), ""
+    audit = _Audit(tx, imported_until)
+    after = ""
     while page := tx.all("budgets_to_check", after=after, limit=VERIFY_ROWS_PAGE):
         yield from audit.wrong(page)
         after = page[-1].budget

@@ -107,20 +107,23 @@ def doctor(url: str, runtime: Runtime) -> Diagnosis:
     """Check a D1 store's connection, schema and queues. Changes nothing."""
     database = Database(url, runtime)
     try:
-        advice, times = list(_check_schema(database)), None
+        advice = list(_check_schema(database))
+        times = None
         if all(item.level == "fine" for item in advice):
             times = run_query(database, figures.of_time)
             advice += [*late(times), *run_query(database, contents)]
     except TesseraError as error:
         fix = "check the URL, TESSERA_D1_SECRET and `wrangler tail`, or choose another store with --store"
-        advice, times = [Advice("database", "act", str(error), fix)], None
+        advice = [Advice("database", "act", str(error), fix)]
+        times = None
     finally:
         database.close()
     return diagnosis(database.shown, advice, times)
 
 
 def _check_schema(database: Database) -> Iterator[Advice]:
-    (version, is_part), known = read_schema_state(database), len(migrations())
+    (version, is_part) = read_schema_state(database)
+    known = len(migrations())
     yield Advice("database", "fine", "D1 is reachable")
     if version is not None and version <= known and is_part:
         yield Advice("store", "act", MOVE_IN_PROGRESS, FINISH_MOVE_HINT)

@@ -39,7 +39,9 @@ _FIX_PERMISSIONS = "run as the user who owns the store, or change the permission
 
 def doctor(path: str, runtime: Runtime, *, patience_seconds: float = BUSY_SECONDS_MAX) -> Diagnosis:
     """Check a SQLite store's file, disk, locks, integrity, clock and queues. Changes nothing."""
-    facts, files, times = probe(path, int(patience_seconds * 1_000)), figures.of_files(path), None
+    facts = probe(path, int(patience_seconds * 1_000))
+    files = figures.of_files(path)
+    times = None
     advice = [*_check_file(facts, path), *_check_environment(facts), *_check_disk(files)]
     if facts.is_store and facts.refusal is None:
         advice += [*_check_integrity(facts), *_check_wal(facts, files), *_check_locks(facts)]
@@ -94,29 +96,34 @@ def _file_problem(facts: Facts, path: str) -> Advice | None:
 
     Returns None if the file is usable.
     """
-    problem, fix = None, None
+    problem = None
+    fix = None
     if not facts.folder_exists:
         problem = f"the directory of {path} does not exist"
         fix = "create the directory, or choose another store with --store"
     elif not facts.exists:
-        problem, fix = f"there is no store at {path}", _CREATE
+        problem = f"there is no store at {path}"
+        fix = _CREATE
     elif not facts.is_file:
-        problem, fix = f"{path} is not a file", _CHOOSE_FILE
+        problem = f"{path} is not a file"
+        fix = _CHOOSE_FILE
     elif not facts.readable:
-        problem, fix = f"{path} is not readable by this user", _FIX_PERMISSIONS
+        problem = f"{path} is not readable by this user"
+        fix = _FIX_PERMISSIONS
     elif facts.holders.other_name:
-        problem, fix = (
-            OPEN_ELSEWHERE,
-            "stop the processes that use the other path, and use one path everywhere",
-        )
+        problem = OPEN_ELSEWHERE
+        fix = "stop the processes that use the other path, and use one path everywhere"
     elif facts.is_unreadable:
-        problem, fix = facts.refusal, _RESTORE if facts.is_store else f"if it was a store, {_RESTORE}"
+        problem = facts.refusal
+        fix = _RESTORE if facts.is_store else f"if it was a store, {_RESTORE}"
     elif facts.refusal is None and not facts.is_store:
-        problem, fix = f"{path} is a database, but not a Tessera store", _CHOOSE_FILE
+        problem = f"{path} is a database, but not a Tessera store"
+        fix = _CHOOSE_FILE
     elif facts.schema is not None and facts.schema > facts.schema_known:
         return schema_advice(facts.schema, facts.schema_known, "file")
     elif not facts.writable and facts.unwritable != READ_ONLY:
-        problem, fix = f"{path} is not writable by this user", _FIX_PERMISSIONS
+        problem = f"{path} is not writable by this user"
+        fix = _FIX_PERMISSIONS
     elif facts.unwritable is not None:
         problem = facts.unwritable
         fix = "fix that, then restart the processes that use the store; no restore is needed"
@@ -124,7 +131,8 @@ def _file_problem(facts: Facts, path: str) -> Advice | None:
         problem = f"the directory of {path} is not writable, so SQLite cannot create its write-ahead log"
         fix = _FIX_PERMISSIONS
     elif facts.refusal is not None:
-        problem, fix = facts.refusal, "fix that and try again; no restore is needed"
+        problem = facts.refusal
+        fix = "fix that and try again; no restore is needed"
     return None if problem is None else Advice("file", "act", problem, fix)
 
 
@@ -283,7 +291,8 @@ def _check_queues(tx: Transaction) -> Iterator[Advice]:
     stalled_names = stalled.stalled_queues(tx, queues, health)
     for queue in queues:
         name = queue.name
-        if not (ready := health[name].queued):
+        ready = health[name].queued
+        if not ready:
             continue
         tasks = f"{ready} queued {'task' if ready == 1 else 'tasks'}"
         if queue.paused:

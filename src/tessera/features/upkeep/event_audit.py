@@ -19,7 +19,8 @@ from tessera.core.names import EVENT_NUMBER, EVENT_TYPES
 from tessera.core.states import DONE, LEASED, STATES, TASK
 from tessera.features.upkeep.rows import EventToCheck, TaskToCheck
 
-_FAILING, _NOTHING = "failing", "not yet created"
+_FAILING = "failing"
+_NOTHING = "not yet created"
 _AUDIT_STATES = (*STATES, _FAILING, _NOTHING)
 _BIT = {name: 1 << position for position, name in enumerate(_AUDIT_STATES)}
 
@@ -32,7 +33,8 @@ def _rules() -> dict[int, tuple[int, int]]:
         for event in events:
             previous, possible = rules.get(event, (0, 0))
             rules[event] = previous | source, possible | _BIT[STATES[after]]
-    leased, failing = _BIT[STATES[LEASED]], _BIT[_FAILING]
+    leased = _BIT[STATES[LEASED]]
+    failing = _BIT[_FAILING]
     rules["heartbeat"] = rules["renewed"] = rules["failures_reset"] = leased, leased
     rules["lease_lapsed"] = leased, failing
     rules["submitted"] = leased, _BIT[STATES[DONE]] | failing
@@ -44,8 +46,10 @@ def _rules() -> dict[int, tuple[int, int]]:
 
 _RULES = _rules()
 _CLAIMED, _RENEWED, _SUBMITTED = (EVENT_NUMBER[name] for name in ("claimed", "renewed", "submitted"))
-_IMPORTED, _REQUEUED = EVENT_NUMBER["imported"], EVENT_NUMBER["requeued"]
-_PARKED, _RESTORED = EVENT_NUMBER["parked"], EVENT_NUMBER["store_restored"]
+_IMPORTED = EVENT_NUMBER["imported"]
+_REQUEUED = EVENT_NUMBER["requeued"]
+_PARKED = EVENT_NUMBER["parked"]
+_RESTORED = EVENT_NUMBER["store_restored"]
 _FAILURES = EVENT_NUMBER["retry_scheduled"], EVENT_NUMBER["dead_lettered"]
 _MAY_FAIL = _BIT[STATES[LEASED]] | _BIT[_FAILING]  # dead-lettering a ready task does not count as a failure
 
@@ -86,7 +90,8 @@ class Audit:
             moved: The serials of the tasks that have changed queues.
         """
         self._tasks: dict[int, _History] = {}
-        self._removed, self._restores = removed, restores
+        self._removed = removed
+        self._restores = restores
         self._may_have_gaps = moved if removed else frozenset[int]()
         self._missing = 0
         self._seq = 0
@@ -105,7 +110,8 @@ class Audit:
             yield item, f"follows event {self._seq}: the events in between are missing"
         if event.at < self._at:
             yield item, "is earlier than the event before it"
-        self._seq, self._at = event.seq, event.at
+        self._seq = event.seq
+        self._at = event.at
         if not 0 <= event.type < len(EVENT_TYPES):
             yield item, f"has an unknown type ({event.type})"
         elif task_was_removed:
@@ -131,11 +137,14 @@ class Audit:
 
     def task(self, task: TaskToCheck) -> Iterator[tuple[str, str]]:
         """Compare a task's row with its events and results."""
-        history, item = self._tasks.pop(task.serial, _History()), f"task {task.task_id}"
+        history = self._tasks.pop(task.serial, _History())
+        item = f"task {task.task_id}"
         if self._removed and history.possible == _BIT[_NOTHING]:
-            history.is_truncated, history.possible = True, -1  # retention removed all of its events
+            history.is_truncated = True  # retention removed all of its events
+            history.possible = -1
         if task.serial in self._may_have_gaps:
-            history.is_truncated, history.possible = True, -1
+            history.is_truncated = True
+            history.possible = -1
         if not 0 <= task.state < len(STATES):
             yield item, f"has an unknown state ({task.state})"
             return
@@ -165,7 +174,8 @@ class Audit:
         before, after = _RULES[event.type]
         name = EVENT_TYPES[event.type]
         if self._removed and history.possible == _BIT[_NOTHING] and not before & history.possible:
-            history.is_truncated, history.possible = True, before
+            history.is_truncated = True
+            history.possible = before
         if not before & history.possible and event.serial not in self._may_have_gaps:
             yield (
                 item,

@@ -76,7 +76,8 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
         raise InvalidRequest(f"format: must be 2 or higher to export {request.what}")
     reader = _Reader(tx, caller, request)
     entries: list[Raw] = []
-    size, after = 0, None
+    size = 0
+    after = None
     for cursors, (cursor, group) in enumerate(reader.pages(), 1):
         documents = [_encode(entry) for entry in group]
         entries += map(Raw, documents)
@@ -94,7 +95,9 @@ class _Reader:
     """
 
     def __init__(self, tx: Transaction, caller: Caller, request: ExportEntries) -> None:
-        self._tx, self._caller, self._request = tx, caller, request
+        self._tx = tx
+        self._caller = caller
+        self._request = request
         self._selected = (
             [] if request.what in ("records", *_NEED_STORE_SCOPE) else _queues(tx, caller, request.queues)
         )
@@ -128,7 +131,8 @@ class _Reader:
 
     def queues(self) -> Pages:
         """Yield the queues with their settings, instructions and limits."""
-        tx, after = self._tx, self._request.after or ""
+        tx = self._tx
+        after = self._request.after or ""
         if not after:
             self._count_omissions()
         for queue in self._selected:
@@ -181,7 +185,8 @@ class _Reader:
         The cursor is the task's row number, which stays valid even if the task is deleted. Version 1 of the
         export format uses the task id instead.
         """
-        tx, request = self._tx, self._request
+        tx = self._tx
+        request = self._request
         by_id = request.format == 1
         last = (
             tasks.get_task(tx, self._caller, request.after).serial
@@ -240,7 +245,8 @@ class _Reader:
 
     def notes(self) -> Pages:
         """Yield the queue-level notes."""
-        after, limit = cursor_number(self._request.after), self._request.limit
+        after = cursor_number(self._request.after)
+        limit = self._request.limit
         while rows := self._tx.all("exported_queue_notes", queues=self._numbers, after=after, limit=limit):
             for row in rows:
                 yield str(row.note), [note_entry(row, self._names[row.queue], None, self._request.format)]
@@ -259,7 +265,8 @@ class _Reader:
 
     def steps(self) -> Pages:
         """Yield the durable steps of all tasks, with their blobs."""
-        after, limit = self._request.after or "", self._request.limit
+        after = self._request.after or ""
+        limit = self._request.limit
         return export_steps.steps(self._tx, self._numbers, after, limit, self.left_out)
 
     def groups(self) -> Pages:
@@ -313,7 +320,9 @@ class _Reader:
         tasks.
         """
         grants.require_store_scope(self._caller)
-        store, key, version = "", "", 0
+        store = ""
+        key = ""
+        version = 0
         if self._request.after:
             store, _, rest = self._request.after.partition("/")
             key, _, number = rest.rpartition("/")
@@ -326,7 +335,9 @@ class _Reader:
                 at = rfc3339(row.created_at)
                 entry = RecordEntry(row.store, row.key, row.version, raw(row.value), at, oldest)
                 yield f"{row.store}/{row.key}/{row.version}", [entry]
-            store, key, version = rows[-1].store, rows[-1].key, rows[-1].version
+            store = rows[-1].store
+            key = rows[-1].key
+            version = rows[-1].version
 
     def pauses(self) -> Pages:
         """Yield an entry for each temporary pause of a queue's tasks that is still in effect, by queue."""
@@ -362,7 +373,8 @@ class _Reader:
 
     def schedules(self) -> Pages:
         """Yield the schedules in order of name."""
-        after, limit = self._request.after or "", TASKS_PER_EXPORT_READ
+        after = self._request.after or ""
+        limit = TASKS_PER_EXPORT_READ
         while rows := self._tx.all("schedules_page", after=after, queues=self._numbers, limit=limit):
             for row in rows:
                 entry = ScheduleEntry(

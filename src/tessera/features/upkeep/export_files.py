@@ -38,13 +38,15 @@ def feeds(tx: Transaction, after: str) -> Pages:
     needed if restoring a backup made the numbers skip ahead.
     """
     feed, _, last = after.partition("/")
-    number, cursor = cursor_number(feed), cursor_number(last)
+    number = cursor_number(feed)
+    cursor = cursor_number(last)
     page = dict(bytes=_INLINE_PAYLOAD_BYTES_MAX, limit=_ROWS_PER_READ)
     row: ExportedItem
     while rows := tx.all("exported_items", feed=number, cursor=cursor, **page):
         for row in rows:
             previous = cursor if row.feed == number else 0
-            number, cursor = row.feed, row.cursor
+            number = row.feed
+            cursor = row.cursor
             payload = row.payload or tx.one("feed_items", feed=number, after=cursor - 1, limit=1).payload
             follows = UNSET if previous == cursor - 1 else previous
             item = ItemEntry(row.name, cursor, raw(payload), rfc3339(row.published_at), follows)
@@ -84,12 +86,15 @@ def objects(tx: Transaction, after: str) -> Pages:
     """Yield every version of every object."""
     first, _, rest = after.partition("/")
     key, _, last = rest.rpartition("/")
-    bucket, version = cursor_number(first), cursor_number(last)
+    bucket = cursor_number(first)
+    version = cursor_number(last)
     row: ExportedObject
     while rows := tx.all("exported_objects", bucket=bucket, key=key, version=version, limit=_ROWS_PER_READ):
         for row in rows:
             oldest = (row.version > 1 and (row.bucket, row.key) != (bucket, key)) or UNSET
-            bucket, key, version = row.bucket, row.key, row.version
+            bucket = row.bucket
+            key = row.key
+            version = row.version
             at = rfc3339(row.created_at)
             entry = ObjectEntry(row.name, key, version, row.sha256, row.content_type, at, oldest)
             yield f"{bucket}/{key}/{version}", [entry]

@@ -80,7 +80,8 @@ def exported(
     reader = _BlobReader(store, left_out)
     lines = 1
     for what in (part for part in _PARTS if wanted.get(part, True)):
-        done, total = 0, tasks if what == "tasks" else not_exported.pop(what, 0)
+        done = 0
+        total = tasks if what == "tasks" else not_exported.pop(what, 0)
         for page in all_pages(store.export_entries, what, names, format=format):
             left_out |= page.left_out
             not_exported |= page.not_exported
@@ -147,7 +148,8 @@ class _BlobReader:
     """A reader that fetches blobs one at a time and reports damaged blobs in `left_out`."""
 
     def __init__(self, store: Any, left_out: dict[str, str]) -> None:
-        self._store, self._left_out = store, left_out
+        self._store = store
+        self._left_out = left_out
         self._seen: set[str] = set()
 
     def referred_to(self, entries: list[Any]) -> Iterator[dict[str, Any]]:

@@ -35,7 +35,9 @@ def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[s
     while rows := tx.all("exported_steps", serial=serial, number=number, **page):
         for row in rows:
             skipped = done if (row.serial, row.number) == (serial, number) else 0
-            serial, number, done = row.serial, row.number + 1, 0
+            serial = row.serial
+            number = row.number + 1
+            done = 0
             if not stored_steps.is_intact(row):
                 left_out[f"{row.task_id} step {row.number}"] = "it is damaged on disk: restore a backup"
                 continue

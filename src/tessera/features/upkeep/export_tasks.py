@@ -65,7 +65,10 @@ class TaskPage:
             left_out: Receives the reason for each damaged item that cannot be exported.
         """
         serials = json_text([row.serial for row in rows])
-        self._tx, self._queues, self._format, self._left_out = tx, queues, format, left_out
+        self._tx = tx
+        self._queues = queues
+        self._format = format
+        self._left_out = left_out
         self._briefs = briefs.each_intact(tx, rows)
         self._titles = handover.stored_titles(tx, [row.serial for row in rows])
         self._details = {part.serial: part for part in tx.all("exported_details", serials=serials)}
@@ -88,7 +91,8 @@ class TaskPage:
         if row.labels and self._format < MEANINGS_FORMAT:
             self._left_out[row.task_id] = LABELS_NEED_FORMAT
             return []
-        if (waits := self._waits.get(row.serial)) is not None:
+        waits = self._waits.get(row.serial)
+        if waits is not None:
             if self._format < LATER_PARTS["groups"]:
                 self._left_out[row.task_id] = (
                     "its waits need export format 5: upgrade the client, or export again"
@@ -171,9 +175,11 @@ class TaskPage:
         return [link.task_id for link in self._links.get(row.serial, ()) if link.role == role]
 
     def _parts(self, row: TaskRow) -> Iterator[Entry]:
-        task_id, queue = row.task_id, self._queues[row.queue]
+        task_id = row.task_id
+        queue = self._queues[row.queue]
         for part in self._results.get(row.serial, ()):
-            if (result := self._result(task_id, part)) is not None:
+            result = self._result(task_id, part)
+            if result is not None:
                 yield result
         for part in self._inputs.get(row.serial, ()):
             yield InputEntry(task_id, part.park, raw(part.input), part.key_id, rfc3339(part.resumed_at))

@@ -84,7 +84,9 @@ class Feeds:
         self._plan.add(
             "add_feed_item", name=entry.feed, cursor=entry.cursor, payload=payload, now=identity[0]
         )
-        feed.last, feed.updated_at, feed.items[entry.cursor] = entry.cursor, identity[0], identity
+        feed.last = entry.cursor
+        feed.updated_at = identity[0]
+        feed.items[entry.cursor] = identity
         return True
 
     def _advance(self, entry: ItemEntry | FeedHeadEntry, unused_up_to: int) -> None:

@@ -67,7 +67,8 @@ def _resolve(plan: Plan, links: Sequence[PendingLink]) -> None:
     )
     with_waits = suspensions.of_tasks(plan.tx, {link.serial for link in links})
     for link in links:
-        task, other = rows[link.task_id], rows.get(link.other_id)
+        task = rows[link.task_id]
+        other = rows.get(link.other_id)
         plan.add("drop_deferred_link", serial=link.serial, other_id=link.other_id)
         is_open = False
         if other is None or other.created_at != link.other_created_at:

@@ -36,7 +36,8 @@ def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], Non
         _check_header(header)
     check_version(store, max(int(header["format"]), FORMAT_MIN))
     importer = _Import(store)
-    count, ended = 1, False
+    count = 1
+    ended = False
     for count, (number, line) in enumerate(numbered, 2):
         with _at_line(number):
             if not isinstance(line, Mapping):
@@ -155,7 +156,9 @@ class _Import:
             self._references()  # raises the same error with its line number
             raise
         self._count(result)
-        self._batch, self._size, self._lookups = [], 0, set()
+        self._batch = []
+        self._size = 0
+        self._lookups = set()
 
     def finish(self) -> Imported:
         """Resolve the remaining links between tasks, and unpause the queues."""
@@ -188,7 +191,8 @@ class _Import:
         """
         settings = {name: value for name, value in line.items() if name not in _NOT_SETTINGS}
         name = decode(strict_json(settings), DefineQueue).name
-        instructions, limits = _objects(line, "instructions"), _objects(line, "limits")
+        instructions = _objects(line, "instructions")
+        limits = _objects(line, "limits")
         self._queues.add(name)
         if name not in self._existing:
             self._existing[name] = self._store.define_queue(**settings)
@@ -218,7 +222,8 @@ class _Import:
 
     def _shared_limit(self, line: Line) -> None:
         limit = decode(strict_json({key: line[key] for key in line if key != "type"}), DefineSharedLimit)
-        name, applying = f"shared limit {limit.resource}", self._store.shared_limits(limit.resource).limits
+        name = f"shared limit {limit.resource}"
+        applying = self._store.shared_limits(limit.resource).limits
         if current := [asdict(each) for each in applying if each.resource == limit.resource]:
             if current != [asdict(limit)]:
                 self._passed_over[name] = "kept the store's existing limit, which is different"

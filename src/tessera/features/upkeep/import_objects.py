@@ -25,7 +25,8 @@ class Objects:
     """Imports buckets and their versioned files (objects) from one batch of export entries."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
-        self._plan, tx = plan, plan.tx
+        self._plan = plan
+        tx = plan.tx
         objects = [entry for entry in entries if isinstance(entry, ObjectEntry)]
         names = {entry.bucket for entry in objects} | {
             entry.name for entry in entries if isinstance(entry, BucketEntry)
@@ -50,7 +51,9 @@ class Objects:
 
     def take_bucket(self, entry: BucketEntry) -> bool:
         """Add a bucket to the import plan. Return False if the store already has the bucket."""
-        plan, name, description = self._plan, entry.name, entry.description
+        plan = self._plan
+        name = entry.name
+        description = entry.description
         grants.require_store_scope(plan.caller)
         check_text_size(description, "description", DESCRIPTION_BYTES_MAX)
         stored = self._buckets.get(name)
@@ -73,11 +76,13 @@ class Objects:
 
     def take(self, entry: ObjectEntry) -> bool:
         """Add a version of an object to the import plan. Return False if the store already has it."""
-        plan, name = self._plan, (entry.bucket, entry.key)
+        plan = self._plan
+        name = (entry.bucket, entry.key)
         grants.require_store_scope(plan.caller)
         if entry.bucket not in self._buckets:
             raise LeftOut(f"bucket {entry.bucket} does not exist: define it first")
-        if (blob := self._blobs[entry.sha256]) is None:
+        blob = self._blobs[entry.sha256]
+        if blob is None:
             raise LeftOut(
                 f"the content of object version {entry.version} is missing: upload blob {entry.sha256} "
                 "with `put_blob`, then import again"
@@ -127,7 +132,8 @@ class Objects:
         objects: Counter[str] = Counter()
         sizes: Counter[str] = Counter()
         for (bucket, key), versions in self._new.items():
-            read, row = self._read.get((bucket, key)), versions[max(versions)]
+            read = self._read.get((bucket, key))
+            row = versions[max(versions)]
             plan.add(
                 "import_object_head",
                 bucket=bucket,

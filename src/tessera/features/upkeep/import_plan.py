@@ -71,7 +71,8 @@ class Plan:
     """The writes that one import transaction will make, and its report of skipped entries and conflicts."""
 
     def __init__(self, tx: Transaction, caller: Caller, conflicts: list[str]) -> None:
-        self.tx, self.caller = tx, caller
+        self.tx = tx
+        self.caller = caller
         self.conflicts = set(conflicts)
         self.passed_over: dict[str, str] = {}
         self._queues = {queue.name: queue for queue in tasks.visible_queues(tx, caller, with_removed=True)}

@@ -89,7 +89,8 @@ class Records:
         """
         plan = self._plan
         for (store, key), row in self._latest.items():
-            if (read := self._read.get((store, key))) is None:
+            read = self._read.get((store, key))
+            if read is None:
                 plan.add("insert_record_head", row)
             else:
                 plan.add("move_record_head", row, read_version=read)

@@ -42,7 +42,8 @@ class Settings:
     """Imports queue-level data from an export: worker instructions, pauses, schedules, costs and budgets."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
-        self._plan, tx = plan, plan.tx
+        self._plan = plan
+        tx = plan.tx
 
         def queues(kind: type[CostEntry | InstructionsEntry | PauseEntry]) -> list[int]:
             return [
@@ -102,9 +103,11 @@ class Settings:
             )
 
     def _take_instructions(self, entry: InstructionsEntry) -> bool:
-        plan, kind = self._plan, entry.kind or ""
+        plan = self._plan
+        kind = entry.kind or ""
         queue = plan.queue(entry.queue).queue
-        if (text := self._instructions.get((queue, kind))) is not None:
+        text = self._instructions.get((queue, kind))
+        if text is not None:
             if text != entry.text:
                 raise LeftOut(
                     f"queue {entry.queue} already has different instructions for its workers, "
@@ -129,7 +132,8 @@ class Settings:
                 "resource: cannot be combined with `kind` in a `pause` entry; "
                 "remove one of the two from the export file"
             )
-        queue, until = self._plan.queue(entry.queue), instant(entry.until, "until")
+        queue = self._plan.queue(entry.queue)
+        until = instant(entry.until, "until")
         key = queue.queue, entry.resource or "", entry.kind or ""
         if until <= max(self._paused.get(key, 0), self._plan.tx.now):
             return False
@@ -157,7 +161,8 @@ class Settings:
             last_task_id=entry.last_task_id,
         )
         slots.checked(due_slots.times_of(row))
-        if (stored := self._schedules.get(row.name)) is not None:
+        stored = self._schedules.get(row.name)
+        if stored is not None:
             if _definition(stored) != _definition(row):
                 raise LeftOut(
                     "the store already has a different schedule with this name; the existing one was kept"
@@ -171,7 +176,8 @@ class Settings:
     def _take_rule(self, entry: BudgetRuleEntry) -> bool:
         require_admin_of_all_queues(self._plan.caller, "a label's budget")
         row = rule_row(entry)
-        if (stored := self._rules.setdefault(row.name, row)) is row:
+        stored = self._rules.setdefault(row.name, row)
+        if stored is row:
             self._plan.add("save_budget_rule", row)
         elif replace(stored, usd_text=None) != row:
             raise LeftOut("the store already has other amounts for this label; the existing ones were kept")
@@ -185,7 +191,8 @@ class Settings:
             f"{entry.scope}:{entry.queue if entry.scope == 'queue' else entry.name}:"
         ):
             raise LeftOut("budget: the id does not match the entry's scope and name; export the queue again")
-        if (stored := self._budgets.setdefault(entry.budget, entry)) is entry:
+        stored = self._budgets.setdefault(entry.budget, entry)
+        if stored is entry:
             self._plan.add("insert_named_budget", entry, queue=queue)
             self._plan.then(partial(self._plan.tx.save_any, "flag_budgets", [SimpleNamespace(queue=queue)]))
         elif (stored.spent_usd, stored.spent_tokens) != (entry.spent_usd, entry.spent_tokens):
@@ -197,8 +204,10 @@ class Settings:
     def _take_cost(self, entry: CostEntry) -> bool:
         place = day(entry.day, "day"), self._plan.queue(entry.queue).queue, entry.worker, entry.model
         labels = label_text.encode(entry.labels or {}) or ""
-        key, row = (*place, labels), CostRow(*place, entry.jobs, entry.unpriced, entry.cost_usd, labels)
-        if (stored := self._costs.get(key)) is not None:
+        key = (*place, labels)
+        row = CostRow(*place, entry.jobs, entry.unpriced, entry.cost_usd, labels)
+        stored = self._costs.get(key)
+        if stored is not None:
             if stored != row:
                 raise LeftOut(
                     "the exported LLM costs were not imported, because the store already has different "

@@ -47,7 +47,8 @@ class Steps:
             **fields, output=Raw(entry.output_json.encode()), detail=Raw(entry.detail_json.encode())
         )
         columns = stored_steps.columns(step, "")
-        if (known := self._hashes.get((entry.task_id, entry.key))) is not None:
+        known = self._hashes.get((entry.task_id, entry.key))
+        if known is not None:
             if known != columns["sha256"]:
                 raise LeftOut(
                     "an exported step was not imported, because the store already has a different step "
@@ -75,9 +76,12 @@ class Steps:
         """Add a chunk of a step's blob to the import plan. Return False if it is already stored."""
         if self._blob(task, entry.sha256) is not None:
             return False
-        tx, number, data = self._plan.tx, entry.chunk, entry.data
+        tx = self._plan.tx
+        number = entry.chunk
+        data = entry.data
         upload = f"u_{hashlib.sha256(f'{entry.task_id} {entry.sha256}'.encode()).hexdigest()[:32]}"
-        stored, added = tx.one("upload_named", upload=upload), self._chunks.setdefault(upload, {})
+        stored = tx.one("upload_named", upload=upload)
+        added = self._chunks.setdefault(upload, {})
         count = len(added) + (0 if stored is None else stored.chunks)
         if number < count:
             return False
@@ -100,7 +104,8 @@ class Steps:
 
     def _matches(self, upload: str, last: StepChunkEntry) -> bool:
         """Return True if the chunks already in `upload`, plus the chunk `last`, match the blob's hash."""
-        digest, added = hashlib.sha256(), self._chunks[upload]
+        digest = hashlib.sha256()
+        added = self._chunks[upload]
         for number in range(stored_blobs.chunks_in(last.size) - 1):
             digest.update(added.get(number) or self._plan.tx.one("chunk", upload=upload, chunk=number).bytes)
         digest.update(last.data)

@@ -61,7 +61,9 @@ class TaskParts:
     """Imports the data that belongs to tasks, such as results and notes, from one batch of entries."""
 
     def __init__(self, plan: Plan, tasks: Tasks, entries: Sequence[Entry]) -> None:
-        self._plan, self._tasks, tx = plan, tasks, plan.tx
+        self._plan = plan
+        self._tasks = tasks
+        tx = plan.tx
         self.receipts = ReceiptWriter(tx)
         keys = [item.idempotency_key for item in entries if isinstance(item, ResultEntry)]
         named: list[StoredPart] = tx.all(
@@ -143,7 +145,8 @@ class TaskParts:
 
         Returns False if the store already has them.
         """
-        plan, task_id = self._plan, entry.task_id
+        plan = self._plan
+        task_id = entry.task_id
         queue = plan.queue(entry.queue)
         grants.require_task_access(plan.caller, queue.name, entry.kind)
         if self._has_receipts(entry):
@@ -190,7 +193,8 @@ class TaskParts:
         last = entry.receipts[-1]
         if leaves := self._tasks.removed.get(task_id):
             found = {item.sha256.hex() for item in leaves if item.sha256}
-            state, at = leaves[-1].state, leaves[-1].at
+            state = leaves[-1].state
+            at = leaves[-1].at
         elif (task := self._tasks.stored.get(task_id) or self._tasks.new.get(task_id)) is not None:
             if task.state not in ENDED:
                 raise LeftOut(
@@ -198,7 +202,8 @@ class TaskParts:
                     "import into a new store"
                 )
             found = {self._tokens.get((task_id, item.fencing_token), "") for item in entry.receipts} - {""}
-            state, at = task.state, task.updated_at
+            state = task.state
+            at = task.updated_at
         else:
             return False
         if (found, state, at) != (wanted, STATE_NUMBER[last.state], instant(last.at, "receipts.at")):
@@ -206,21 +211,24 @@ class TaskParts:
         return True
 
     def _result(self, entry: ResultEntry, task: TaskRow | ImportedTask) -> bool:
-        key, token, task_id = entry.idempotency_key, entry.fencing_token, entry.task_id
+        key = entry.idempotency_key
+        token = entry.fencing_token
+        task_id = entry.task_id
         if self._named.get(("result", key)) == (task_id, entry.sha256):
             return False
         key_hash = removed_tasks.packed_key(key).hex()
         if ("result", key) in self._named or key in self._removed_keys or key_hash in self._key_hashes:
             raise LeftOut(_KEY_IN_USE)
-        at, state = instant(entry.submitted_at, "submitted_at"), STATE_NUMBER[entry.state]
+        at = instant(entry.submitted_at, "submitted_at")
+        state = STATE_NUMBER[entry.state]
         if isinstance(entry.removed_on, str):
-            output, error, removed_on = (
-                stored_results.REMOVED_OUTPUT.decode(),
-                None,
-                day(entry.removed_on, "removed_on"),
-            )
+            output = stored_results.REMOVED_OUTPUT.decode()
+            error = None
+            removed_on = day(entry.removed_on, "removed_on")
         else:
-            output, error, removed_on = canonical(entry.output, "output", OUTPUT_BYTES_MAX), entry.error, None
+            output = canonical(entry.output, "output", OUTPUT_BYTES_MAX)
+            error = entry.error
+            removed_on = None
             if receipt_hash(task_id, token, entry.ok, output, error) != entry.sha256:
                 raise LeftOut("this result does not match its hash: the export is damaged or was edited")
         if (
@@ -339,7 +347,8 @@ class TaskParts:
         if the stored copy is older or belongs to another task.
         """
         changed_at = row.get("answered_at") or row.get("updated_at") or 0
-        if (found := self._named.get((kind, name))) is not None:
+        found = self._named.get((kind, name))
+        if found is not None:
             if found[0] != entry.task_id:
                 raise LeftOut(
                     f"the store already uses the id {name} for another {kind}; "

@@ -84,7 +84,8 @@ class Tasks:
     """
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
-        self._plan, self._tx = plan, plan.tx
+        self._plan = plan
+        self._tx = plan.tx
         named = {
             name for entry in entries if not isinstance(entry, RecordEntry) for name in references(entry)
         }
@@ -109,11 +110,13 @@ class Tasks:
 
     def take(self, entry: TaskEntry) -> bool:
         """Add a task to the import plan. Return False if the store already has the task."""
-        plan, task_id = self._plan, entry.task_id
+        plan = self._plan
+        task_id = entry.task_id
         queue = plan.queue(entry.queue)
         if self._is_known(entry):
             self._report_missing_links(entry, is_new=False)
-            if (stored := self.stored.get(task_id)) is not None:
+            stored = self.stored.get(task_id)
+            if stored is not None:
                 self._may_hold_key(entry, stored)
             return False
         if bytes(entry.brief) == bytes(NULL):
@@ -133,7 +136,8 @@ class Tasks:
         plan.count(UncountedChange(row.created_at, row.queue, opened=1))
         if row.state in ENDED:
             plan.count(UncountedChange(row.updated_at, row.queue, opened=-1, dead=int(row.state == DEAD)))
-        sha256, title = briefs.digest(brief), titles.of_task(entry.title, brief)
+        sha256 = briefs.digest(brief)
+        title = titles.of_task(entry.title, brief)
         plan.add(
             "insert_brief",
             task_id=task_id,
@@ -180,7 +184,8 @@ class Tasks:
         self._plan.then(self._announce)
 
     def _announce(self) -> None:
-        tx, new = self._tx, self.new.values()
+        tx = self._tx
+        new = self.new.values()
         task_groups.added(tx, new)
         task_groups.ready(tx, [task for task in new if task.state == READY and task.due is None])
         for task in new:
@@ -218,7 +223,9 @@ class Tasks:
         not_before = instant_or_none(entry.not_before, "not_before")
         if entry.waits and entry.waits.awaits_message_or_budget:
             # Either may have arrived during the export, so the task runs again to check.
-            state, reason, not_before = state if state in ENDED else READY, None, None
+            state = state if state in ENDED else READY
+            reason = None
+            not_before = None
         due = not_before if state == READY and not_before and not_before > self._tx.now else None
         parked = reason == INPUT
         parent = self._parent(entry)
@@ -285,8 +292,10 @@ class Tasks:
         return parent if parent.task_id in self.with_waits and parent.state not in ENDED else None
 
     def _link(self, entry: TaskEntry, row: ImportedTask, later: dict[str, int]) -> None:
-        plan, task_id = self._plan, entry.task_id
-        if (parent := self._parent(entry)) is not None:
+        plan = self._plan
+        task_id = entry.task_id
+        parent = self._parent(entry)
+        if parent is not None:
             plan.relatives(task_id).parent_id = parent.task_id
             plan.relatives(parent.task_id).children += 1
             plan.wait(parent.task_id, 1, row.state not in ENDED)

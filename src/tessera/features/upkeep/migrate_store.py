@@ -123,7 +123,8 @@ def _pages(rows: Iterable[Row]) -> Iterator[list[Row]]:
         size += sum(len(value) for value in row if isinstance(value, str | bytes))
         if len(page) >= MOVE_ROWS_PAGE or size >= MOVE_BYTES_PAGE:
             yield page
-            page, size = [], 0
+            page = []
+            size = 0
     if page:
         yield page
 

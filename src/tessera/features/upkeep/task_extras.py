@@ -37,7 +37,8 @@ def exported(tx: Transaction, statement: str, queues: str, after: str) -> Pages:
     while rows := tx.all(statement, queues=queues, serial=serial, number=number, limit=_ROWS_PER_READ):
         for row in rows:
             fields: dict[str, Any] = asdict(row)
-            serial, number = fields.pop("serial"), row.number
+            serial = fields.pop("serial")
+            number = row.number
             yield f"{serial}/{number}", [_ENTRIES[statement](**fields)]
 
 

@@ -183,10 +183,12 @@ def _pages(
 
     `key` is the column that orders the rows. `first` must sort before every value in that column.
     """
-    after, seen = first, 0
+    after = first
+    seen = 0
     while rows := tx.all(name, after=after, limit=limit):
         yield rows
-        after, seen = getattr(rows[-1], key), seen + len(rows)
+        after = getattr(rows[-1], key)
+        seen = seen + len(rows)
         report.advance(seen)
 
 
@@ -251,7 +253,8 @@ def _check_counts(tx: Transaction) -> Iterator[Problem]:
             yield f"queue {name}", "has no counts"
             continue
         for state in STATES:
-            stored, actual = getattr(stored_counts[name], state), getattr(actual_counts[name], state)
+            stored = getattr(stored_counts[name], state)
+            actual = getattr(actual_counts[name], state)
             if stored != actual:
                 yield (
                     f"queue {name}",
@@ -278,17 +281,21 @@ def _check_steps(tx: Transaction, report: _Report) -> Iterator[Problem]:
                 blob = tx.one("step_blob_named", serial=row.serial, sha256=sha256)
                 if blob is None or not blob.is_used:
                     yield item, f"has lost its blob {sha256}"
-        serial, number, seen = rows[-1].serial, rows[-1].number + 1, seen + len(rows)
+        serial = rows[-1].serial
+        number = rows[-1].number + 1
+        seen = seen + len(rows)
         report.advance(seen)
 
 
 def _check_step_blobs(tx: Transaction) -> Iterator[Problem]:
-    serial, sha256 = 0, ""
+    serial = 0
+    sha256 = ""
     while rows := tx.all("step_blobs_to_check", serial=serial, sha256=sha256, limit=VERIFY_ROWS_PAGE):
         for row in rows:
             if not intact(tx, blobs.as_blob(row)):
                 yield f"blob {row.sha256} of task {row.task_id}", "does not match its hash or its size"
-        serial, sha256 = rows[-1].serial, rows[-1].sha256
+        serial = rows[-1].serial
+        sha256 = rows[-1].sha256
 
 
 def _check_search_index(tx: Transaction) -> Iterator[Problem]:

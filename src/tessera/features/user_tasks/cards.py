@@ -179,7 +179,8 @@ class CardMaker:
     """Builds the task cards of the swarm's kanban board, reading each task's title, agent and cost."""
 
     def __init__(self, loader: Loader, stages: Stages, chains: Sequence[Chain[CardTask]]) -> None:
-        self._loader, self._stages = loader, stages
+        self._loader = loader
+        self._stages = stages
         steps = (step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts)
         self._spending = by_serial(loader.tx, "spending_of_tasks", steps)
         self.cost_usd: float = sum(row.cost_usd for row in self._spending.values())
@@ -189,7 +190,8 @@ class CardMaker:
 
     def cards(self, entries: Sequence[tuple[Chain[CardTask], Position]]) -> list[Card]:
         """Build a `Card` (a task's summary on the kanban board) for each task in `entries`."""
-        tx, chains = self._loader.tx, [chain for chain, _ in entries]
+        tx = self._loader.tx
+        chains = [chain for chain, _ in entries]
         awaited = [each for _, position in entries for each in position.waits_for[:AWAITED_MAX]]
         firsts = [chain.tasks[0] for chain in (*chains, *awaited)]
         described = (*firsts, *(chain.tasks[-1] for chain in chains))
@@ -206,17 +208,22 @@ class CardMaker:
     def _card(
         self, chain: Chain[CardTask], position: Position, titles: dict[str, str], workers: dict[int, str]
     ) -> Card:
-        first, last = chain.tasks[0], chain.last
-        rounds, agent, model = max(round_of(step.task_id)[0] for step in chain.tasks), "", ""
+        first = chain.tasks[0]
+        last = chain.last
+        rounds = max(round_of(step.task_id)[0] for step in chain.tasks)
+        agent = ""
+        model = ""
         causes = reversed(self._brief(chain.tasks[-1]).returned.causes)
         resumed = {rounds - age for age, cause in enumerate(causes) if cause == Cause.RESUMED}
         worked = (step for step in chain.tasks if round_of(step.task_id)[0] not in resumed)
         for step in () if position.waits_for else sorted(worked, key=lambda step: step.row.serial):
             serial = step.row.serial
-            saved, spent = self.checkpoints.get(serial, stored.Checkpoint()), self._spending.get(serial)
+            saved = self.checkpoints.get(serial, stored.Checkpoint())
+            spent = self._spending.get(serial)
             worker = (step.row.worker or workers.get(serial, "")).partition("@")[0]
             if saved.program or worker:
-                agent, model = saved.program or worker, saved.model or (spent.model if spent else "")
+                agent = saved.program or worker
+                model = saved.model or (spent.model if spent else "")
         spending = (self._spending.get(step.row.serial) for step in (*chain.tasks, *chain.landings))
         return Card(
             task_id=first.task_id,

@@ -130,22 +130,29 @@ def follow(records: Records[M], task_id: str) -> Chain[M] | None:
     A round is enqueued before the previous one ends. Reading in order therefore misses no round, even if
     `records` reads from a store that is changing.
     """
-    if not (lineage := records.lineage(task_id)):
+    lineage = records.lineage(task_id)
+    if not lineage:
         return None
     tasks: list[M] = []
     landings: list[M] = []
     while lineage and lineage[-1] not in tasks:
         tasks += lineage
-        landing_id, is_done = derived_id("land", lineage[-1].task_id), lineage[-1].state == "done"
-        landings += (tries := records.lineage(landing_id) if is_done else ())
-        landing, outcome, has_expired = None, None, is_done and records.was_removed(landing_id)
+        landing_id = derived_id("land", lineage[-1].task_id)
+        is_done = lineage[-1].state == "done"
+        tries = records.lineage(landing_id) if is_done else ()
+        landings += tries
+        landing = None
+        outcome = None
+        has_expired = is_done and records.was_removed(landing_id)
         if tries and (landing := tries[-1]).state == "done":
-            has_expired = (outcome := records.outcome(tries[-1].task_id)) is None
+            outcome = records.outcome(tries[-1].task_id)
+            has_expired = outcome is None
         # Rounds are named after the requeue that did the first work.
         named = lineage[0] if round_of(lineage[0].task_id)[0] else lineage[-1]
         next_id = outcome.sent_back_as if isinstance(outcome, SentBack) else next_round_id(named.task_id)
         while not (lineage := records.lineage(next_id)) and records.was_removed(next_id):
-            next_id, has_expired = next_round_id(next_id), True
+            next_id = next_round_id(next_id)
+            has_expired = True
     is_dismissed = records.is_dismissed((landing or tasks[-1]).task_id)
     return Chain(tasks, landings, landing, outcome, is_dismissed, has_expired)
 
@@ -166,7 +173,8 @@ class Snapshot(Generic[M]):
             outcomes: The outputs of the landings, by id.
             unresolved: The ids of the dead tasks that have not been dismissed.
         """
-        self._outcomes, self._unresolved = outcomes, unresolved
+        self._outcomes = outcomes
+        self._unresolved = unresolved
         self._members = [task for task, _ in members]
         self._lineages: dict[str, list[M]] = {}
         for task, latest in members:
@@ -192,7 +200,8 @@ class Snapshot(Generic[M]):
 
         `replaced` has the ids of the tasks to omit, because an edit of their plan has superseded them.
         """
-        found, counted = [], set[str]()
+        found = []
+        counted = set[str]()
         for task in self._members:  # a task precedes those that continue it
             is_own = task.queue in queues and task.kind != JOIN_KIND and task.task_id not in replaced
             if is_own and task.task_id not in counted and (chain := follow(self, task.task_id)):

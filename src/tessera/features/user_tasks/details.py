@@ -48,7 +48,8 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     The request may also name one of the task's retries or merge tasks. Raise `NotFound` if the task is not on
     the board.
     """
-    loader, row = Loader(tx, caller), tasks.readable_task(tx, caller, request.task_id)
+    loader = Loader(tx, caller)
+    row = tasks.readable_task(tx, caller, request.task_id)
     loader.add([row])
     stages = Stages(loader)
     step = loader.steps.get(row.serial)
@@ -62,7 +63,8 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
             "this task is not on the swarm board, which shows only the tasks that `tessera up` runs. "
             "Look for it on its queue's page instead"
         )
-    maker, first = CardMaker(loader, stages, [chain]), chain.tasks[0]
+    maker = CardMaker(loader, stages, [chain])
+    first = chain.tasks[0]
     (card,) = maker.cards([(chain, stages.position(chain))])
     outputs = by_serial(tx, "last_outputs", [each for each in chain.tasks if each.row.state == DONE][-1:])
     briefs = by_serial(tx, "short_briefs_of_tasks", [first], chars=10 * SHOWN_CHARS_MAX)

@@ -140,7 +140,8 @@ class Loader:
         snapshot = Snapshot(
             [(step, step.requeued_as) for step in members.values()], self.outcomes, unresolved
         )
-        found, kinds = snapshot.chains(self.queues, replaced), self._caller.kinds
+        found = snapshot.chains(self.queues, replaced)
+        kinds = self._caller.kinds
         return [chain for chain in found if kinds is None or chain.tasks[0].kind in kinds]
 
     def _keep(self, rows: Iterable[TaskRow]) -> list[CardTask]:

@@ -36,10 +36,12 @@ def recent(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) 
     def lookup(task_id: str, follow: bool) -> TaskView:
         return queries.task(tx, runtime, caller, AskTask(task_id=task_id, follow=follow))
 
-    found, room = [], SHOWN_BYTES_MAX
+    found = []
+    room = SHOWN_BYTES_MAX
     for role, task in reversed(related_tasks.steps_of(lookup, request.task_id)):
         serial = tasks.get_task(tx, caller, task.task_id).serial
-        sizes, after = tx.all("last_transcript_sizes", serial=serial, limit=PAGE_MAX + 1), 0
+        sizes = tx.all("last_transcript_sizes", serial=serial, limit=PAGE_MAX + 1)
+        after = 0
         for row in sizes:
             room -= row.size + _ENTRY_BYTES
             if room < 0:

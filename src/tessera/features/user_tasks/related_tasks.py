@@ -37,7 +37,8 @@ class Lookups:
     """The `Records` of one chain, which are read on demand. Each task is read only once."""
 
     def __init__(self, lookup: Lookup, output_of: Callable[[str], object] = lambda _: None) -> None:
-        self._lookup, self._output_of = lookup, output_of
+        self._lookup = lookup
+        self._output_of = output_of
         self._lineages: dict[str, list[TaskView]] = {}
         self._removed: set[str] = set()
 
@@ -79,13 +80,15 @@ def steps_of(lookup: Lookup, task_id: str) -> list[RelatedTask]:
 
     If all the returned tasks have ended, the list is final.
     """
-    records, first = Lookups(lookup), task_id
+    records = Lookups(lookup)
+    first = task_id
     own = lineage = records.lineage(task_id)
     while lineage and (first := lineage[0].task_id) != original_id(first):
         # If the original task has been removed, a landing still leads to its own round.
         landed = first.removeprefix("land:").removeprefix("tick:")
         lineage = records.lineage(original_id(first)) or (records.lineage(landed) if landed != first else [])
-    chain, role = chains.follow(records, first), "task"
+    chain = chains.follow(records, first)
+    role = "task"
     steps: list[RelatedTask] = []
     for task in chain.tasks if chain else ():
         role = "rework" if round_of(task.task_id)[0] else role

@@ -117,7 +117,8 @@ class Stages:
 
     def position(self, chain: Chain[CardTask]) -> Position:
         """Return the kanban column of a user's task, with a note on what the task is doing or waiting for."""
-        last, row = chain.last, chain.last.row
+        last = chain.last
+        row = chain.last.row
         if last.state == "cancelled":
             return Position(Stage.CANCELLED, row.updated_at, row.cancel_reason or "")
         if chain.tasks[-1].row.serial in self._withdrawn:
@@ -151,7 +152,8 @@ class Stages:
 
     def _asked(self, step: CardTask, question: QuestionRow) -> Position:
         asked = handover.question(question, self._tx.now)
-        problem, is_review = problems.kind_of(asked), asked.purpose == "review"
+        problem = problems.kind_of(asked)
+        is_review = asked.purpose == "review"
         text = problems.description_in(question.text)[1] if problem else question.text
         ask = Ask(
             question.question_id,
@@ -174,7 +176,8 @@ class Stages:
         return Position(Stage.BLOCKED if problem else Stage.NEEDS_YOU, question.asked_at, text, ask=ask)
 
     def _landing(self, landing: CardTask, line: str) -> Position:
-        progress, since = self._progress.get(landing.row.serial), landing.row.created_at
+        progress = self._progress.get(landing.row.serial)
+        since = landing.row.created_at
         saved = lenient.decode(progress.checkpoint if progress else None, stored.Checkpoint)
         if saved and saved.lands_after and landing.state == "ready":
             return Position(

@@ -18,7 +18,8 @@ _FIELD: Final = re.compile(
     re.MULTILINE,
 )
 _TRUNCATED: Final = re.compile(r"\n\[truncated: [^\n]*\]\Z")
-_PLAIN_MODE, _NO_MODE = "100644", "000000"
+_PLAIN_MODE = "100644"
+_NO_MODE = "000000"
 
 
 class _Output(Struct, frozen=True):
@@ -59,7 +60,8 @@ def work_in(output: Raw | bytes | None) -> Work | None:
 
 def _file(names: str, body: str) -> File:
     header, marker, rest = f"\n{body}".partition("\n@@ ")
-    fields, hunks = dict(_FIELD.findall(header)), marker[1:] + rest
+    fields = dict(_FIELD.findall(header))
+    hunks = marker[1:] + rest
     mode = fields.get("index", "").partition(" ")[2] or _PLAIN_MODE
     old_mode = fields.get("old mode") or fields.get("deleted file mode") or mode
     new_mode = fields.get("new mode") or fields.get("new file mode") or mode

@@ -109,7 +109,8 @@ def levels(before: Mapping[T, Iterable[T]]) -> dict[T, int]:
 
     `before` maps each node to the nodes that precede it. A cycle is broken at the first of its nodes found.
     """
-    level, missing = dict.fromkeys(before, 0), dict.fromkeys(before, 0)
+    level = dict.fromkeys(before, 0)
+    missing = dict.fromkeys(before, 0)
     after = defaultdict(list)
     for item, others in before.items():
         for other in others:

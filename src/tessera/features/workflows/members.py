@@ -133,7 +133,8 @@ def _connected(start: int, rows: list[MemberRow], links: Sequence[Link]) -> list
     for one, other in (*pairs, *((link.waiter, link.prerequisite) for link in links)):
         neighbors[one].append(other)
         neighbors[other].append(one)
-    unreached, todo = {row.serial for row in rows} - {start}, [start]
+    unreached = {row.serial for row in rows} - {start}
+    todo = [start]
     while todo:
         reached = unreached.intersection(neighbors[todo.pop()])
         unreached -= reached
@@ -166,7 +167,8 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
     requeued = {serial for row in rows if row.requeued_from for serial in (row.serial, row.requeued_from)}
     lineages = Lineages(tx, requeued)
     for serial in requeued & by_serial.keys():
-        replaced, current = by_serial[serial], by_serial.get(lineages.current(serial))
+        replaced = by_serial[serial]
+        current = by_serial.get(lineages.current(serial))
         if current is not None and current is not replaced:
             current.cost_usd += replaced.cost_usd
             current.unpriced += replaced.unpriced
@@ -190,7 +192,8 @@ def _link(
             if parent.serial == row.parent:
                 kept.add(by_serial[row.serial])
     for link in links:
-        waiter, other = by_serial.get(link.waiter), by_serial.get(link.prerequisite)
+        waiter = by_serial.get(link.waiter)
+        other = by_serial.get(link.prerequisite)
         if waiter is None or other is None or waiter is other or waiter.serial != link.waiter:
             continue
         if link.is_child:

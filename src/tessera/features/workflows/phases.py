@@ -56,12 +56,14 @@ def phases(task: Member, events: Sequence[TransitionRow], now: int) -> list[Phas
             current.ended_by = name
         elif name in _BEGINS:
             if current and (current.kind != "unknown" or event.at > current.start):
-                current.end, current.ended_by = event.at, current.ended_by or name
+                current.end = event.at
+                current.ended_by = current.ended_by or name
                 current.kind = _ENDS_WAIT.get(name, current.kind)
                 found.append(current)
             elif found and found[-1].ended_by == "submitted":  # the result was a failure
                 found[-1].ended_by = name
-            kind, tokens = _BEGINS[name], [event.fencing_token or 0] if name == "claimed" else []
+            kind = _BEGINS[name]
+            tokens = [event.fencing_token or 0] if name == "claimed" else []
             current = (
                 Phase(event.waits_for or kind, event.at, now, "", event.worker, tokens) if kind else None
             )

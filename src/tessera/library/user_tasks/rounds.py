@@ -53,7 +53,8 @@ class Round:
         """Read the round, given any of the task's ids. Raise `InvalidState` if it is not a coding task."""
         steps = steps_of(lambda name, follow: store.task(name, follow=follow), store.task(task_id).task_id)
         index = max(number for number, step in enumerate(steps) if step.role != "landing" or not number)
-        task, earlier = steps[index].task, [step.task for step in steps[:index]]
+        task = steps[index].task
+        earlier = [step.task for step in steps[:index]]
         last = steps[-1].task if task.state == "done" else task
         found = cls(store, task, last, earlier, _fields(_fields(task.brief).get(RETURNED)))
         if not {"worktree", "program"} <= found.checkpoint(task).keys() and not any(
@@ -89,7 +90,9 @@ class Round:
 
     def start_next(self, cause: Cause, why: str, work: dict[str, Any]) -> Round:
         """Start a round that continues from `work`, end this one, and return the new one."""
-        store, task, times = self.store, self.task, self.returned.get("times", 0)
+        store = self.store
+        task = self.task
+        times = self.returned.get("times", 0)
         if task.kind == CALL_KIND and cause is not Cause.RESUMED:
             raise InvalidState(
                 f"{self.original_id} is part of the workflow {task.parent_id}, which decides what happens"

@@ -40,7 +40,8 @@ def tell(store: Tessera, task_id: str, text: str, name: str) -> str:
 
 def delivery(current: Round) -> str:
     """Return a sentence about when an agent receives a message. Raise `InvalidState` if none will."""
-    task, saved = current.task, current.checkpoint(current.task)
+    task = current.task
+    saved = current.checkpoint(current.task)
     is_finished = saved.get("finished") and saved.get("failures") == task.failures
     if is_finished or task.state not in UNFINISHED or current.is_taken_over:
         raise InvalidState(
@@ -55,7 +56,8 @@ def delivery(current: Round) -> str:
 
 def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:
     """Give an ended or taken-over task back to an agent with a comment. Return the id of the new task."""
-    current, comment = Round.newest(store, task_id), checked(comment)
+    current = Round.newest(store, task_id)
+    comment = checked(comment)
     if current.task.state == "done" or current.is_taken_over:
         why = f"{name} asks you to redo this task:\n\n{comment}"
         return current.start_next(Cause.REDO, why, current.unlanded_work()).task.task_id

@@ -111,7 +111,8 @@ def _builtin_operation(builtin: BuiltinRoute, responses: Responses) -> dict[str,
     for status, body in builtin.responses.items():
         response = {"description": body.text, "headers": headers(), "content": _content(body)}
         # this status can have either kind of body
-        if (problem := errors.pop(str(status), None)) is not None:
+        problem = errors.pop(str(status), None)
+        if problem is not None:
             response["content"] |= responses.shared[problem["$ref"].rsplit("/", 1)[-1]]["content"]
         found[str(status)] = response
     return {**operation, "responses": {**found, **errors}}

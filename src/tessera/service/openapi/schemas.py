@@ -68,7 +68,8 @@ class Schemas:
         return pointer(self._names[model, is_request])
 
     def _object(self, model: type[Any], is_request: bool, without: frozenset[str] = frozenset()) -> Schema:
-        properties, required = {}, []
+        properties = {}
+        required = []
         config = model.__struct_config__
         if config.tag is not None:  # the discriminator of a union
             properties[config.tag_field] = {"type": "string", "const": config.tag}

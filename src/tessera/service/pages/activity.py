@@ -21,7 +21,8 @@ class Activity:
         """Add newly completed tasks to the per-minute counts, and drop counts older than an hour."""
         if self.place is None:
             self.since = found.since
-        self.place, self._now = found.place, found.now // MINUTE_US
+        self.place = found.place
+        self._now = found.now // MINUTE_US
         if self.since is not None and self.since < found.now - SAMPLES_MAX * MINUTE_US:
             self.since = None
         for row in found.minutes:

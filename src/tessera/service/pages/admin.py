@@ -28,7 +28,8 @@ class Admin(RetryHandlers):
 
     async def note(self, request: PageRequest) -> Response:
         """Add a note for the task's next worker. A coding agent receives it as a message."""
-        text, task_id = request.form_value("text").strip() or "?", request.task_id()
+        text = request.form_value("text").strip() or "?"
+        task_id = request.task_id()
         worker = await with_store(
             self._actions,
             request,
@@ -68,7 +69,8 @@ class Admin(RetryHandlers):
 
         The form has an option to also requeue the tasks that failed as a consequence.
         """
-        task_id, downstream = request.task_id(), bool(request.form_value("downstream"))
+        task_id = request.task_id()
+        downstream = bool(request.form_value("downstream"))
         task: models.TaskView = await self._actions.read(request, "task", models.AskTask(task_id=task_id))
         if choice := await self._retry_choice(request, [task_id], downstream=downstream):
             return choice
@@ -78,12 +80,14 @@ class Admin(RetryHandlers):
             result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
             if not result.requeued:
                 raise InvalidState(result.passed_over[task_id])
-            new_id, warnings = next(iter(result.requeued.values())), result.warnings
+            new_id = next(iter(result.requeued.values()))
+            warnings = result.warnings
         else:
             new: models.Successor = await self._actions.write(
                 request, "requeue", models.Requeue(task_id=task_id, **start)
             )
-            new_id, warnings = new.task_id, new.warnings
+            new_id = new.task_id
+            warnings = new.warnings
         self._attention.invalidate(request)
         return redirect(path_of("admin", "tasks", new_id, did="requeued-partly" if warnings else "requeued"))
 

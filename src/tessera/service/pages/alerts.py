@@ -21,7 +21,9 @@ class AlertPages:
     """Handlers for `/admin/alerts`. `notifier` is None if this service has no alert rules."""
 
     def __init__(self, actions: PageActions, attention: AttentionCache, notifier: Notifier | None) -> None:
-        self._actions, self._attention, self._notifier = actions, attention, notifier
+        self._actions = actions
+        self._attention = attention
+        self._notifier = notifier
 
     async def show(self, request: PageRequest) -> Response:
         """Show the alerts page. This requires an admin key, because alerts span all queues."""

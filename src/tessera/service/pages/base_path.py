@@ -19,7 +19,8 @@ _LINK: Final = re.compile(rb'\s(?:href|src|action)="(?=/(?!/))')
 def applied(request: Request, response: Response, session_prefix: str) -> Response:
     """Return `response` with the request's base path and `session_prefix` in its links and its redirect."""
     prefix = (request.base_path + session_prefix).encode()
-    known, body = dict(response.headers), response.body
+    known = dict(response.headers)
+    body = response.body
     if not prefix or b"content-disposition" in known:  # a download has no links, and may be streamed
         return response
     if known.get(b"content-type", b"").startswith(b"text/html"):

@@ -250,7 +250,8 @@ class Changes:
                 )
                 page: models.FoundTasks = await self._actions.read(request, "find_tasks", params)
                 selected_ids += [task.task_id for task in page.tasks]
-                if (after := page.next) is None:
+                after = page.next
+                if after is None:
                     break
         if selection.state == "cancelled":
             selected_ids.reverse()  # oldest first, so that successors keep their order in the queue
@@ -279,7 +280,10 @@ class Changes:
             beyond = part.next
 
 
-_CANCELLED, _DISMISSED, _EDITED, _NEW = "cancelled", "dismissed", "edited", "new"
+_CANCELLED = "cancelled"
+_DISMISSED = "dismissed"
+_EDITED = "edited"
+_NEW = "new"
 
 
 def _split(task_ids: Sequence[str]) -> list[list[str]]:

@@ -87,7 +87,8 @@ def _link(
     The link zooms in on the interval. At maximum zoom, it lists the interval's tasks instead. Returns None at
     maximum zoom if `view` filters by LLM model, because the task list has no such filter.
     """
-    if (closer := period.zoomed(start)) is not None:
+    closer = period.zoomed(start)
+    if closer is not None:
         return Link(path_of("admin", "charts", **closer.fields, **view), "Zoom in")
     if "model" in view:  # tasks cannot be filtered by model
         return None

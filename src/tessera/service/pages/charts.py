@@ -36,7 +36,8 @@ def sparkline(series: Series) -> tuple[str, str]:
     Each time interval is one unit wide.
     """
     highest = max(map(sum, zip(series.done, series.failed, strict=True)), default=0)
-    lower, upper = [], []
+    lower = []
+    upper = []
     for place, counts in enumerate(zip(series.done, series.failed, strict=True)):
         done, failed = (max(1, (SPARKLINE_HEIGHT - 1) * count // highest) if count else 0 for count in counts)
         if done:

@@ -14,5 +14,7 @@ class Handlers:
     def __init__(
         self, actions: PageActions, attention_cache: AttentionCache, changes: Changes, palette: Palette
     ) -> None:
-        self._actions, self._attention, self._changes = actions, attention_cache, changes
+        self._actions = actions
+        self._attention = attention_cache
+        self._changes = changes
         self._palette = palette

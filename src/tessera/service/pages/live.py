@@ -110,14 +110,17 @@ class LiveUpdates:
                     await self._updated.wait()
 
     async def _watch(self) -> None:
-        engine, elapsed_us = self._actions.engine, self._actions.runtime.elapsed_us
+        engine = self._actions.engine
+        elapsed_us = self._actions.runtime.elapsed_us
         last_mark = None
         while self._waits or elapsed_us() - self._asked_us < _LINGER_US:
-            began_us, mark = elapsed_us(), engine.commit_mark()
+            began_us = elapsed_us()
+            mark = engine.commit_mark()
             # Workers report progress only under a lease, so only then can an unannounced commit matter.
             running = self._snapshot is not None and bool(self._snapshot.running)
             if self._committed or mark != last_mark or (mark is None and running):
-                self._committed, last_mark = False, mark
+                self._committed = False
+                last_mark = mark
                 try:
                     self._record(await engine.read(snapshot, self._snapshot))
                 except TesseraError:

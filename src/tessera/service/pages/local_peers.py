@@ -11,7 +11,8 @@ def uids(client_port: int, server_port: int) -> frozenset[int]:
 
     The set is empty if the client is on another machine.
     """
-    client, server = f":{client_port:04X}", f":{server_port:04X}"
+    client = f":{client_port:04X}"
+    server = f":{server_port:04X}"
     found: set[int] = set()
     for table in ("tcp", "tcp6"):
         with suppress(OSError):

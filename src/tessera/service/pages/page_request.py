@@ -130,7 +130,8 @@ class PageActions:
         request.secret = request.cookies.get("session")
         request.session = self.sessions.find(request.secret)
         if request.session is not None and not tokens_equal(request.prefix, request.session.prefix):
-            request.session, request.lacks_prefix = None, True
+            request.session = None
+            request.lacks_prefix = True
         if request.session is not None:
             request.http.caller = request.session.caller
 

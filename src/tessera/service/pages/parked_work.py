@@ -78,7 +78,8 @@ class Work(Handlers):
 
         Raises `InvalidState` if the task has asked another question since the page was loaded.
         """
-        found, park = await self._load_task(request), _park(request)
+        found = await self._load_task(request)
+        park = _park(request)
         if park != found.view.parks:
             raise InvalidState(
                 "the task has asked a new question, so your answer was not sent; reload the page"
@@ -151,7 +152,8 @@ class Work(Handlers):
     ) -> Response:
         if path := await reviews.path_for_task(self._actions, request, found.view):
             return redirect(path)
-        task, left = found.view, None if found.due is None else seconds_between(found.due, found.now)
+        task = found.view
+        left = None if found.due is None else seconds_between(found.due, found.now)
         asked = task.task_id, task.park_reason or "", found.schema
         return await self._form(
             request, "parked.html", *asked, mode, error, found=found, task=task, left=left

@@ -52,7 +52,8 @@ def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[mod
     of_park = {(question.task_id, question.park): question for question in known}
     rows = []
     for task in parked.tasks:
-        path, question = path_of("work", "tasks", task.task_id), of_park.get((task.task_id, task.parks))
+        path = path_of("work", "tasks", task.task_id)
+        question = of_park.get((task.task_id, task.parks))
         text = (task.reason or "") if question is None else question.question
         place = path, task.task_id, task.queue
         rows.append(Row(*place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *_ways(question)))

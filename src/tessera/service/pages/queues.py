@@ -32,7 +32,8 @@ class QueuesPage(Handlers):
         found = await read_table(
             self._actions, request, period, by="queue", order=sorting.order, limit=ROWS_MAX
         )
-        health, series = attention.health.queues, {item.name: item for item in found.series}
+        health = attention.health.queues
+        series = {item.name: item for item in found.series}
 
         names = sorted(health, key=lambda name: (-health[name].dead, name not in attention.paused, name))
         if sorting.column == "name":

@@ -104,7 +104,8 @@ class ReviewPage(Handlers):
         status: int = HTTPStatus.OK,
     ) -> Response:
         wanted = request.form_value("show") or request.form_value("diff") or request.fields.get("diff")
-        revision, paths = None if wanted == "whole" else review.revision, _paths(review)
+        revision = None if wanted == "whole" else review.revision
+        paths = _paths(review)
         own = (
             questions.verdict_in(_decoded(question.answer))
             if question.answered_at and not question.withdrawn_at

@@ -118,14 +118,23 @@ class Pages:
         self._sign_in = SignIn(actions, settings.store)
         self._attention = AttentionCache(actions)
         self.live = LiveUpdates(actions)
-        board, docs = Board(actions), Docs(actions)
+        board = Board(actions)
+        docs = Docs(actions)
         shared = actions, self._attention, Changes(actions), Palette()
-        work, admin, overview, tasks = Work(*shared), Admin(*shared), Overview(*shared), Tasks(*shared)
-        queue, limits, review = QueuePage(*shared), LimitPages(*shared), ReviewPage(*shared)
-        schedules, retention = SchedulePages(*shared), RetentionPage(*shared)
-        swarm, workflow = SwarmPages(*shared), WorkflowPage(*shared)
+        work = Work(*shared)
+        admin = Admin(*shared)
+        overview = Overview(*shared)
+        tasks = Tasks(*shared)
+        queue = QueuePage(*shared)
+        limits = LimitPages(*shared)
+        review = ReviewPage(*shared)
+        schedules = SchedulePages(*shared)
+        retention = RetentionPage(*shared)
+        swarm = SwarmPages(*shared)
+        workflow = WorkflowPage(*shared)
         alerts = AlertPages(actions, self._attention, notifier)
-        store, downloads = StorePages(*shared), Downloads(actions, bodies)
+        store = StorePages(*shared)
+        downloads = Downloads(actions, bodies)
         routes = [
             PageRoute("/", get=self._home, open=True),
             PageRoute("/board", get=board.show, open=True),
@@ -215,7 +224,8 @@ class Pages:
         An unknown path under a UI area, such as `/admin`, matches a route that shows a 404 page.
         """
         _, raw_path = split_prefix(raw_path)
-        if (route := self._fixed.get(raw_path)) is not None:
+        route = self._fixed.get(raw_path)
+        if route is not None:
             return route, {}
         parts = raw_path.split("/")
         for names, route in self._templated:

@@ -129,7 +129,8 @@ def _field(place: str, name: str | None, part: object, required: bool, default: 
         if schema.get("type") == "array":
             item = _field(place, None, schema.get("items"), True, None, 0)
             if item.widget in _SCALARS:
-                widget, parts = "lines", (item,)
+                widget = "lines"
+                parts = (item,)
         elif parts := _properties(place, schema, default, levels):
             widget = "group"
     title = schema.get("title")
@@ -156,11 +157,13 @@ def _field(place: str, name: str | None, part: object, required: bool, default: 
 
 def _properties(place: str, schema: dict[str, Any], default: Any, levels: int) -> tuple[Field, ...]:
     """Return a form field for each property of an object schema, or () if it is too complex."""
-    properties, required = schema.get("properties"), schema.get("required")
+    properties = schema.get("properties")
+    required = schema.get("required")
     needed = set(required) if isinstance(required, list) else set()
     if not isinstance(properties, dict) or len(properties) > FIELDS_MAX or not needed <= properties.keys():
         return ()
-    names, defaults = sorted(properties), default if isinstance(default, dict) else {}
+    names = sorted(properties)
+    defaults = default if isinstance(default, dict) else {}
     return tuple(
         _field(f"{place}-{names.index(name)}", name, part, name in needed, defaults.get(name), levels - 1)
         for name, part in properties.items()
@@ -172,7 +175,8 @@ def _simplified(schema: dict[str, Any]) -> tuple[dict[str, Any], bool]:
 
     Returns the simplified schema, and True if the original allowed null.
     """
-    if isinstance(kinds := schema.get("type"), list):
+    kinds = schema.get("type")
+    if isinstance(kinds, list):
         others = [kind for kind in kinds if kind != "null"]
         return (schema | {"type": others[0]} if len(others) == 1 else schema), "null" in kinds
     keyword = next((word for word in ("anyOf", "oneOf", "allOf") if word in schema), "")
@@ -196,9 +200,11 @@ def _simplified(schema: dict[str, Any]) -> tuple[dict[str, Any], bool]:
 
 
 def _widget(schema: dict[str, Any]) -> tuple[str, tuple[str, ...]]:
-    if (choices := _choices(schema)) is not None:
+    choices = _choices(schema)
+    if choices is not None:
         return "choice", choices
-    kind, special = schema.get("type"), _FORMATS.get(str(schema.get("format")))
+    kind = schema.get("type")
+    special = _FORMATS.get(str(schema.get("format")))
     if special and (kind == "string" or (kind, special) == ("number", "decimal")):
         return special, ()
     if kind in ("integer", "number", "boolean"):

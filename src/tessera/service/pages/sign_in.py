@@ -49,7 +49,8 @@ class SignIn:
         more: Pairs = [request.cookies.header(_GUEST, secret, SESSION_SECONDS)]
         if status == HTTPStatus.UNAUTHORIZED:
             more.append(_BEARER)
-        request.session, request.prefix = None, ""
+        request.session = None
+        request.prefix = ""
         token = self._actions.sessions.guest_token(secret)
         wanted = request.path if request.http.method == "GET" else request.form_value("next")
         if from_link := status == HTTPStatus.OK:
@@ -118,7 +119,8 @@ class SignIn:
         Returns the caller, the caller's display name, and a hash that is shared by all sessions of the same
         API key.
         """
-        engine, token = self._actions.engine, secret.rpartition("#")[2]
+        engine = self._actions.engine
+        token = secret.rpartition("#")[2]
         if not token.startswith(sign_in_links.PREFIX):
             caller = await self._actions.keys.caller(secret, request.address)
             return caller, await engine.read(self._actions.key_name_query, caller, None), digest(secret)

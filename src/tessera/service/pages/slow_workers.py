@@ -14,7 +14,8 @@ _FACTOR: Final = 2
 _ATTEMPTS_MIN: Final = 5  # fewer attempts say more about the tasks than about the worker
 _DIFFERENCE_SECONDS_MIN: Final = 0.1
 _FAILURE_RATE_MARGIN: Final = 0.4
-_HIGH_RATE_MIN, _HIGH_RATE_MAX = 0.1, 0.5
+_HIGH_RATE_MIN = 0.1
+_HIGH_RATE_MAX = 0.5
 
 
 class SlowWorker(Struct, frozen=True):

@@ -33,7 +33,8 @@ class StepPages(Handlers):
         `fetch page #`.
         """
         check_query(request.fields, "name", "after")
-        task_id, name = request.task_id(), request.fields.get("name")
+        task_id = request.task_id()
+        name = request.fields.get("name")
         params = AskHistory(task_id, query_number(request.fields, "after") or 0)
         found: History = await self._actions.read(request, HISTORY, params)
         steps = [s for s in found.steps if s.kind == "step" and name in (None, timeline.step_pattern(s))]
@@ -50,7 +51,8 @@ class StepPages(Handlers):
     async def step(self, request: PageRequest) -> Response:
         """Show a step's input beside its output or error."""
         check_query(request.fields)
-        task_id, number = request.task_id(), query_number(request.path_params, "number") or 0
+        task_id = request.task_id()
+        number = query_number(request.path_params, "number") or 0
         params = models.ReadSteps(task_id=task_id, after=max(0, number - 1), limit=1, inputs=True)
         found: models.Steps = await self._actions.read(request, "steps", params)
         if not found.steps or found.cursor != number:

@@ -79,7 +79,8 @@ class StorePages(Handlers):
     async def search(self, request: PageRequest) -> Response:
         """Show the reflexes, dead ends, records and files that match a text, or the blob with that hash."""
         check_query(request.fields, "text")
-        read, text = self._actions.read, request.fields.get("text", "").strip()
+        read = self._actions.read
+        text = request.fields.get("text", "").strip()
         search = models.convert({"query": text, "limit": str(SCENTS_MAX)}, models.SearchNouns)
         found: models.Nouns = await read(request, "search_nouns", search)
         recalled: models.Recalled = await read(request, "match_reflex", models.MatchReflex(text))

@@ -58,7 +58,8 @@ class SwarmPages(Handlers):
         check_query(fields, "queue", "stage", "page", "added")
         if fields.get("stage") and fields["stage"] not in tuple(Stage):
             raise InvalidRequest(f"stage: must be one of {', '.join(Stage)}")
-        if not _PAGE.fullmatch(page := fields.get("page") or "1"):
+        page = fields.get("page") or "1"
+        if not _PAGE.fullmatch(page):
             raise InvalidRequest("page: must be a positive integer")
         params = AskBoard(COLUMN_CARDS_MAX, fields.get("queue") or None)
         if fields.get("stage"):
@@ -116,7 +117,8 @@ class SwarmPages(Handlers):
 
     async def add(self, request: PageRequest) -> Response:
         """Enqueue a task. Its id is derived from the form, so submitting a form twice adds one task."""
-        queue, text = request.form_value("queue"), request.form_value("text").replace("\r\n", "\n").strip()
+        queue = request.form_value("queue")
+        text = request.form_value("text").replace("\r\n", "\n").strip()
         if not text:
             raise InvalidRequest("the task is empty: describe what the agent should do")
         submitted = msgspec.json.encode(
@@ -162,7 +164,8 @@ class SwarmPages(Handlers):
     async def decide(self, decision: str, request: PageRequest) -> Response:
         """Accept or refuse a task that changed nothing. The path names the landing that asked."""
         card = (await self._details(request)).card
-        if not ((ask := card.position.ask) and ask.is_acceptance and ask.task_id == request.task_id()):
+        ask = card.position.ask
+        if not (ask and ask.is_acceptance and ask.task_id == request.task_id()):
             raise InvalidState("this result is no longer waiting to be accepted: reload the task's page")
         params = models.AnswerQuestion(question_id=ask.question_id, answer=msgspec.Raw(f'"{decision}"'))
         await self._actions.write(request, "answer", params)
@@ -178,7 +181,8 @@ class SwarmPages(Handlers):
 
     async def _steer(self, request: PageRequest, action: Callable[[Tessera, str, str, str], str]) -> Response:
         grants.require_admin(request.caller)
-        card, text = (await self._details(request)).card, request.form_value("text")
+        card = (await self._details(request)).card
+        text = request.form_value("text")
         await with_store(self._actions, request, lambda store, name: action(store, card.task_id, text, name))
         return self._return(request, card)
 

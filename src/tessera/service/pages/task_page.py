@@ -41,7 +41,8 @@ class TaskPage(Handlers):
     async def show(self, request: PageRequest) -> Response:
         """Show a task, beginning with its outcome."""
         check_query(request.fields, "since", "did", "change", "messages")
-        read, ref = self._actions.read, TaskRef(task_id=request.task_id())
+        read = self._actions.read
+        ref = TaskRef(task_id=request.task_id())
         params = dashboard_queries.TaskPageRequest(ref.task_id, query_number(request.fields, "since"))
         story: dashboard_queries.TaskPage = await read(request, _STORY, params)
         about_task: About = await read(request, _ABOUT, ref)
@@ -50,7 +51,8 @@ class TaskPage(Handlers):
         notes: models.Notes = await read(request, "notes", models.convert(page, models.ListNotes))
         asked: models.Questions = await read(request, "questions", models.convert(page, models.ListQuestions))
         recent: list[Recent] = await read(request, RECENT, ref)
-        task, results = story.view, [entry.result for entry in story.results]
+        task = story.view
+        results = [entry.result for entry in story.results]
         error = task.last_error if task.state not in ("done", "cancelled") else None
         result = results[-1] if results and (results[-1].ok or results[-1].error == error) else None
         if result and not result.ok and ERROR_CAUSE.encode() in bytes(result.output):
@@ -105,7 +107,8 @@ class TaskPage(Handlers):
 
     async def _messages(self, request: PageRequest) -> dict[str, Any]:
         """Return the template variables for a page of the task's messages, by default the newest."""
-        read, task_id = self._actions.read, request.task_id()
+        read = self._actions.read
+        task_id = request.task_id()
         try:
             mail = await read(request, "task_messages", models.ListTaskMessages(task_id, limit=0))
         except (Forbidden, NotFound):  # they moved to a successor in a queue that this key cannot read
@@ -123,7 +126,8 @@ class TaskPage(Handlers):
     async def _relatives(self, request: PageRequest, ref: TaskRef) -> dict[str, Any]:
         """Return the template variables for the task's workflow, dependencies, subtasks and dependents."""
         flow: Workflow = await self._actions.read(request, WORKFLOW, ref)
-        start, head = flow.start, head_of(flow)
+        start = flow.start
+        head = head_of(flow)
         relatives = {
             "Depends on": group(start.dependencies),
             "Subtasks": group(start.children),

@@ -47,7 +47,9 @@ SORTS: Final = {
     "priority": "highest priority first",
 }
 # The scans of 10,000 tasks that a page makes: at first, at first for words, and when asked to go further.
-SCANS, TEXT_SCANS, FURTHER_SCANS = 2, 1, 10
+SCANS = 2
+TEXT_SCANS = 1
+FURTHER_SCANS = 10
 _HERE: Final = "/admin/tasks"
 _RETURN_PATH: Final = re.compile(r"/admin(?:/tasks(?:/[A-Za-z0-9_.:%-]+)?)?\Z")  # pages with bulk actions
 _TIMES: Final = ("within", "since", "before")
@@ -65,7 +67,8 @@ class Tasks(RetryHandlers):
         scans_max = FURTHER_SCANS if goes_further else TEXT_SCANS if "text" in given else SCANS
         stopped = False  # whether the search reached its limit before the page was full
         is_folded = False  # whether children are left to their parents' rows
-        form_error, status = None, HTTPStatus.OK
+        form_error = None
+        status = HTTPStatus.OK
         now = rfc3339(self._actions.runtime.now_us())
         found = models.FoundTasks(tasks=[], as_of=now, looked=0, next=None)
         total = changeable = models.TaskCount(count=0, looked=0, next=None)
@@ -80,7 +83,9 @@ class Tasks(RetryHandlers):
                 found, is_folded = await self._actions.read(request, _TOP_LEVEL, params)
                 scans = 1
                 if is_folded and not found.tasks and not params.after:  # a first page is never left empty
-                    given["children"], is_folded, scans = "1", False, 0
+                    given["children"] = "1"
+                    is_folded = False
+                    scans = 0
             if not scans:
                 found, scans = await self._find(request, params, scans_max)
             stopped = is_short(found, params.limit)
@@ -156,10 +161,12 @@ class Tasks(RetryHandlers):
 
         The page may be short if the matches run out or `scans_max` searches have been made.
         """
-        page, scans = await self._actions.read(request, "find_tasks", params), 1
+        page = await self._actions.read(request, "find_tasks", params)
+        scans = 1
         while is_short(page, params.limit) and scans < scans_max:
             rest = replace(params, limit=params.limit - len(page.tasks), after=page.next)
-            page, scans = extended(page, await self._actions.read(request, "find_tasks", rest)), scans + 1
+            page = extended(page, await self._actions.read(request, "find_tasks", rest))
+            scans = scans + 1
         return page, scans
 
     async def _counts(self, request: PageRequest, queue: str | None) -> dict[str, int]:

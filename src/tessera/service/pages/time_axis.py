@@ -64,7 +64,8 @@ class TimeAxis:
     def _ticks(self, shortened: set[tuple[int, int]], seconds: float) -> list[tuple[float, str]]:
         least = seconds * _TICKS_APART / 100
         step = round(next((step for step in _STEPS_SECONDS if step >= least), least) * SECOND_US)
-        start, ticks = self._times[0], [(0.0, "0")]
+        start = self._times[0]
+        ticks = [(0.0, "0")]
         for begin, end in pairwise(self._times):
             if (begin, end) not in shortened:
                 rounded = range(begin + (start - begin) % step, end + 1, step)
@@ -81,11 +82,14 @@ def _shortened(gaps: Sequence[tuple[int, int]], total: int) -> tuple[set[tuple[i
     one-minute steps is chosen, which leaves two minutes.
     """
     longest = sorted(gaps, key=lambda gap: gap[0] - gap[1])[:_BREAKS_MAX]
-    count, rest, remaining = 0, total, total
+    count = 0
+    rest = total
+    remaining = total
     for number, (begin, end) in enumerate(longest, 1):
         remaining -= end - begin
         if remaining > 0 and end - begin > max(remaining, SECOND_US):
-            count, rest = number, remaining
+            count = number
+            rest = remaining
     return set(longest[:count]), rest
 
 

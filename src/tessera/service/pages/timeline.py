@@ -150,10 +150,12 @@ def of_task(task_id: str, history: History, errors: Mapping[int, str]) -> Timeli
             rows += _step_rows(task_id, own) if kind == "attempt" else []
         return Timeline(rows)
     holders = [phase for phase in history.phases if phase.kind in ("attempt", "unknown")]
-    starts, by_start = [phase.start for phase in holders], defaultdict(list)
+    starts = [phase.start for phase in holders]
+    by_start = defaultdict(list)
     for step in own:
         by_start[max(0, bisect_right(starts, step.recorded_at) - 1)].append(step)
-    number, has_waited = 0, False
+    number = 0
+    has_waited = False
     for phase in history.phases:
         label = ""
         if phase.kind == "attempt":
@@ -184,9 +186,12 @@ def of_nodes(nodes: Sequence[Node], details: Details, path: str, now: int) -> Ti
         start, end = period(node.members, now)
         marks = {(m.updated_at, m.state) for m in node.members if m.state in FINISHED}
         bars = [Bar(start, end, "fold", is_wait=True), *(Bar(at, at, state) for at, state in marks)]
-        cost, href = _cost(node.members), fold_path(path, node)
+        cost = _cost(node.members)
+        href = fold_path(path, node)
         row = Row(node.kinds, bars, (end - start) / SECOND_US, *cost, plural(len(node.members), "task"))
-        row.href, row.state, row.depth = href, node.state, node.depth
+        row.href = href
+        row.state = node.state
+        row.depth = node.depth
         rows.append(row)
     return Timeline(rows)
 
@@ -196,7 +201,8 @@ def member_row(member: Member, details: Details, now: int, depth: int = 0) -> Ro
 
     The duration shown is measured from the start of the task's first attempt.
     """
-    phases, (_, end) = details.phases[member.serial], period([member], now)
+    phases = details.phases[member.serial]
+    (_, end) = period([member], now)
     start = next((phase.start for phase in phases if phase.kind in ("attempt", "unknown")), None)
     bars = [_bar(phase) for phase in phases]
     if member.first_created_at < member.created_at:
@@ -258,7 +264,8 @@ def _bar(phase: Phase) -> Bar:
 
 
 def _phase_row(phases: Sequence[Phase], history: History, attempt_label: str) -> Row:
-    first, is_wait = phases[0], phases[0].kind != "attempt"
+    first = phases[0]
+    is_wait = phases[0].kind != "attempt"
     seconds = sum(phase.end - phase.start for phase in phases) / SECOND_US
     cost = _cost(
         [history.costs[token] for phase in phases for token in phase.tokens if token in history.costs]

@@ -97,15 +97,19 @@ class WorkflowPage(RetryHandlers):
         self, request: PageRequest, flow: Workflow, nodes: list[Node], shared: dict[str, Any]
     ) -> Response:
         selection = {name: request.fields.get(name) for name in ("fold", "under")}
-        members, kinds, parent = flow.members, "", None
+        members = flow.members
+        kinds = ""
+        parent = None
         if selection["fold"]:
             member = _member(flow, selection["fold"])
             node = next(node for node in nodes if member in node.members)
-            members, kinds = node.members, node.kinds
+            members = node.members
+            kinds = node.kinds
         elif selection["under"]:
             parent = _member(flow, selection["under"])
             members = parent.children
-        state, page = request.fields.get("state"), max(1, query_number(request.fields, "page") or 1)
+        state = request.fields.get("state")
+        page = max(1, query_number(request.fields, "page") or 1)
         if state and state not in URGENCY:
             raise InvalidRequest(f"state: must be one of {', '.join(URGENCY)}")
         matching = by_urgency(member for member in members if not state or member.state == state)
@@ -118,7 +122,8 @@ class WorkflowPage(RetryHandlers):
             *filter(None, [parent]),
         ]
         found: Details = await self._actions.read(request, DETAILS, AskDetails(named, listed))
-        now, has_several_parents = self._actions.runtime.now_us(), len({m.parent for m in members}) > 1
+        now = self._actions.runtime.now_us()
+        has_several_parents = len({m.parent for m in members}) > 1
         rows = [timeline.member_row(member, found, now) for member in listed]
         for member, row in zip(listed, rows, strict=True):
             done = sum(child.state == "done" for child in member.children)

@@ -57,7 +57,9 @@ def draw(nodes: Sequence[Node]) -> Graph:
             before[node][node.parent] = False
     level = levels(before)
     boxes = {node: Box(node, WIDTH, _height(node)) for node in nodes}
-    layers, lanes, routes = defaultdict(list), {}, []
+    layers = defaultdict(list)
+    lanes = {}
+    routes = []
     for node in nodes:
         layers[level[node]].append(boxes[node])
         for other, is_dependency in before[node].items():
@@ -94,7 +96,8 @@ def _arrange(layers: Sequence[list[Box]], *, is_vertical: bool) -> tuple[int, in
         return box.width if is_vertical else box.height
 
     sizes = [sum(across(box) + _GAP for box in layer) - _GAP for layer in layers]
-    along, centers = _MARGIN, dict[Box, float]()
+    along = _MARGIN
+    centers = dict[Box, float]()
     gap = _LAYER_GAP * 2 // 3 if is_vertical else _LAYER_GAP
     for layer, size in zip(layers, sizes, strict=True):
         layer.sort(key=lambda box: fmean([centers.get(other, 0) for other in box.before] or [0]))
@@ -107,7 +110,8 @@ def _arrange(layers: Sequence[list[Box]], *, is_vertical: bool) -> tuple[int, in
             centers[box] = offset + across(box) / 2
             offset += across(box) + _GAP
         along += depth + gap
-    size_along, size_across = along - gap + _MARGIN, max(sizes) + 2 * _MARGIN
+    size_along = along - gap + _MARGIN
+    size_across = max(sizes) + 2 * _MARGIN
     return (size_across, size_along) if is_vertical else (size_along, size_across)
 
 
@@ -115,15 +119,16 @@ def _path(route: Sequence[Box], *, is_vertical: bool) -> str:
     parts: list[str] = []
     for start, end in pairwise(route):
         if is_vertical:
-            x1, y1, x2, y2 = start.x + start.width // 2, start.y + start.height, end.x + end.width // 2, end.y
+            x1 = start.x + start.width // 2
+            y1 = start.y + start.height
+            x2 = end.x + end.width // 2
+            y2 = end.y
             controls = f"{x1} {(y1 + y2) // 2} {x2} {(y1 + y2) // 2}"
         else:
-            x1, y1, x2, y2 = (
-                start.x + start.width,
-                start.y + start.height // 2,
-                end.x,
-                end.y + end.height // 2,
-            )
+            x1 = start.x + start.width
+            y1 = start.y + start.height // 2
+            x2 = end.x
+            y2 = end.y + end.height // 2
             controls = f"{(x1 + x2) // 2} {y1} {(x1 + x2) // 2} {y2}"
         parts.append(f"{'L' if parts else 'M'}{x1} {y1}C{controls} {x2} {y2}")
     return "".join(parts)

@@ -35,5 +35,6 @@ class Backoff:
         if self._retries >= retries_min and self._runtime.elapsed_us() >= self._until_us:
             return False
         longest = min(self._pause_seconds, seconds_max)
-        self._retries, self._pause_seconds = self._retries + 1, 2 * longest
+        self._retries = self._retries + 1
+        self._pause_seconds = 2 * longest
         return not self._closing.wait(self._runtime.uniform(0, longest))

@@ -29,7 +29,9 @@ class Conflicts:
         self._rows_changed |= self._rows is not None and rows != self._rows
         is_unexplained = reason != guards.MARK and reads.commits == self._commits
         self._unexplained = self._unexplained + 1 if is_unexplained else 0
-        self._reason, self._commits, self._rows = reason, reads.commits, rows
+        self._reason = reason
+        self._commits = reads.commits
+        self._rows = rows
 
     @property
     def are_futile(self) -> bool:

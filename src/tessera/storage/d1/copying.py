@@ -34,17 +34,21 @@ def copy(database: Database, target: SqliteTarget, on_progress: ProgressCallback
     with held(database, Hold.COPYING):
         database.ask([*_drop_triggers(), BoundStatement(_CHANGES), *_create_triggers()])
         try:
-            done, of = 0, sum(_sizes(database))
+            done = 0
+            of = sum(_sizes(database))
             for table in tables():
                 for page in _pages(database, table):
                     on_progress(f"copy {table.name}", done, of)
                     _put(target, table, page)
                     done += len(page)
-            position, left, before = 0, _last_change(database), math.inf
+            position = 0
+            left = _last_change(database)
+            before = math.inf
             while _BLOCKING_CHANGES_MAX < left < before:  # catch up as long as the backlog shrinks
                 on_progress("copy changes", position, position + left)
                 _apply_changes(database, target, position, position + left)
-                position, before = position + left, left
+                position = position + left
+                before = left
                 left = _last_change(database) - position
             with held(database):
                 _apply_changes(database, target, position, _last_change(database))

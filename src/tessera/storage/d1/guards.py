@@ -82,7 +82,8 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
     """
     expected: dict[str, list[tuple[Read, list[str]]]] = defaultdict(list)
     for read, rows in reads.items():
-        if (statement := prepared()[read.name]).compared_columns:
+        statement = prepared()[read.name]
+        if statement.compared_columns:
             expected[read.name].append((read, statement.fingerprints(rows)))
     conditions = [entry for name, same in expected.items() for entry in _conditions(prepared()[name], same)]
     for terms, values in combined(conditions):

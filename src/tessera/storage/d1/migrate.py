@@ -51,7 +51,8 @@ def migrate(database: Database, *, whole: bool = True) -> None:
     A store that `tessera migrate-store` has only partly copied is rejected too. Pass `whole=False` to accept
     it.
     """
-    known, backoff = migrations(), database.backoff()
+    known = migrations()
+    backoff = database.backoff()
     found = read_schema_state(database)
     while found.version != len(known):
         version = found.version
@@ -73,7 +74,8 @@ def migrate(database: Database, *, whole: bool = True) -> None:
         try:
             database.run(batch)
         except (Unreachable, NoResponse) as error:
-            if (found := read_schema_state(database)).version == version:  # otherwise the migration committed
+            found = read_schema_state(database)
+            if found.version == version:  # otherwise the migration committed
                 database.wait_or_raise(backoff, error)
                 continue
         except Rejected as rejected:
@@ -83,7 +85,8 @@ def migrate(database: Database, *, whole: bool = True) -> None:
                     definite=True,
                 ) from rejected
         database.runtime.reach("migrate.written")
-        found, backoff = read_schema_state(database), database.backoff()
+        found = read_schema_state(database)
+        backoff = database.backoff()
     if whole and found.is_part:
         raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
 

@@ -159,7 +159,8 @@ def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]
     current = tuple(_item(read.values[position]) for position in varying)
     if current not in items:
         return
-    start, values = items.index(current), list(read.values)
+    start = items.index(current)
+    values = list(read.values)
     for item in items[start:] + items[:start]:  # start where the loop is now, then wrap around
         if all(isinstance(value, int | str) for value in item):
             for position, value in zip(varying, item, strict=True):

@@ -31,7 +31,8 @@ def run_query(database: Database, query: Verb, *args: Any) -> Any:
             reads.prefetch(guessed)
         else:
             reads.repeat(earlier, guessed)
-        found, error = None, None
+        found = None
+        error = None
         try:
             found = query(D1Snapshot(reads), database.runtime, *args)
         except TooLarge as too_large:

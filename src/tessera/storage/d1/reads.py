@@ -200,7 +200,8 @@ class Reads:
             for read, result in zip(wanted, results[len(checks) :], strict=True)
         }
         for read, rows in found.items():
-            if (known := self._known(read, found)) is not None:
+            known = self._known(read, found)
+            if known is not None:
                 self._keep(prepared[read.name], known, rows)
 
     def _fetch_pages(self, statement: Prepared, read: Read) -> None:

@@ -351,7 +351,8 @@ def chunks(items: Iterable[Item], size: Callable[[Item], int], size_max: int) ->
         added = size(item)
         if chunk and total + added > size_max:
             yield chunk
-            chunk, total = [], 0
+            chunk = []
+            total = 0
         chunk.append(item)
         total += added
     if chunk:

@@ -52,7 +52,8 @@ class OperationLog:
         """
         group = next((names for names in _MERGED if name in names), frozenset())
         if not (self._merging.keys() <= group and self._saved.isdisjoint(serials)):
-            self._merging, self._saved = {}, set()
+            self._merging = {}
+            self._saved = set()
         self._saved.update(serials)
         if name in self._merging:
             self._merging[name].rows.extend(rows)
@@ -63,7 +64,8 @@ class OperationLog:
 
     def write_any(self, name: str, rows: list[tuple[object, ...]]) -> None:
         """Buffer a write that is allowed to affect zero rows."""
-        self._merging, self._saved = {}, set()
+        self._merging = {}
+        self._saved = set()
         self.writes.append(Write(name, rows, may_be_noop=True))
 
 

@@ -55,7 +55,8 @@ def pages(
     Pass a SQL query as `among` to include only the rows that it selects.
     """
     columns = ", ".join(map(select_expression, table.columns))
-    size, most = row_size(table.columns, len(table.columns)), _ROWS_PER_PAGE
+    size = row_size(table.columns, len(table.columns))
+    most = _ROWS_PER_PAGE
     while True:
         query = (
             f"select {columns} from {f'({among})' if among else table.name} "

@@ -63,7 +63,9 @@ class Writer:
         If this returns False, it leaves only the unfinished jobs in the `jobs` list. Those jobs have changed
         nothing in the database.
         """
-        left, again, backoff = jobs, list[Read](), self._database.backoff()
+        left = jobs
+        again = list[Read]()
+        backoff = self._database.backoff()
         for _ in range(_TRIES_TOGETHER):
             try:
                 while left:
@@ -109,7 +111,9 @@ class Writer:
         An operation can need several transactions, for example to expire old leases before its own writes.
         `job.outcome` is `AGAIN` until the last one.
         """
-        backoff, conflicts, again = self._database.backoff(), Conflicts(), list[Read]()
+        backoff = self._database.backoff()
+        conflicts = Conflicts()
+        again = list[Read]()
         while True:
             try:
                 return self._attempt([job], again)
@@ -147,7 +151,8 @@ class Writer:
 
         `again` lists queries to prefetch. On a retry, pass the previous attempt's queries.
         """
-        self._decided, self._settled = [], False
+        self._decided = []
+        self._settled = False
         self._pending.clear()
         self._reads = Reads(self._database, [job.args for job in jobs])
         self._reads.may_page = not any(map(self._smaller_request, jobs))
@@ -158,7 +163,8 @@ class Writer:
             self._commit()
         except BaseException:
             for job, before in zip(jobs, overdue_processed, strict=True):
-                job.overdue_processed, job.backlog = before, None
+                job.overdue_processed = before
+                job.backlog = None
             raise
         finally:
             self._pending.clear()
@@ -215,7 +221,8 @@ class Writer:
                 self._settled = True
                 break
         assert backlog is not None
-        job.backlog, backlog.passed_over = backlog, passed_over
+        job.backlog = backlog
+        backlog.passed_over = passed_over
         return AGAIN
 
     def _transaction(self, job: Job, passed_over: set[int]) -> D1Transaction:
@@ -235,7 +242,8 @@ class Writer:
         self._runtime.reach("commit.written")
 
     def _notify(self) -> None:
-        if (watch := self._database.watch) is not None:
+        watch = self._database.watch
+        if watch is not None:
             news = self._pending.news(self._database.name_of)
             self._pending.after.append(lambda: watch(news))
 

@@ -123,7 +123,8 @@ class Batching:
             self.enqueue(statement, values)
 
     def _queue_read(self, read: Read) -> PendingResult:
-        statement, hints = self.prepared(read.name), self.database.hints
+        statement = self.prepared(read.name)
+        hints = self.database.hints
         if read.name in hints.statement_locks:
             params = dict(zip(statement.params, read.values, strict=True))
             self._want_locks(read.name, [SimpleNamespace(**params)])

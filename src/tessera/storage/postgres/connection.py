@@ -202,7 +202,8 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
 
     def _watched(self, gen: Generator[Any, Any, Any], interval: float) -> Generator[Any, Any, Any]:
         """Wrap a psycopg I/O generator to record the outcome of each poll."""
-        ready, self._silent_seconds = None, 0.0
+        ready = None
+        self._silent_seconds = 0.0
         while True:
             try:
                 wanted = gen.send(ready)
@@ -219,7 +220,8 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         if is_ready:
             self._silent_seconds = 0.0
         elif not self._silent_seconds:
-            self._silent_seconds, self.is_silent = seconds, False
+            self._silent_seconds = seconds
+            self.is_silent = False
             self._check_at = SILENCE_SECONDS_MAX + seconds
         else:
             self._silent_seconds += seconds
@@ -248,7 +250,8 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         """Ask the server, on a new connection, whether it is still working on this connection's request."""
         try:
             with closing(Connection.connect(self._conninfo, autocommit=True)) as probe:
-                probe.session, probe.on_silence = self.session, give_up_after(PROBE_SECONDS_MAX)
+                probe.session = self.session
+                probe.on_silence = give_up_after(PROBE_SECONDS_MAX)
                 try:
                     return bool(probe.run("is_working", session=self.session.name))
                 finally:
@@ -461,7 +464,8 @@ def _is_of_nul(error: psycopg.DataError) -> bool:
 
     This recognizes errors from both the client and the server, in any locale.
     """
-    primary, detail = error.diag.message_primary or "", error.diag.message_detail or ""
+    primary = error.diag.message_primary or ""
+    detail = error.diag.message_detail or ""
     return "NUL" in str(error) or "\\u0000" in detail or primary.endswith(": 0x00")
 
 

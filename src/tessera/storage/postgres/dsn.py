@@ -25,7 +25,8 @@ class Dsn:
     def __init__(self, url: str) -> None:
         self.shown = shown(url)
         own: dict[str, str] = dict(_OWN_PARAMETER.findall(url))
-        self.schema, self.pool_mode = own.get("schema"), own.get("pool_mode")
+        self.schema = own.get("schema")
+        self.pool_mode = own.get("pool_mode")
         if self.schema is not None and not re.fullmatch(r"(?!pg_)[\w-]{1,63}", self.schema, re.ASCII):
             raise InvalidRequest(
                 "invalid PostgreSQL URL: schema must be 1 to 63 letters, digits, hyphens or underscores, "

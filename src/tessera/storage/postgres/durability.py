@@ -114,7 +114,8 @@ class Disk:
         succeeds, but only on the primary. Check `connection.warnings` to detect this. Writes that
         share the commit's round trip may take up to `STATEMENT_SECONDS_MAX`, unless the store is closing.
         """
-        usual, ended_at = connection.on_silence, 0.0
+        usual = connection.on_silence
+        ended_at = 0.0
         patience = DATABASE_WAIT_SECONDS_MAX if seconds is None else seconds
 
         def on_silence(silent: float) -> None:

@@ -116,7 +116,8 @@ class PostgresEngine(RemoteEngine):
     _backend: _Backend
 
     def __init__(self, url: str, runtime: Runtime) -> None:
-        self._url, self._runtime = url, runtime
+        self._url = url
+        self._runtime = runtime
         super().__init__(self._open, notifies=True)
 
     def _set_up(self, database: Database, connection: Connection) -> None:
@@ -141,7 +142,8 @@ class PostgresEngine(RemoteEngine):
         Small operations wait and are run in batches. A large operation may instead start while another is
         running, so that this process and the database work in parallel.
         """
-        if (size := self._database.hints.sizes.get(name_of(job.verb))) is not None:
+        size = self._database.hints.sizes.get(name_of(job.verb))
+        if size is not None:
             job.is_large = size(job.args[-1]) >= LARGE_BATCH_MIN
         super().add(job)
 

@@ -72,7 +72,8 @@ class Listener:
                     log.warning(
                         "not listening: %s", self._database.dsn.cleaned(reason), exc_info=not expected
                     )
-                self._has_started, self._has_failed = False, True
+                self._has_started = False
+                self._has_failed = True
                 self._report(EVERYTHING)
                 self._ended(1)
 

@@ -46,8 +46,10 @@ class OptimisticTransaction(RemoteTransaction):
 
     def __init__(self, writer: Batching, pending: Pending, assumed: Opening) -> None:
         super().__init__(pending)
-        self._writer, self._hints = writer, writer.database.hints
-        self.now, self.deadline = writer.database.clock.last, NEVER_US
+        self._writer = writer
+        self._hints = writer.database.hints
+        self.now = writer.database.clock.last
+        self.deadline = NEVER_US
         self.tasks: dict[int, Any] = {}
         self.writes: list[Callable[[], None]] = []
         self.opening: PendingResult | None = None
@@ -59,7 +61,8 @@ class OptimisticTransaction(RemoteTransaction):
 
         Return False if one needs the database, as every rejection does. The caller must then roll back.
         """
-        runtime, first = self._writer.database.runtime, jobs[0]
+        runtime = self._writer.database.runtime
+        first = jobs[0]
         self._locks = self._hints.locks_of_requests(jobs)
         try:
             if len(jobs) == 1 and (in_parts := self._hints.in_parts.get(name_of(first.verb))):
@@ -106,7 +109,8 @@ class OptimisticTransaction(RemoteTransaction):
         )
 
     def one(self, name: str, /, **params: object) -> Any:
-        if (row := self._writer.recall(name, **params)) is None:
+        row = self._writer.recall(name, **params)
+        if row is None:
             raise NeedsDatabase
         if name == leased_tasks.QUERY:
             self.tasks[row.serial] = row

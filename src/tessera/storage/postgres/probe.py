@@ -42,7 +42,8 @@ def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
     such as expired leases. The second checks the stored data. Both are skipped unless the database holds a
     complete store with the current schema.
     """
-    dsn, known = Dsn(url), migrations()[-1][0]
+    dsn = Dsn(url)
+    known = migrations()[-1][0]
     facts: dict[str, Any] = {"shown": dsn.shown, "schema_known": known}
     try:
         database = Database(dsn, runtime)

@@ -140,7 +140,8 @@ class Readers:
         Commits are visible before they reach the disk. Waiting ensures that a crash cannot undo data that was
         already returned.
         """
-        database, pipeline = self._database, loan.pipeline
+        database = self._database
+        pipeline = loan.pipeline
         rejection = None
         try:
             tx = PostgresSnapshot(database, pipeline, before_statement)

@@ -152,7 +152,8 @@ class Pipeline:
             raise
         finally:
             self._commands.clear()
-            self._expected, self._sent = [], 0
+            self._expected = []
+            self._sent = 0
             self.connection.end_round_trip()
         self._is_configured &= self.connection.in_transaction
         if self.connection.became_read_only or isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
@@ -194,7 +195,8 @@ class Pipeline:
                 if self.connection.closed and results and results[-1].status == ExecStatus.FATAL_ERROR:
                     break  # the server reported why it ended the session
                 raise
-            if (result := self._pg.get_result()) is None:
+            result = self._pg.get_result()
+            if result is None:
                 break
             results.append(result)
         return results

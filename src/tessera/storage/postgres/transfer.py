@@ -41,7 +41,8 @@ _SESSION: Final = {
     "idle_in_transaction_session_timeout": "0",
     "lock_timeout": "5s",
 }
-_ROWS_PER_FETCH, _HEAVY_ROWS_PER_FETCH = 2_000, 16  # rows per fetch; a document can be up to 1 MiB
+_ROWS_PER_FETCH = 2_000
+_HEAVY_ROWS_PER_FETCH = 16  # rows per fetch; a document can be up to 1 MiB
 _NUMBERED: Final = (
     "select table_name, column_name from information_schema.columns "
     "where table_schema = current_schema() and is_identity = 'YES' order by 1"

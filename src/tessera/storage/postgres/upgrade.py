@@ -213,7 +213,8 @@ def _send(connection: psycopg.Connection[Any], batches: list[list[str]], on_wait
         pg.pipeline_sync()
     incoming = select.poll()
     incoming.register(pg.socket, select.POLLIN)
-    failures, unfinished = [], len(batches)
+    failures = []
+    unfinished = len(batches)
     try:
         while unfinished:
             pg.flush()

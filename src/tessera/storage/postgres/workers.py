@@ -156,7 +156,8 @@ class WriteQueue:
     def _take_batch(self) -> list[Write]:
         with self._changed:
             first = self._queue.popleft()
-            batch, others = [first], list[Write]()
+            batch = [first]
+            others = list[Write]()
             while self._queue and len(batch) < first.batch_max and not batch[-1].job.is_large:
                 write = self._queue.popleft()
                 # One job that reads would cost every optimistic job a round trip.

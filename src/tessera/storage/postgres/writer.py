@@ -105,7 +105,10 @@ class Writer(Batching):
         if self.pipeline is None:
             connection, session = self.database.connect()
             self.pipeline = Pipeline(connection, self.database.runtime)
-            self._name, self._number, self._marked, self._generation = session.name, 0, 0, -1
+            self._name = session.name
+            self._number = 0
+            self._marked = 0
+            self._generation = -1
             self.cache.clear()
 
     def close(self) -> None:
@@ -175,7 +178,8 @@ class Writer(Batching):
             if self._rollback():
                 raise Lost
             for job, count in zip(jobs, processed, strict=True):
-                job.overdue_processed, job.backlog = count, None
+                job.overdue_processed = count
+                job.backlog = None
         raise LostRace("locks")
 
     def _has_written(self) -> bool:
@@ -253,7 +257,8 @@ class Writer(Batching):
                     return rejection
             job.overdue_processed += self._locking(job, partial(backlog.steps.popleft(), tx, self.runtime))
         assert backlog is not None
-        job.backlog, backlog.passed_over = backlog, tx.passed_over
+        job.backlog = backlog
+        backlog.passed_over = tx.passed_over
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:
@@ -298,7 +303,8 @@ class Writer(Batching):
 
     def _finish_writes(self, generation: int | None) -> None:
         """Queue the writes to the rows that all transactions share."""
-        database, events = self.database, self.pending.events
+        database = self.database
+        events = self.pending.events
         news = self.pending.news(self._queue_name)
         for queue, changes in sorted(self.pending.counts.items()):
             if any(changes):

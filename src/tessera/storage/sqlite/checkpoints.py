@@ -59,7 +59,8 @@ class AfterCommits:
         self._commits += 1
         self.is_due = pages >= CHECKPOINT_PAGES or self._commits >= CHECKPOINT_COMMITS
         if self.is_due and not self.is_deferred and self._moving.take():
-            self._commits, self.is_due = 0, False
+            self._commits = 0
+            self.is_due = False
             try:
                 connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
             except apsw.BusyError:

@@ -27,7 +27,8 @@ class Clock:
     def instant(self) -> int:
         """Return the current time in microseconds since the Unix epoch."""
         with self._lock:
-            elapsed, now = self._elapsed_us(), self._now_us()
+            elapsed = self._elapsed_us()
+            now = self._now_us()
             least = self._last + elapsed - self._last_elapsed
             self._last = now = least if now < least else now
             self._last_elapsed = elapsed

@@ -169,7 +169,8 @@ class LastingLocks:
         self.writes_index = True  # False if the -shm file is read-only
         self._header: mmap.mmap | None = None
         self._store = opened(path)
-        self.writing, self.moving = WriteLock(self._store), CheckpointLock(self._store)
+        self.writing = WriteLock(self._store)
+        self.moving = CheckpointLock(self._store)
         try:
             _lock(self._store, fcntl.F_RDLCK, _OPEN)
             self._check_single_name()

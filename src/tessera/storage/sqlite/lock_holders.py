@@ -44,13 +44,18 @@ def holders(path: str) -> Holders:
     except OSError:
         return Holders()
     inodes = {name: _inode(name) for name in (path, f"{path}-shm")}
-    present, reading, writing = set(), set(), set()
+    present = set()
+    reading = set()
+    writing = set()
     names = set()  # one lock byte per name under which the store is open
     for line in lines:
         found = _LINE.match(line.strip())
         if not found:
             continue
-        kind, pid, inode, first = found[1], int(found[2]), int(found[3]), int(found[4])
+        kind = found[1]
+        pid = int(found[2])
+        inode = int(found[3])
+        first = int(found[4])
         if pid < 0:  # open file description locks have no process id
             if inode == inodes[path] and first in NAMES:
                 names.add(first)

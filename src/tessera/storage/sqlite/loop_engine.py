@@ -142,10 +142,12 @@ class LoopEngine:
         self._closed = True
         self._go.put(None)
         self._syncer.join()
-        answered, self._syncing = self._syncing or [], None
+        answered = self._syncing or []
+        self._syncing = None
         self._run_queued(len(self._queue) + len(self._low_priority))
         self._commit()
-        answered, self._unsynced = answered + self._unsynced, []
+        answered = answered + self._unsynced
+        self._unsynced = []
         self._writer.wal.cover(self._writer.wal.committed)
         left = [*self._queue, *self._low_priority]
         self._queue.clear()
@@ -166,7 +168,8 @@ class LoopEngine:
     def after_fork_in_child(self) -> None:
         """Disable the engine in the child, without using or closing the parent's connections."""
         if not self._closed:
-            self._closed, self._closed_reason = True, USED_BY_PARENT
+            self._closed = True
+            self._closed_reason = USED_BY_PARENT
             forbid_reopen(self._path, self._writer, self._readers, self._checkpointer)
 
     after_unannounced_fork = after_fork_in_child  # the event loop belongs to the parent too

@@ -52,7 +52,9 @@ class Prepared:
     def save_all(self, rows: Sequence[Any]) -> int:
         """Run the statement once for each row. Return the number of runs that changed something."""
         # Not `total_changes()`: it would also count earlier FTS5 writes, which SQLite delays until now.
-        bind, changes, changed = self.bind_row, self.connection.changes, 0
+        bind = self.bind_row
+        changes = self.connection.changes
+        changed = 0
 
         def bindings() -> Iterator[Any]:
             nonlocal changed

@@ -56,8 +56,10 @@ class Reader:
     """A read-only connection. Each query waits for the data it read to reach the disk before returning."""
 
     def __init__(self, path: str, writer: Writer) -> None:
-        self._locks, self._disk = writer.locks, writer.disk
-        self._clock, self._wal = writer.clock, writer.wal
+        self._locks = writer.locks
+        self._disk = writer.disk
+        self._clock = writer.clock
+        self._wal = writer.wal
         self.connection = connect(path, read_only=True)
         cursor = self.connection.cursor()
         self.execute = cursor.execute

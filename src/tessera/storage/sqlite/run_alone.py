@@ -29,7 +29,8 @@ def run_alone(writer: Writer, job: Job) -> None:
                 writer.begin()
                 writer.attempt([job])
                 job.number = writer.commit()
-                overdue_processed, races = job.overdue_processed, 0  # only consecutive failures count
+                overdue_processed = job.overdue_processed
+                races = 0  # only consecutive failures count
         except LostRace:
             races += 1
             writer.rollback()

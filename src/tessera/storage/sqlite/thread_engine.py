@@ -263,7 +263,8 @@ class DirectEngine:
                 if wait:
                     run_alone(self._writer, job)
                 else:
-                    job.outcome, job.overdue_processed = AGAIN, 0
+                    job.outcome = AGAIN
+                    job.overdue_processed = 0
         else:
             for job in jobs:
                 job.number = number

@@ -133,7 +133,8 @@ class Writer:
             else:
                 self._checkpoints = AfterCommits(self.connection, self.locks.moving)
             cursor = self.connection.cursor()
-            self.execute, self.execute_all = cursor.execute, cursor.executemany
+            self.execute = cursor.execute
+            self.execute_all = cursor.executemany
             self.prepared = prepare(self.connection, cursor, remember=True)
         except apsw.Error as error:
             raise translate_error(error) from error
@@ -181,7 +182,8 @@ class Writer:
         return True
 
     def _begin(self, timeout_ms: int) -> None:
-        if (reason := self.disk.trouble()) is not None:
+        reason = self.disk.trouble()
+        if reason is not None:
             raise Unavailable(reason, definite=True)
         if not self.locks.writing.take(self, timeout_ms):
             raise Busy(HELD, definite=True)
@@ -219,7 +221,8 @@ class Writer:
         """
         tx = self._transaction
         tx.passed_over.clear()
-        if (backlog := job.backlog) is not None:
+        backlog = job.backlog
+        if backlog is not None:
             job.backlog = None
             tx.passed_over.update(backlog.passed_over)
         for _ in range(OVERDUE_ROUNDS_MAX):
@@ -236,7 +239,8 @@ class Writer:
             tx.renew(job.overdue_processed)
             job.overdue_processed += backlog.steps.popleft()(tx, self.runtime)
         assert backlog is not None
-        job.backlog, backlog.passed_over = backlog, set(tx.passed_over)
+        job.backlog = backlog
+        backlog.passed_over = set(tx.passed_over)
         return AGAIN
 
     def commit(self) -> int:
@@ -317,7 +321,8 @@ class Writer:
 
 def _open(path: str, runtime: Runtime) -> tuple[apsw.Connection, LastingLocks]:
     """Take this process's file locks on the store, open a connection and upgrade the schema."""
-    locks, connection = hold(path, lambda: connect(path).close()), None
+    locks = hold(path, lambda: connect(path).close())
+    connection = None
     try:
         connection = connect(path)
         connection.execute("select count(*) from sqlite_schema").fetchall()

@@ -93,7 +93,8 @@ def index(git: Git) -> dict[str, dict[str, list[str]]]:
             details, _, path = entry.partition("\t")
             if match := _PATH.fullmatch(path):
                 blobs = found[match[1]].setdefault(path, [])
-                if (blob := details.split()[2]) not in blobs:
+                blob = details.split()[2]
+                if blob not in blobs:
                     blobs.append(blob)
     return dict(found)
 

@@ -59,7 +59,8 @@ class Attester:
         """
         now = rfc3339_uncached(self._runtime.now_us())
         try:
-            if (statement := facts.collect(self._repository, candidate, landed, now)) is None:
+            statement = facts.collect(self._repository, candidate, landed, now)
+            if statement is None:
                 return
             self._outbox.mkdir(exist_ok=True)
             file = self._outbox / archive.file_name(landed.landed, statement.predicate.task.id)
@@ -88,7 +89,8 @@ class Attester:
                 self._flush()
 
     def _flush(self) -> None:
-        step, self._retry_at_us = "sign", None
+        step = "sign"
+        self._retry_at_us = None
         try:
             with locked(self._repository.clone.state / "provenance.lock"):
                 self._sign()
@@ -107,7 +109,8 @@ class Attester:
             self._last_warning = ""
 
     def _sign(self) -> None:
-        if not (files := sorted(self._outbox.glob("*.json"))):
+        files = sorted(self._outbox.glob("*.json"))
+        if not files:
             return
         secret = keys.secret()
         signed = {file: dsse.sign(file.read_bytes(), secret) for file in files}
@@ -119,7 +122,8 @@ class Attester:
     def _publish(self) -> None:
         if not self._publishes or not self._git.resolve(archive.REF):
             return
-        if (remote := self._repository.remote) is None:
+        remote = self._repository.remote
+        if remote is None:
             is_new = archive.update_branch(self._git)
         else:
             is_new = not self._has_pushed and remote.fetch(archive.BRANCH) is None

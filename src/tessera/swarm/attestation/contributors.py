@@ -48,14 +48,17 @@ def of(repository: Repository, candidate: Candidate, landed: Landed, base: str) 
     `base` is the target branch's commit before the merge. The heads that earlier rounds started from count
     too, because a force-push may have squashed them.
     """
-    git, store = repository.clone.git, candidate.context.store
-    heads, submitted = [landed.head or base], list[str]()
+    git = repository.clone.git
+    store = candidate.context.store
+    heads = [landed.head or base]
+    submitted = list[str]()
     for task in tasks.lineage_of(store, candidate.task):
         returned = split_brief(task.brief)[1]
         if returned and (record := returned.pull_request):
             heads += [record.head] if record.head and record.url == landed.pull_request else []
         elif not (returned and returned.cause == Cause.HAND_BACK):
-            submitted += [work.commit] if (work := work_in(stored_output(store, task.task_id))) else []
+            work = work_in(stored_output(store, task.task_id))
+            submitted += [work.commit] if work else []
     agents = _log(git, submitted, base)
     origins = {commit.origin for commit in agents}
     own = f"{git.env['GIT_COMMITTER_NAME']} <{git.env['GIT_COMMITTER_EMAIL']}>"

@@ -24,7 +24,10 @@ def collect(repository: Repository, candidate: Candidate, landed: Landed, now: s
 
     Return None if the task changed nothing and no commit was made.
     """
-    git, commit, store, work = repository.clone.git, landed.landed, candidate.context.store, candidate.work
+    git = repository.clone.git
+    commit = landed.landed
+    store = candidate.context.store
+    work = candidate.work
     redact = recording.current().redact  # a command line can contain secrets
     runs = [Run(redact(c.name), c.result, c.commit, c.tree) for c in landed.checked]
     check = next((run for run in runs if run.tree), None)
@@ -32,12 +35,14 @@ def collect(repository: Repository, candidate: Candidate, landed: Landed, now: s
     base = None
     if landed.head:
         contributors.fetch_head(repository, landed.head)
-        method, base = "pull-request", _base_of_pull_request(git, commit, landed.head)
+        method = "pull-request"
+        base = _base_of_pull_request(git, commit, landed.head)
     elif (advance := advances.read(candidate.context)) and advance.commit == commit:
         if advance.check:
             check = Run(redact(advance.check), "passed", advance.tip)
         if advance.base != commit:
-            method, base = "tick" if advance.only_ticks else "merge-queue", advance.base
+            method = "tick" if advance.only_ticks else "merge-queue"
+            base = advance.base
     if candidate.is_unchanged and method == "found":
         return None
     span = ("--topo-order", commit, f"^{base}") if base else ("--max-count=1", commit)

@@ -29,7 +29,8 @@ def secret(*, rotate: bool = False) -> bytes:
 
     Raise `InvalidRequest` if the key is damaged or cannot be read or written.
     """
-    private, public = signing_directory() / _PRIVATE, signing_directory() / _PUBLIC
+    private = signing_directory() / _PRIVATE
+    public = signing_directory() / _PUBLIC
     try:
         signing_directory().mkdir(mode=0o700, parents=True, exist_ok=True)
         with locked(signing_directory() / "lock", mode=0o600):
@@ -38,7 +39,8 @@ def secret(*, rotate: bool = False) -> bytes:
                     os.fchmod(file.fileno(), 0o600)
                     file.write(f"{new_secret().hex()}\n".encode())
             value = bytes.fromhex(private.read_text())
-            key, known = dsse.public_key(value).encode(), content_of(public).splitlines()
+            key = dsse.public_key(value).encode()
+            known = content_of(public).splitlines()
             if key not in known:
                 with atomic_write(public) as file:
                     file.write(b"\n".join([*known, key, b""]))

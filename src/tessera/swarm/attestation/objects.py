@@ -47,7 +47,8 @@ class Objects:
         """Raise `Tampered` unless a tree and everything in it is intact."""
         size = len(tree) // 2
         entry_pattern = re.compile(rb"[0-7]+ [^\0]*\0.{%d}" % size, re.DOTALL)
-        todo, seen = [tree], set[bytes]()
+        todo = [tree]
+        seen = set[bytes]()
         while todo:
             entries = set(entry_pattern.findall(self.read(todo.pop(), "tree"))) - self._intact - seen
             seen |= entries
@@ -81,7 +82,8 @@ class Objects:
                 f"the {kind} {name} is missing or unreadable. Run this command again in a fresh clone"
                 " that is neither shallow nor partial"
             )
-        left, chunks = int(header[2]), []
+        left = int(header[2])
+        chunks = []
         digest = hashlib.new("sha1" if len(name) == 40 else "sha256", b"%b %d\0" % (kind.encode(), left))
         while left and (chunk := responses.read(min(left, CHUNK_BYTES))):
             left -= len(chunk)

@@ -76,7 +76,8 @@ def verify(
     git = Git(None, directory, environment() | _UNALTERED, settings=("core.commitGraph=false",))
     try:
         commits = _commits(git, revision)
-        trusted, index = keys.trusted(git, given_keys), archive.index(git)
+        trusted = keys.trusted(git, given_keys)
+        index = archive.index(git)
         with closing(Objects(git)) as objects:
             verifier = _Verifier(objects, index, trusted, store)
             verdicts = verifier.verify_all(commits)

@@ -30,9 +30,13 @@ class QueueAgent:
     """Runs in the directory of the store and the mail. Its wakes arrive in a file."""
 
     def __init__(self, name: str, pause_seconds: float, runtime: Runtime) -> None:
-        self._name, self._pause_seconds, self._runtime = name, pause_seconds, runtime
-        self._store, self._wakes = tessera.open("tessera.db"), Client()
-        self._address, self._unsent = f"demo.{name}", Path(f"{name}.unsent")
+        self._name = name
+        self._pause_seconds = pause_seconds
+        self._runtime = runtime
+        self._store = tessera.open("tessera.db")
+        self._wakes = Client()
+        self._address = f"demo.{name}"
+        self._unsent = Path(f"{name}.unsent")
 
     def run(self) -> None:
         """Respond to wakes until killed. After a restart, only submit the result that was left over."""
@@ -66,7 +70,9 @@ class QueueAgent:
         self._wakes.call("activity", event="stop", endpoint_id=wake["endpoint_id"])
 
     def _count(self, lease: models.Lease) -> None:
-        task_id, token, words = lease.task_id, lease.fencing_token, len(lease.brief["text"].split())
+        task_id = lease.task_id
+        token = lease.fencing_token
+        words = len(lease.brief["text"].split())
         self._print(f"wins the lease on {task_id}, with fencing token {token}")
         if (task_id, token) == (STUCK_TASK, 1):
             self._unsent.write_text(json.dumps([task_id, token, words]))

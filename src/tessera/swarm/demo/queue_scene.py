@@ -46,7 +46,10 @@ class QueueScene(ExitStack):
         self, place: Scratch, stop: Event, show: Callable[[str], object], pause_seconds: float
     ) -> None:
         super().__init__()
-        self._place, self._stop, self._show, self._pause_seconds = place, stop, show, pause_seconds
+        self._place = place
+        self._stop = stop
+        self._show = show
+        self._pause_seconds = pause_seconds
         self._directory = place.state / "queue"
         self._directory.mkdir(parents=True)
         self._store = self.enter_context(tessera.open(str(self._directory / "tessera.db")))
@@ -55,7 +58,8 @@ class QueueScene(ExitStack):
 
     def play(self) -> None:
         """Run the scene. Raise `TesseraError` if a process fails, or if a receipt or proof is invalid."""
-        store, directory = self._store, self._directory
+        store = self._store
+        directory = self._directory
         self._set_up()
         self._start_wake_command("serve")
         self._until(lambda: "listening" in (directory / "wakes.log").read_text())
@@ -111,10 +115,12 @@ class QueueScene(ExitStack):
     def _verify(self) -> None:
         results = [result for name in (*TEXTS, REPORT) for result in self._store.results(name)]
         for result in results:
-            ids, output = (result.task_id, result.fencing_token), json_text(result.output)
+            ids = (result.task_id, result.fencing_token)
+            output = json_text(result.output)
             if receipt_hash(*ids, result.ok, output, result.error) != result.sha256:
                 raise TesseraError(f"the receipt of {result.task_id} does not match its result")
-        if not (verified := self._store.verify_topics()).ok:
+        verified = self._store.verify_topics()
+        if not verified.ok:
             raise TesseraError("the claim's proof does not match the log")
         claims = sum(topic.claims for topic in verified.topics)
         self._show(
@@ -122,7 +128,8 @@ class QueueScene(ExitStack):
         )
 
     def _start_wake_command(self, *words: str) -> None:
-        argv, env = (sys.executable, "-m", "tessera", "wake", *words), os.environ | _ENVIRONMENT
+        argv = (sys.executable, "-m", "tessera", "wake", *words)
+        env = os.environ | _ENVIRONMENT
         process = ChildProcess(argv, env=env, cwd=self._directory, stdout=self._log, stderr=self._log)
         self._running[f"`tessera wake {words[0]}`"] = self.enter_context(process)
 

@@ -124,8 +124,10 @@ class Monitor:
 
     def read(self) -> list[Blockage]:
         """Return each failed dependency together with the tasks that it blocks."""
-        if (counts := self._store.counts().queues) != self._read_at:
-            self._found, self._read_at = read(self._store, self._queues), counts
+        counts = self._store.counts().queues
+        if counts != self._read_at:
+            self._found = read(self._store, self._queues)
+            self._read_at = counts
         return self._found
 
     def blocks_everything(self, queues: Sequence[str]) -> bool:
@@ -146,7 +148,8 @@ class Monitor:
         if started_us < self._resume_after_us:
             return
         self._resume_after_us = started_us + RESUME_INTERVAL_US
-        if (counts := self._store.counts().queues) != self._resumed_at:
+        counts = self._store.counts().queues
+        if counts != self._resumed_at:
             resume(self._store, self._queues)
             self._resumed_at = counts
             pause_us = RESUME_IDLE_FACTOR * (runtime.elapsed_us() - started_us)

@@ -59,13 +59,15 @@ def _absent_parts(
 
 def _sources(store: Tessera, task: TaskView, work: Work) -> Iterator[tuple[Dependency, list[Work]]]:
     """Yield each task on which `task` builds, directly or not, with its branches in `work`."""
-    todo, seen = landing_tasks.lineage_of(store, task), set[str]()
+    todo = landing_tasks.lineage_of(store, task)
+    seen = set[str]()
     while todo:
         dependent = todo.pop()
         for task_id in {*dependent.depends_on, *dependent.children, *call_in(dependent.brief).earlier} - seen:
             seen.add(task_id)
             with suppress(Forbidden, NotFound, ScopeDenied):
-                if (dependency := resolution.resolve(store, task_id)) and dependency.task:
+                dependency = resolution.resolve(store, task_id)
+                if dependency and dependency.task:
                     rounds = landing_tasks.lineage_of(store, dependency.task)
                     works = (work_in(stored_output(store, each.task_id)) for each in rounds)
                     parts = [part for part in works if part and part.commit in (*work.includes, work.commit)]

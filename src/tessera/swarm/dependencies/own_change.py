@@ -55,7 +55,9 @@ def _shared(git: Git, commit: str, bases: list[str]) -> list[str]:
 
 def _has_left_target(repository: Repository, base: str, tip: str) -> bool:
     """Return True if `tip` lacks `base`, unless that commit awaits a push or belongs to another branch."""
-    git, remote, target = repository.checkout.git, repository.remote, repository.target
+    git = repository.checkout.git
+    remote = repository.remote
+    target = repository.target
     if repository.clone.git.is_ancestor(base, tip):
         return False
     if git.resolve(base) is None or (remote and remote.last_dropped_commit(target, base, tip)):

@@ -46,7 +46,8 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
 
     Retries and merge tasks are folded into the entry of the original task.
     """
-    queues = (queue, landings := landing_tasks.queue_for(queue))
+    landings = landing_tasks.queue_for(queue)
+    queues = (queue, landings)
     chains = _chains(store, queue, landings)
     problems = {
         asked.task_id: asked.question for name in queues for asked in blockers.open_questions(store, name)
@@ -64,12 +65,15 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     postponed = {task.task_id for task in ready if not pending.isdisjoint(task.depends_on)}
     found = []
     for chain in chains:
-        last_id, status, reason = chain.last.task_id, chain.status, chain.reason
+        last_id = chain.last.task_id
+        status = chain.status
+        reason = chain.reason
         if status in UNFINISHED:
             if last_id in blockages:
                 status = Status.BLOCKED
             elif last_id in problems:
-                status, reason = Status.BLOCKED, problems[last_id]
+                status = Status.BLOCKED
+                reason = problems[last_id]
             elif last_id in links or last_id in postponed:
                 status = Status.WAITING
         found.append(

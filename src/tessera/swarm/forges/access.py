@@ -41,8 +41,11 @@ class AccessCheck:
     def __init__(self, forge: Forge, client: Client, settings: config.Forge) -> None:
         self.errors: list[str] = []
         self.warnings: list[str] = []
-        self._forge, self._client, self._settings = forge, client, settings
-        self._name, self._path = forge.repository, f"/repos/{forge.repository}"
+        self._forge = forge
+        self._client = client
+        self._settings = settings
+        self._name = forge.repository
+        self._path = f"/repos/{forge.repository}"
 
     def run(self, landing: config.Landing, env: Mapping[str, str], *, pushes_with_token: bool) -> None:
         """Run the checks. Raise `ForgeError` if the token is invalid or cannot read the repository."""
@@ -54,7 +57,8 @@ class AccessCheck:
         else:
             self._check_gitea_token(repository)
         with suppress(Missing, Rejected):
-            if (issues := self._settings.issues) and not self._forge.has_label(issues.label):
+            issues = self._settings.issues
+            if issues and not self._forge.has_label(issues.label):
                 self.warnings.append(
                     f"{self._name} has no label {issues.label!r}, so no issue becomes a task: create it, or"
                     " correct `label` under [forge.issues]"
@@ -69,7 +73,8 @@ class AccessCheck:
                 self._check_rulesets(branch, landing, env, pushes_with_token=pushes_with_token)
 
     def _check_repository(self, repository: documents.Repository) -> None:
-        name, login = self._name, self._forge.login()
+        name = self._name
+        login = self._forge.login()
         if repository.archived:
             self.errors.append(f"{name} is archived: unarchive it, or change `url` under [forge]")
         if login and repository.permissions and not repository.permissions.push:  # an App has no role
@@ -85,7 +90,8 @@ class AccessCheck:
         pull_requests = self._settings.pull_requests
         for kind in ("issues", "pulls") if pull_requests else ("issues",):
             # Number 0 never exists, but Gitea checks the scope first.
-            if (refusal := self._refusal("PATCH", f"{kind}/0", {})) and "scope" in refusal.reason:
+            refusal = self._refusal("PATCH", f"{kind}/0", {})
+            if refusal and "scope" in refusal.reason:
                 self.errors.append(f"the token lacks a scope for {kind}: {refusal.reason}")
         for kind, is_used in (("issues", self._settings.issues), ("pulls", pull_requests)):
             if is_used and (refusal := self._refusal("GET", kind)) and "scope" not in refusal.reason:
@@ -126,8 +132,10 @@ class AccessCheck:
                 )
 
     def _probe_permissions(self, kind: TokenType, target: str) -> None:
-        issues, pulls = self._settings.issues, self._settings.pull_requests
-        commit, no_object = f"commits/{quote(target, safe='')}", "0" * 40
+        issues = self._settings.issues
+        pulls = self._settings.pull_requests
+        commit = f"commits/{quote(target, safe='')}"
+        no_object = "0" * 40
         no_changes = {"head": target, "base": target, "title": "Check access"}
         no_commit = {"ref": f"refs/heads/{PROBE_BRANCH}", "sha": no_object}
         for is_needed, action, permission, path, body in (
@@ -152,7 +160,8 @@ class AccessCheck:
             )
 
     def _check_merging(self, target: str, strategy: config.Strategy | None) -> None:
-        rules, login = self._forge.rules(target), self._forge.login()
+        rules = self._forge.rules(target)
+        login = self._forge.login()
         if strategy and strategy not in rules.methods and not rules.has_merge_queue:
             allowed = " or ".join(f'"{method}"' for method in rules.methods)
             self.errors.append(
@@ -224,7 +233,8 @@ def _violation(
             return "requires signed commits: set user.signingKey, and `sign = true` under [landing]", True
         case "commit_author_email_pattern" | "committer_email_pattern":
             email = env.get("GIT_AUTHOR_EMAIL" if "author" in rule.type else "GIT_COMMITTER_EMAIL", "")
-            if not (is_accepted := rule.accepts(email)):
+            is_accepted = rule.accepts(email)
+            if not is_accepted:
                 is_kept = is_pushed or landing.strategy == "merge"  # otherwise GitHub rewrites the commits
                 problem = f"says that an address {rule.demand}, but git commits as {email!r}: set user.email"
                 return problem, is_kept and is_accepted is not None

@@ -70,7 +70,8 @@ class Client:
     """Sends requests to a forge's API. The token is never sent to another origin. Thread-safe."""
 
     def __init__(self, address: Address, token: Token, runtime: Runtime) -> None:
-        self._address, self.token = address, token
+        self._address = address
+        self.token = token
         self.is_version_rejected = False  # then the server chooses the version of its API
         self._transport = Transport()
         # Responses with an ETag, by URL. GitHub does not count `304 Not Modified` against the rate limit.
@@ -163,10 +164,12 @@ class Client:
     def _page(self, url: httpx.URL) -> Page:
         cached = self._cache.get(str(url))
         with self._open("GET", url, headers={"if-none-match": cached.etag} if cached else {}) as response:
-            body, headers = response.read(), response.headers
+            body = response.read()
+            headers = response.headers
         if cached and response.status_code == 304:
             return cached
-        link, total = _NEXT_LINK.search(headers.get("link", "")), headers.get("x-total-count", "")
+        link = _NEXT_LINK.search(headers.get("link", ""))
+        total = headers.get("x-total-count", "")
         page = Page(
             body,
             headers.get("etag", ""),
@@ -192,7 +195,8 @@ class Client:
         refused for its token or its API version had no effect, so it is repeated. Raise `ForgeError` on
         failure.
         """
-        api, request = self._url(""), f"{method} {url.path}"
+        api = self._url("")
+        request = f"{method} {url.path}"
         is_write = method != "GET" and not url.path.endswith("/graphql")  # which gets only queries
         self._limits.admit(method if is_write else "GET")
         may_renew = True
@@ -240,7 +244,8 @@ class Client:
         with suppress(ValueError, TypeError, msgspec.DecodeError):
             document = msgspec.json.decode(response.read(), type=dict[str, Any])
             parts = [document.get("message"), document.get("details")]
-            parts += errors if isinstance(errors := document.get("errors"), list) else [errors]
+            errors = document.get("errors")
+            parts += errors if isinstance(errors, list) else [errors]
         texts = (
             part.get("message") or part.get("code") if isinstance(part, dict) else part for part in parts
         )
@@ -248,7 +253,8 @@ class Client:
         return " ".join("".join(c if c.isprintable() else " " for c in text).split())[:MESSAGE_CHARS_MAX]
 
     def _error(self, request: str, response: httpx.Response, reason: str) -> ForgeError:
-        status, token = response.status_code, f"the token from {self.token.source}"
+        status = response.status_code
+        token = f"the token from {self.token.source}"
         message = f"{self._address.host} returned {status} for {request}" + (f" ({reason})" if reason else "")
         if status >= 500 or status == 408:
             return ForgeUnavailable(f"{message}: try again later")

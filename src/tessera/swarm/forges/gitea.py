@@ -147,14 +147,16 @@ class Gitea(RestForge):
 
         Its URL is made absolute. A failed check also gets its `job_id`, which is needed to download the log.
         """
-        if (page := self._job_page(check)) is None:
+        page = self._job_page(check)
+        if page is None:
             return check
         url = urljoin(self._settings.address.root, check.url)
         check = replace(check, url=url, state=_JOB_STATES.get(check.summary, check.state))
         if check.state != "failed":
             return check
         # The link has the run's number. That can equal its id, and Gitea 1.25 lists runs only for the owner.
-        run_id, path = int(page[1]), f"{self._path}/actions/runs"
+        run_id = int(page[1])
+        path = f"{self._path}/actions/runs"
         with suppress(Missing, Rejected):
             runs = self._client.items(path, _Linked, {"head_sha": commit}, key="workflow_runs")
             run_id = next((run.id for run in runs if run.html_url.endswith(f"/runs/{page[1]}")), run_id)

@@ -39,7 +39,8 @@ class Access:
     """Checks which accounts have write access to a Gitea repository."""
 
     def __init__(self, client: Client, path: str) -> None:
-        self._client, self._path = client, path
+        self._client = client
+        self._path = path
 
     def may_push(self, login: str) -> bool:
         """Return True if an account certainly has write access."""

@@ -99,7 +99,8 @@ class GitHub(RestForge):
     def queue_entry(self, number: int) -> QueueEntry | None:
         """Return a pull request's latest stay in the merge queue, or None if it was never added."""
         latest = {each.event: each for each in sorted(self._events(number), key=lambda each: each.id)}
-        added, removed = latest.get("added_to_merge_queue"), latest.get("removed_from_merge_queue")
+        added = latest.get("added_to_merge_queue")
+        removed = latest.get("removed_from_merge_queue")
         if added is None:
             return None
         if removed is None or removed.id < added.id or "merged" in latest:  # a merge also removes it

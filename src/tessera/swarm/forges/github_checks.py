@@ -104,7 +104,8 @@ class Checks:
     """Reads the CI results of one repository."""
 
     def __init__(self, client: Client, path: str) -> None:
-        self._client, self._path = client, path
+        self._client = client
+        self._path = path
         self._may_read_check_runs = True
 
     def of_commit(self, commit: str) -> list[Check]:
@@ -177,7 +178,8 @@ def _outside_workflows(
     These are the check runs of other services, and failed reports that a job has published. GitHub may file
     such a report under a superseded run.
     """
-    suites, names = {each.check_suite_id for each in workflows}, {job.name for job in jobs}
+    suites = {each.check_suite_id for each in workflows}
+    names = {job.name for job in jobs}
     is_finished = all(job.state != "pending" for job in jobs)
     return [
         run.converted()

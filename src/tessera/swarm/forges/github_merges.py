@@ -51,7 +51,9 @@ class Merges:
     """Sends merge requests. A method returns True if the pull request is merged, or raises `MergeRefused`."""
 
     def __init__(self, client: Client, path: str, runtime: Runtime) -> None:
-        self._client, self._path, self._runtime = client, path, runtime
+        self._client = client
+        self._path = path
+        self._runtime = runtime
 
     def enqueue(self, pull: PullRequest, head: str) -> bool:
         """Add a pull request to the merge queue. Raise `Missing` on a server that cannot do this."""

@@ -46,7 +46,8 @@ class Rule(documents.Item, kw_only=True):
 
     def accepts(self, text: str) -> bool | None:
         """Return whether `text` meets a pattern rule, or None if Python cannot evaluate the pattern."""
-        rule, literal = self.parameters, re.escape(self.parameters.pattern)
+        rule = self.parameters
+        literal = re.escape(self.parameters.pattern)
         patterns = {"starts_with": f"^{literal}", "ends_with": f"{literal}$", "contains": literal}
         with suppress(re.error):
             if "[:" not in rule.pattern:  # Python would misread a POSIX character class

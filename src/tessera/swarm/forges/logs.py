@@ -30,7 +30,8 @@ def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
     has_failed = False  # before the clean-up, whose own errors are only consequences
     for line in _lines(chunks):
         if not before_clean_up and _CLEAN_UP.match(line):
-            before_clean_up, has_failed = list(recent), bool(failure)
+            before_clean_up = list(recent)
+            has_failed = bool(failure)
         recent.append(line)
         chars += len(line) + 1
         while recent and chars - len(recent[0]) - 1 > chars_max:

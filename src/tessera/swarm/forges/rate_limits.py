@@ -24,7 +24,9 @@ class RateLimits:
     """Tracks when the next request may be sent. Thread-safe."""
 
     def __init__(self, host: str, runtime: Runtime, write_seconds: float) -> None:
-        self._host, self._runtime, self._write_seconds = host, runtime, write_seconds
+        self._host = host
+        self._runtime = runtime
+        self._write_seconds = write_seconds
         self._lock = threading.Lock()
         self._limited_until = -math.inf
         self._writes_until = -math.inf  # when the writes so far would end if they were evenly spaced
@@ -84,7 +86,8 @@ class RateLimits:
 
     def _spend_content_budget(self, now: float) -> None:
         until = max(self._content_until, now) + CONTENT_SECONDS
-        if (seconds := math.ceil(until - now - CONTENT_BURST * CONTENT_SECONDS)) > 0:
+        seconds = math.ceil(until - now - CONTENT_BURST * CONTENT_SECONDS)
+        if seconds > 0:
             raise ForgeUnavailable(
                 f"the hourly budget for comments and pull requests on {self._host} is used up: waiting"
                 f" {seconds} s, to stay below its rate limit",

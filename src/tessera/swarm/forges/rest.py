@@ -46,7 +46,9 @@ class RestForge(ABC):
 
     def __init__(self, client: Client, settings: config.Forge, runtime: Runtime) -> None:
         self.repository = settings.address.repository
-        self._client, self._settings, self._runtime = client, settings, runtime
+        self._client = client
+        self._settings = settings
+        self._runtime = runtime
         self._path = f"/repos/{self.repository}"
         self._login: str | None = None
         self._log_failures: Counter[Check] = Counter()
@@ -86,8 +88,10 @@ class RestForge(ABC):
             return False
         if name in map(str.lower, self._settings.trusted):
             return True
-        if (now := self._runtime.elapsed_us()) >= self._trust_until_us:
-            self._trust, self._trust_until_us = {}, now + TRUST_US
+        now = self._runtime.elapsed_us()
+        if now >= self._trust_until_us:
+            self._trust = {}
+            self._trust_until_us = now + TRUST_US
         trust = self._trust
         if name not in trust:
             trust[name] = self._may_push(name)
@@ -196,7 +200,8 @@ class RestForge(ABC):
 
     def rules(self, branch: str) -> Rules:
         """Return the rules for merging into `branch`, which may be up to `RULES_US` old."""
-        now, cached = self._runtime.elapsed_us(), self._rules.get(branch)
+        now = self._runtime.elapsed_us()
+        cached = self._rules.get(branch)
         if cached is None or now >= cached[0]:
             cached = self._rules[branch] = now + RULES_US, self._read_rules(branch)
         return cached[1]
@@ -221,7 +226,8 @@ class RestForge(ABC):
         that the caller retries. Once `LOG_TRIES` calls for the same job have failed, return the note instead.
         """
         try:
-            if (log := self._open_log(check)) is None:
+            log = self._open_log(check)
+            if log is None:
                 return ""
             with log as chunks:
                 return logs.end_of(chunks, chars_max)

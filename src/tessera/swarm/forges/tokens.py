@@ -52,7 +52,9 @@ class _CommandToken(Token):
 
     def __init__(self, command: str, env: Mapping[str, str], runtime: Runtime) -> None:
         self._runtime = runtime
-        self._command, self._env, self._lock = command, dict(env), threading.RLock()
+        self._command = command
+        self._env = dict(env)
+        self._lock = threading.RLock()
         super().__init__(self._run(), "`token_command`")
 
     @property

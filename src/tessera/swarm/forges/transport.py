@@ -48,7 +48,8 @@ class Transport:
                 yield response
             return
         except (httpx.HTTPError, UnicodeError) as error:  # its message may quote a header
-            is_untrusted, cause = "CERTIFICATE_VERIFY_FAILED" in str(error), type(error).__name__
+            is_untrusted = "CERTIFICATE_VERIFY_FAILED" in str(error)
+            cause = type(error).__name__
             is_plain = any(sign in str(error) for sign in _NOT_TLS)
         address = url.netloc.decode()
         if is_plain:

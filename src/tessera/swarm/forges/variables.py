@@ -28,10 +28,8 @@ def for_host(kind: str, address: Address, env: Mapping[str, str]) -> list[str]:
         server_host = None if address.is_github_cloud else gh_host if not is_cloud else ""
         owners = {_GITHUB_SERVER: server_host, _GITHUB_CLOUD: cloud_host}
     else:
-        gitea, forgejo = (
-            _host(env, "GITEA_SERVER_URL", "GITEA_INSTANCE_URL"),
-            _host(env, "FORGEJO_SERVER_URL"),
-        )
+        gitea = _host(env, "GITEA_SERVER_URL", "GITEA_INSTANCE_URL")
+        forgejo = _host(env, "FORGEJO_SERVER_URL")
         owners = (
             {_FORGEJO: forgejo, _GITEA: gitea} if kind == "forgejo" else {_GITEA: gitea, _FORGEJO: forgejo}
         )

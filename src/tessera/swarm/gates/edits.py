@@ -60,13 +60,18 @@ def split(change: Change, checking_part: Callable[[str], object]) -> list[Edit]:
     `checking_part` extracts what belongs to the check from a version of the file, such as one section.
     """
     path, before, after = change
-    old, new, part = _pieces(path, before), _pieces(path, after), checking_part(before)
+    old = _pieces(path, before)
+    new = _pieces(path, after)
+    part = checking_part(before)
     is_new_test = not before and (re.search(PROGRAM, path) or any(piece.test for piece in new))
-    start, edits = 0, []
+    start = 0
+    edits = []
     for removed, added in _aligned(old, new):
-        was, now = _text(removed), _text(added)
+        was = _text(removed)
+        now = _text(added)
         if was != now:
-            names, tests = [p.test for p in removed if p.test], [p for p in added if p.test]
+            names = [p.test for p in removed if p.test]
+            tests = [p for p in added if p.test]
             core = _text([piece for piece in added if piece not in tests[len(names) :]])
             edit = Edit(path, start, was, now, core, ", ".join(names), bool(names) and not tests)
             is_product = checking_part(applied(before, {edit: now})) == part
@@ -90,7 +95,8 @@ def _aligned(old: list[_Piece], new: list[_Piece]) -> Iterator[tuple[list[_Piece
     """Pair the pieces of two versions of a file, matching tests by name."""
     matcher = SequenceMatcher(None, [p.test or p.text for p in old], [p.test or p.text for p in new])
     for tag, old_start, old_end, new_start, new_end in matcher.get_opcodes():
-        removed, added = old[old_start:old_end], new[new_start:new_end]
+        removed = old[old_start:old_end]
+        added = new[new_start:new_end]
         if tag == "equal":
             yield from (([one], [other]) for one, other in zip(removed, added, strict=True))
         else:

@@ -57,7 +57,8 @@ def effect_of(edit: Edit, names: Names) -> Effect:
         return Effect.LOGIC if _matches_more(edit.old, edit.core) else Effect.INPUT | Effect.EXPECTED
     if len(edit.old) + len(edit.core) > EDIT_CHARS_MAX:
         return Effect.LOGIC
-    old, new = parse(edit.path, edit.old), parse(edit.path, edit.core)
+    old = parse(edit.path, edit.old)
+    new = parse(edit.path, edit.core)
     if old == new:  # a comment can be a directive
         return Effect.LOGIC
     return _Comparison(edit, names).groups(old, new, _Place(_Role.INPUT))
@@ -69,7 +70,8 @@ class _Comparison:
     def __init__(self, edit: Edit, names: Names) -> None:
         self._names = names
         self._is_data = bool(re.search(DATA_FILES, edit.path))
-        self._old_words, self._new_words = words(edit.old), words(edit.core)
+        self._old_words = words(edit.old)
+        self._new_words = words(edit.core)
         self._inputs: set[tuple[str, str]] = set()  # the replaced inputs so far
 
     def groups(self, old: Group, new: Group, place: _Place) -> Effect:
@@ -90,7 +92,8 @@ class _Comparison:
 
     def _replaced(self, old: Sequence[Item], new: Sequence[Item], place: _Place) -> Effect:
         """Pair each old item with the next new one of the same form. The others were dropped or added."""
-        effect, rest = Effect.NONE, list(new)
+        effect = Effect.NONE
+        rest = list(new)
         added: list[Item] = []
         for item in old:
             for index, successor in enumerate(rest):
@@ -108,7 +111,8 @@ class _Comparison:
     def _items(self, old: Item, new: Item, place: _Place) -> Effect:
         if len(old) != len(new):
             return Effect.LOGIC
-        effect, role = Effect.NONE, _role_in(old, place.role)
+        effect = Effect.NONE
+        role = _role_in(old, place.role)
         previous = ""
         for before, after in zip(old, new, strict=True):
             if isinstance(before, str) and isinstance(after, str):
@@ -158,7 +162,9 @@ class _Comparison:
 
     def _added(self, item: Item, place: _Place) -> Effect:
         """Return the effect of a new statement, argument or element."""
-        names, key, flat = self._names, _key(item), tuple(tokens(item))
+        names = self._names
+        key = _key(item)
+        flat = tuple(tokens(item))
         if _has(OVERRIDE, flat) or _role_in((key,), place.role) is _Role.LIMIT:
             return Effect.LOGIC
         if place.role is _Role.EXPECTED:

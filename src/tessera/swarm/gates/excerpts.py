@@ -48,7 +48,8 @@ def between(gates: Inspection, before: str, after: str, redactor: Redactor) -> t
             lines = whole.lines.splitlines()  # a secret can begin outside the edit
         name = redactor.redact(f"{path} ({test})" if test else path)
         excerpts.append(Excerpt(found[0].reason, _printable(name), _bounded(list(dict.fromkeys(lines)))))
-    if (more := len(places) - EXCERPTS_MAX) > 0:
+    more = len(places) - EXCERPTS_MAX
+    if more > 0:
         excerpts.append(Excerpt(CHANGES, f"{more:,} more: see git diff {before[:12]} {after[:12]}"))
     return tuple(excerpts)
 

@@ -30,7 +30,10 @@ class Experiments:
 
     def __init__(self, inspection: Inspection, tip: str, merged: str, passes: Callable[[str], bool]) -> None:
         """Compare the commits `tip` and `merged`. `passes` runs the check on a tree."""
-        self._inspection, self._tip, self._merged, self._passes = inspection, tip, merged, passes
+        self._inspection = inspection
+        self._tip = tip
+        self._merged = merged
+        self._passes = passes
         self._all = inspection.edits(tip, merged)
         self._results: dict[str, bool] = {}  # by tree
         self._effects = inspection.effects(tip, merged)
@@ -61,7 +64,8 @@ class Experiments:
         they are needed, unless they correct the target.
         """
         adapted = self._adapted_inputs()
-        if not (edits := [edit for edit in self.doubtful if edit not in adapted]):
+        edits = [edit for edit in self.doubtful if edit not in adapted]
+        if not edits:
             return Judgement({})
         lenient = self._lenient(edits)
         demanding = [edit for edit in edits if edit not in lenient]

@@ -61,9 +61,11 @@ def places(findings: Collection[Finding]) -> list[str]:
 
 def describe(findings: Collection[Finding], chars: int, redactor: Redactor) -> str:
     """List findings in about `chars` characters. Each rule gets a line, so that none can hide another."""
-    lines, rules = [], sorted({finding.rule for finding in findings})
+    lines = []
+    rules = sorted({finding.rule for finding in findings})
     for rule in rules:
         found = places([finding for finding in findings if finding.rule is rule])
-        line, room = visible(redactor.redact(f"{rule}: {', '.join(found)}")), chars // len(rules)
+        line = visible(redactor.redact(f"{rule}: {', '.join(found)}"))
+        room = chars // len(rules)
         lines.append(line if len(line) <= room else f"{line[:room]}… ({len(found)} in all)")
     return "\n".join(lines).encode(errors="replace").decode()

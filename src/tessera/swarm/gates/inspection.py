@@ -42,8 +42,12 @@ class Inspection:
         `failed` lists earlier commits of the same work that failed the check or CI, oldest first.
         `starts` lists the target's commits from which its rounds started.
         """
-        self._git, self._redactor, self._check, self._ci = git, redactor, check or "", ci
-        self._failed, self._starts = failed, starts
+        self._git = git
+        self._redactor = redactor
+        self._check = check or ""
+        self._ci = ci
+        self._failed = failed
+        self._starts = starts
         self._texts = {"": ""}  # by blob id
         self._trees: dict[str, dict[str, str]] = {}
 
@@ -87,7 +91,8 @@ class Inspection:
 
     def effects(self, tip: str, merged: str) -> dict[Edit, Effect]:
         """Return the edits that could make a failing test pass, and what each of them changes."""
-        if not (edits := [edit for edit in self.edits(tip, merged) if edit.is_relevant]):
+        edits = [edit for edit in self.edits(tip, merged) if edit.is_relevant]
+        if not edits:
             return {}
         names = self.names(tip, merged)
         return {edit: effect_of(edit, names) for edit in edits}
@@ -120,7 +125,8 @@ class Inspection:
         hidden = {
             each.path for each in findings if each.rule in (Rule.SECRET, Rule.DEPENDENCIES, Rule.SCRATCH)
         }
-        exact, blocks = self.possible_findings(tip, merged), []
+        exact = self.possible_findings(tip, merged)
+        blocks = []
         for path in sorted({each.path for each in findings} - hidden)[:FILES_SHOWN_MAX]:
             own = {each for each in findings if each.path == path}
             texts = self.text(tip, path), self.text(merged, path)
@@ -173,7 +179,8 @@ class Inspection:
         fork = self.fork(failed, tip)
         own = self._strict(failed, merged) - self._strict(fork, tip)
         own |= self._strict(tip, merged) - self._strict(fork, failed)  # lines that the target added meanwhile
-        old, new = self._tree(tip), self._tree(merged)
+        old = self._tree(tip)
+        new = self._tree(merged)
         return {
             found for found in own if old.get(found.path) != new.get(found.path) or found.rule is Rule.REMOVED
         }
@@ -204,7 +211,8 @@ class Inspection:
 
     def changes(self, before: str, after: str) -> list[Change]:
         """Return the files that differ between two commits."""
-        old, new = self._tree(before), self._tree(after)
+        old = self._tree(before)
+        new = self._tree(after)
         paths = sorted({path for path, _ in old.items() ^ new.items()})
         texts = self._read(tree.get(path, "") for path in paths for tree in (old, new))
         return list(map(Change, paths, texts[::2], texts[1::2]))

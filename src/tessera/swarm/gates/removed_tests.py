@@ -86,9 +86,11 @@ def _tests(path: str, text: str) -> Iterator[_Test]:
         yield _Test(path, path.rpartition("/")[2], frozenset(text.splitlines()), Counter(), text)
     for language in (language for language in LANGUAGES if re.search(language.files, path)):
         code = language.code(text)
-        starts, shared = list(re.finditer(language.test, code, re.M)), _count(language.skip_all, code)
+        starts = list(re.finditer(language.test, code, re.M))
+        shared = _count(language.skip_all, code)
         for start, following in zip_longest(starts, starts[1:]):
-            name, end = start[start.lastindex or 0], following.start() if following else None
+            name = start[start.lastindex or 0]
+            end = following.start() if following else None
             words = frozenset(re.findall(r"\w+", code[start.end() : end]) or [name[:4]])  # a class has none
             skips = shared + _count(language.skip, code[start.start() : end])
             yield _Test(path, name.strip("'\"`"), words, skips, code[start.start() : end])

@@ -116,7 +116,8 @@ class AgentRepository:
 
         If `is_sandboxed` is set, credentials and signing settings are left out.
         """
-        clone, attributes = self._clone, self.provided / "attributes"
+        clone = self._clone
+        attributes = self.provided / "attributes"
         entries = [("include.path", str(clone.inherited_config))]
         if is_sandboxed:
             (self.provided / _SANDBOXED).touch()

@@ -86,7 +86,8 @@ class Branches:
         A branch is deleted if the user's repository no longer has it and no worktree has it checked out. Call
         this only while no agent is running.
         """
-        git, kept = self._clone.git, self._checkout.git.refs(*TASK_BRANCHES)
+        git = self._clone.git
+        kept = self._checkout.git.refs(*TASK_BRANCHES)
         with suppress(GitError):
             for ref in git.refs(*TASK_BRANCHES):
                 if ref not in kept and not git.checked_out_in(ref):

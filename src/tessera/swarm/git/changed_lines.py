@@ -32,7 +32,8 @@ def _parse(patches: bytes) -> Iterator[tuple[str, str, str]]:
             if not is_header:
                 yield commit, file, line
         elif line.startswith("diff "):
-            file, is_header = line, True
+            file = line
+            is_header = True
         elif line.startswith("@@"):
             is_header = False
         elif line.startswith("index "):

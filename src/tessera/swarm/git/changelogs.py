@@ -63,7 +63,8 @@ def _merged(text: bytes, base: Counter[bytes], ours: Counter[bytes], theirs: Cou
     old = {line for line in base if theirs[line] == base[line] <= ours[line]}
     merged, *parts = _CONFLICT.split(text)
     for first, second, rest in zip(parts[::3], parts[1::3], parts[2::3], strict=True):
-        if (both := _combined(first, second, old)) is None:
+        both = _combined(first, second, old)
+        if both is None:
             return None
         merged += both + rest
     counts = _counted(merged)

@@ -131,7 +131,8 @@ class Checkout:
         """Make git ignore a store's files if they are in the checkout, without editing `.gitignore`."""
         if not Path(path).is_relative_to(self.root):
             return
-        line, exclude = self._exclude_line(path), self.common_dir / "info" / "exclude"
+        line = self._exclude_line(path)
+        exclude = self.common_dir / "info" / "exclude"
         exclude.parent.mkdir(exist_ok=True)
         content = exclude.read_bytes() if exclude.exists() else b""
         if line not in content:

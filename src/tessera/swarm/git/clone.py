@@ -133,7 +133,8 @@ class Clone:
 
         Examples are filter scripts, included config files and programs on the `PATH`.
         """
-        root, entries = self.checkout.root, self.checkout.git.config()
+        root = self.checkout.root
+        entries = self.checkout.git.config()
         files = [root / ".lfsconfig"]
         for _, origin, (key, value) in entries:
             files += (root / os.path.expanduser(word) for word in settings.words_of_command(key, value))
@@ -167,7 +168,8 @@ class Clone:
         Relative entries in `PATH`, `PYTHONPATH` and the like are resolved against the user's checkout, so
         that they cannot point to an agent's files.
         """
-        env, root = dict(self.git.env), self.checkout.root
+        env = dict(self.git.env)
+        root = self.checkout.root
         for name in filter(env.get, _SEARCH_PATHS):
             env[name] = os.pathsep.join(str(root / entry) for entry in env[name].split(os.pathsep))
         return env
@@ -194,7 +196,8 @@ class Clone:
 
     def _copy_settings(self, config: Config) -> None:
         """Copy the user's git config, ignore rules and attributes into the clone."""
-        checkout, present = self.checkout, self.git.config()
+        checkout = self.checkout
+        present = self.git.config()
         local = [entry for _, origin, entry in present if origin == f"file:{self.git_dir / 'config'}"]
         self.format_settings = [entry for entry in local if FORMAT.fullmatch(entry[0])]
         users = [

@@ -185,7 +185,8 @@ class Git:
             self.synchronize()
             if commit := ref_files.loose_commit(self.git_dir, revision):
                 return commit
-            if (refs := ref_files.listed(self.git_dir, [revision])) is not None:
+            refs = ref_files.listed(self.git_dir, [revision])
+            if refs is not None:
                 return refs.get(revision)
         args = ("rev-parse", "--verify", "--quiet", "--end-of-options", f"{revision}^{{commit}}")
         return self.text(*args, exit_codes=(0, 1)) or None
@@ -230,7 +231,8 @@ class Git:
                 return self.work_tree
         lines = self.text("for-each-ref", "--format=%(refname) %(worktreepath)", ref)
         paths = dict(line.split(" ", 1) for line in lines.splitlines())
-        return Path(path) if (path := paths.get(ref)) else None
+        path = paths.get(ref)
+        return Path(path) if path else None
 
     def config(self) -> Config:
         """Return every git setting of the repository as `(scope, origin, (key, value))`."""
@@ -247,7 +249,8 @@ class Git:
         """Return `(changed, added)`: the paths that differ between two commits, and the new paths."""
         output = self._fact("diff-tree", "-r", "-z", "--name-status", "--no-renames", before, after)
         fields = os.fsdecode(output).split("\0")[:-1]
-        statuses, names = fields[::2], fields[1::2]
+        statuses = fields[::2]
+        names = fields[1::2]
         return names, [name for status, name in zip(statuses, names, strict=True) if status == "A"]
 
     def is_enabled(self, setting: str) -> bool:
@@ -275,9 +278,11 @@ class Git:
         revisions = (arg.removesuffix("^{tree}") for arg in args[1:] if not arg.startswith("-"))
         if self.facts is None or not all(map(ref_files.OBJECT_ID.fullmatch, revisions)):
             return self.run(*args)
-        if (known := self.facts.get(args)) is not None:
+        known = self.facts.get(args)
+        if known is not None:
             return known
-        if len(output := self.run(*args)) <= FACT_BYTES_MAX:
+        output = self.run(*args)
+        if len(output) <= FACT_BYTES_MAX:
             if len(self.facts) >= FACTS_MAX:
                 self.facts.clear()
             self.facts[args] = output

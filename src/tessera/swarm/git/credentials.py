@@ -32,7 +32,9 @@ class Credentials:
     """Runs git commands that connect to a remote."""
 
     def __init__(self, git: Git, forge: Forge | None, runtime: Runtime) -> None:
-        self._git, self._forge, self._runtime = git, forge, runtime
+        self._git = git
+        self._forge = forge
+        self._runtime = runtime
         self._token: tokens.Token | None = None
 
     def run(
@@ -61,7 +63,8 @@ class Credentials:
 
     def _run_with_token(self, command: Callable[[Git], object], forge: Forge) -> None:
         token = self._token = self._token or tokens.find(forge, os.environ, self._runtime)
-        address, value = forge.address, token.value
+        address = forge.address
+        value = token.value
         origin = f"{'https' if address.is_github_cloud else address.scheme}://{address.host}"
         git = replace(self._git, settings=("credential.helper=", f"credential.{origin}.helper={_HELPER}"))
         try:

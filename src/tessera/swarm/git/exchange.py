@@ -69,7 +69,8 @@ class Exchange:
         """
         if ref := ref_files.head_ref(self._own):
             return ref
-        return HEADS + branch if (branch := ref_files.text(self._own, BRANCH_FILE)) else None
+        branch = ref_files.text(self._own, BRANCH_FILE)
+        return HEADS + branch if branch else None
 
     def synchronize(self) -> None:
         """Sync the worktree's two git directories: the agent's untrusted one and Tessera's own.
@@ -79,10 +80,8 @@ class Exchange:
         kept.
         """
         with locked(self._mutex):
-            stored, record = (
-                untrusted_files.read(self._own, RECORD, ref_files.TEXT_BYTES_MAX) or b"",
-                _Record(),
-            )
+            stored = untrusted_files.read(self._own, RECORD, ref_files.TEXT_BYTES_MAX) or b""
+            record = _Record()
             with suppress(msgspec.DecodeError):
                 record = msgspec.msgpack.decode(stored, type=_Record)
             if not record.items or not os.path.lexists(f"{self._agent.path}/HEAD"):
@@ -90,7 +89,8 @@ class Exchange:
             problem = self._exchange_refs(record)
             self._exchange_index(record)
             self._receive_excludes(record)
-            if (content := msgspec.msgpack.encode(record)) != stored:
+            content = msgspec.msgpack.encode(record)
+            if content != stored:
                 with atomic_write(self._own / RECORD, sync=False) as file:
                     file.write(content)
         if problem:
@@ -105,9 +105,12 @@ class Exchange:
             self._receive_objects([f"{commit}^{{commit}}"], list(filter(None, [self._git.resolve("HEAD")])))
 
     def _exchange_refs(self, record: _Record) -> InvalidObjects | None:
-        ref, agent, problem = self.branch_ref(), self._agent.path, None
+        ref = self.branch_ref()
+        agent = self._agent.path
+        problem = None
         last = {os.fsdecode(name): os.fsdecode(value) for name, value in record.items.items()}
-        theirs, ours = _items(agent, agent, ref), _items(self._own, self._clone.git_dir, ref)
+        theirs = _items(agent, agent, ref)
+        ours = _items(self._own, self._clone.git_dir, ref)
         changed = {
             name: value
             for name, value in theirs.items()
@@ -145,10 +148,12 @@ class Exchange:
         incoming_objects.receive(self._clone, self._agent.path, self._own / QUARANTINE, wanted, known)
 
     def _exchange_index(self, record: _Record) -> None:
-        theirs, ours = _signature(self._agent.path), _signature(self._own)
+        theirs = _signature(self._agent.path)
+        ours = _signature(self._own)
         has_changed = theirs not in (record.agents_index, ours)
         if has_changed and self._receive_index():
-            record.agents_index, record.own_index = theirs, _signature(self._own)
+            record.agents_index = theirs
+            record.own_index = _signature(self._own)
         elif has_changed or theirs is None or ours != record.own_index:
             if has_changed:  # it is missing or invalid, and ours may be older than HEAD
                 self._git.run("read-tree", "--reset", "HEAD")

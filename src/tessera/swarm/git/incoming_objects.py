@@ -70,7 +70,8 @@ def _copy_object_files(source: Path, quarantine: Path) -> None:
     for name in ("info", "pack"):
         (quarantine / "objects" / name).mkdir(parents=True, exist_ok=True)
     for name in filter(_OBJECT_FILE.fullmatch, untrusted_files.files(source, "objects")):
-        if not (copy := quarantine / name).exists():
+        copy = quarantine / name
+        if not copy.exists():
             copy.parent.mkdir(exist_ok=True)
             with (
                 suppress(FileNotFoundError),  # the agent's git has packed it meanwhile
@@ -83,7 +84,8 @@ def _copy_object_files(source: Path, quarantine: Path) -> None:
 def _copy_lfs_files(source: Path, store: Path) -> None:
     """Copy the agent's Git LFS files to the LFS directory `store`, skipping any with a wrong hash."""
     for name in filter(_LFS_FILE.fullmatch, untrusted_files.files(source, "lfs/objects")):
-        if not (copy := store / name.removeprefix("lfs/")).exists():
+        copy = store / name.removeprefix("lfs/")
+        if not copy.exists():
             copy.parent.mkdir(parents=True, exist_ok=True)
             with (
                 suppress(FileNotFoundError, InvalidObjects),

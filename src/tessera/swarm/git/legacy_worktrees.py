@@ -60,16 +60,19 @@ def _belongs_to(path: Path, git_dir: Path) -> bool:
 def _copy(source: Git, clone: Clone, worktrees: Worktrees) -> None:
     assert source.git_dir is not None
     assert source.work_tree is not None
-    name, head = source.work_tree.name, source.text("rev-parse", "HEAD")
+    name = source.work_tree.name
+    head = source.text("rev-parse", "HEAD")
     branch = source.text("symbolic-ref", "--quiet", "HEAD", exit_codes=(0, 1))
-    index, merging = head, source.resolve("MERGE_HEAD")
+    index = head
+    merging = source.resolve("MERGE_HEAD")
     with suppress(GitError):  # the index has conflicts
         index = source.text(
             "commit-tree", "--no-gpg-sign", "-p", head, "-m", "Index", source.text("write-tree")
         )
     for commit in filter(None, (index, merging)):
         clone.import_commit(commit)
-    task_file, attempt = source.git_dir / TASK_FILE, _ATTEMPT.fullmatch(name)
+    task_file = source.git_dir / TASK_FILE
+    attempt = _ATTEMPT.fullmatch(name)
     task_id = task_file.read_text() if task_file.exists() else attempt[1] if attempt else ""
     with worktrees.creating(name, head, task_id) as (worktree, _):
         (worktree.path / ".git").unlink()

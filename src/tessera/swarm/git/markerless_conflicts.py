@@ -30,7 +30,8 @@ def record(worktree: Worktree) -> dict[str, str]:
 
     Return a description of each file's conflict, with the commands that choose a side.
     """
-    descriptions, times = {}, {}
+    descriptions = {}
+    times = {}
     for name, stages in _unmerged(worktree).items():
         status = untrusted_files.status(worktree.path, name)
         if stages.keys() == {_BASE}:
@@ -75,7 +76,8 @@ def _describe(worktree: Worktree, name: str, stages: _Stages, *, is_link: bool) 
     path = shlex.quote(f"./{name}" if name.startswith(("-", ":")) else name)
     keep = f"`git add {path}`" if is_link else f"`touch {path}`"
     if _OURS in stages and _THEIRS in stages:
-        ours, (mode, blob) = stages[_OURS], stages[_THEIRS]
+        ours = stages[_OURS]
+        (mode, blob) = stages[_THEIRS]
         # `git show` prints the stored bytes, which is wrong for a link or a file that git-crypt filters.
         is_plain = mode == ours[0] and mode_and_id(worktree.path, name, like=blob) == ours
         take = f"git show {blob} > {path}" if is_plain else f"git checkout --theirs {path}"

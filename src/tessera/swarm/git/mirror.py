@@ -104,7 +104,8 @@ class Mirror:
     def _update(self) -> _Listing:
         """Update the mirror's hard links to match the worktree. Return the mirror's paths and inodes."""
         self._path.mkdir(parents=True, exist_ok=True)
-        wanted, present = _listing(self._worktree), _listing(self._path)
+        wanted = _listing(self._worktree)
+        present = _listing(self._path)
         for name in reversed(list(present)):
             if present[name] != wanted.get(name):
                 (os.rmdir if present.pop(name) == _DIRECTORY else os.unlink)(self._path / os.fsdecode(name))
@@ -140,7 +141,8 @@ class Mirror:
         """
         if not self._journal.exists():
             return
-        before, after = msgspec.msgpack.decode(self._journal.read_bytes()), _listing(self._path)
+        before = msgspec.msgpack.decode(self._journal.read_bytes())
+        after = _listing(self._path)
         for name in reversed(before):
             if before[name] != after.get(name):
                 with suppress(OSError), untrusted_files.parent_of(self._worktree, os.fsdecode(name)) as found:

@@ -94,7 +94,8 @@ class _Search:
             trailers = (*_SOURCE.findall(commit.message), *_TASK.findall(commit.message))
             for key in (name, commit.identity, *trailers):
                 self._named.setdefault(key, name)
-            if (reverted := _REVERT.findall(commit.message)) and not self._revert_of(name):
+            reverted = _REVERT.findall(commit.message)
+            if reverted and not self._revert_of(name):
                 self._reverts |= dict.fromkeys(reverted, name)
         lost = [name for name in self._outside if name in self._landed and not self._successor(name)]
         self._compared = self._compare(lost) if lost else {}
@@ -113,7 +114,8 @@ class _Search:
 
     def _successor(self, name: str) -> str | None:
         """Return a landed commit if the branch has it, or else the commit that has taken over its message."""
-        if (commit := self._outside.get(name)) is None:
+        commit = self._outside.get(name)
+        if commit is None:
             return name
         keys = [commit.identity, *_SOURCE.findall(commit.message)[-1:]]
         for merged in commit.parents[1:]:  # a rebase drops a merge, and copies the agent's commits

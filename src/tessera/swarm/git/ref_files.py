@@ -64,7 +64,8 @@ def listed(git_dir: Path, names: Sequence[str]) -> dict[str, str] | None:
 
     Return None if git has to be asked, because there are many refs or their files are unusual.
     """
-    common, values = _common(git_dir), {}
+    common = _common(git_dir)
+    values = {}
     if not (all(map(_PLAIN_REF.fullmatch, names)) and os.path.isdir(f"{common}/refs/heads")):
         return None
     entries = [name.removesuffix("/") for name in names]
@@ -99,7 +100,8 @@ def listed(git_dir: Path, names: Sequence[str]) -> dict[str, str] | None:
 
 def checked_out(git_dir: Path) -> dict[Path, str] | None:
     """Map the git directory of each worktree to its branch's ref. Return None if git has to be asked."""
-    common, heads = Path(os.path.normpath(_common(git_dir))), {}
+    common = Path(os.path.normpath(_common(git_dir)))
+    heads = {}
     try:
         linked = list((common / "worktrees").iterdir()) if (common / "worktrees").exists() else []
     except OSError:
@@ -116,7 +118,8 @@ def checked_out(git_dir: Path) -> dict[Path, str] | None:
 
 def _common(git_dir: Path) -> Path:
     """Return the directory with the branches, which linked worktrees share."""
-    return git_dir / name if (name := text(git_dir, "commondir")) else git_dir
+    name = text(git_dir, "commondir")
+    return git_dir / name if name else git_dir
 
 
 def packed(git_dir: Path) -> dict[str, str]:

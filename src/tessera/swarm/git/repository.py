@@ -84,7 +84,8 @@ class Repository:
 
         Return True if the branch was created.
         """
-        git, ref = self.checkout.git, HEADS + self.target
+        git = self.checkout.git
+        ref = HEADS + self.target
         if git.resolve(ref) is not None:
             return False
         try:

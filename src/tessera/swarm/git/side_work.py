@@ -62,9 +62,11 @@ def save(worktree: Worktree, branch: str, branches: Branches) -> Iterator[SideWo
 
     Call this after staging the agent's changes.
     """
-    if (start := _start_of(worktree, branch)) is None:
+    start = _start_of(worktree, branch)
+    if start is None:
         return
-    git, head = worktree.git, worktree.head()
+    git = worktree.git
+    head = worktree.head()
     new = [item for item in local_commits(worktree).items() if item[0] not in {head, *start.commits}]
     for commit, source in new[:SAVED_COMMITS_MAX]:
         try:

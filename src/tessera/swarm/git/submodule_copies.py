@@ -34,7 +34,8 @@ def refresh(clone: Clone) -> dict[Path, Path]:
     Return them by their place in a git directory, such as `modules/lib`. A submodule that cannot be copied is
     left out, so git clones it from its URL.
     """
-    checkout, root = clone.checkout, clone.git_dir / "submodules"
+    checkout = clone.checkout
+    root = clone.git_dir / "submodules"
     with locked(clone.state / "submodules.lock"):
         copies = _copy_all([checkout.git_dir, checkout.common_dir], checkout.root, clone.user_settings, root)
         return {copy.relative_to(root): copy for copy in copies}
@@ -65,7 +66,8 @@ def _copy(source: Path, copy: Path) -> list[settings.Setting]:
     git = Git(source)
     config = [entry for *_, entry in git.config() if _INHERITED.fullmatch(entry[0])]
     active = [(f"submodule.{name}.active", "true") for name in _initialized(config)]
-    head, refs = git.text("rev-parse", "--verify", "HEAD"), git.refs(HEADS, "refs/tags/", "refs/remotes/")
+    head = git.text("rev-parse", "--verify", "HEAD")
+    refs = git.refs(HEADS, "refs/tags/", "refs/remotes/")
     packed = "".join(f"{commit} {re.sub(f'^{HEADS}', _USERS_REFS, ref)}\n" for ref, commit in refs.items())
     files = {
         "config": settings.formatted([*active, *config]),

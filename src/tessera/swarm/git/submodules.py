@@ -63,7 +63,8 @@ def check_out(worktree: Worktree, commit: str, base: str) -> str | None:
     if not os.path.lexists(worktree.path / FILE):
         return None
     worktree.reset(commit)
-    git, names = worktree.git, _submodules(worktree.git)
+    git = worktree.git
+    names = _submodules(worktree.git)
     for name in names:
         for entry in untrusted_files.names(worktree.path, name):
             untrusted_files.remove(worktree.path, f"{name}/{entry}")
@@ -92,7 +93,8 @@ def _hand_over(worktree: Worktree, name: str) -> None:
     source = _git_dir(worktree, name)
     if source is None or not source.is_relative_to(worktree.git_dir):
         return
-    agent, place = worktree.agent, source.relative_to(worktree.git_dir)
+    agent = worktree.agent
+    place = source.relative_to(worktree.git_dir)
     untrusted_files.remove(agent.path, place)
     _lend(worktree, source, place)
     untrusted_files.write(worktree.path, f"{name}/.git", b"gitdir: " + bytes(agent.path / place) + b"\n")
@@ -102,7 +104,8 @@ def _hand_over(worktree: Worktree, name: str) -> None:
 
 def _lend(worktree: Worktree, source: Path, place: Path) -> None:
     """Create or update a repository at `place` in the agent's git directory, with the commits of `source`."""
-    agent, files = worktree.agent, _borrowing_files(source)
+    agent = worktree.agent
+    files = _borrowing_files(source)
     config = settings.URL_SECRETS.sub("", os.fsdecode(files["config"]))
     files["config"] = os.fsencode(re.sub(r"(?m)^\tworktree = .*\n", "", config))
     for file, content in files.items():
@@ -160,7 +163,8 @@ def _has_work(worktree: Worktree, name: str, *, commits: bool) -> bool:
     if source is None or (head := ref_files.head_commit(source)) is None:
         return True
     with suppress(GitError), tempfile.TemporaryDirectory() as scratch:
-        index, shallow = Path(scratch, "index"), Path(scratch, "shallow")
+        index = Path(scratch, "index")
+        shallow = Path(scratch, "shallow")
         exchange.copy_index(source, index)
         shallow.write_bytes(untrusted_files.read(source, "shallow", ref_files.TEXT_BYTES_MAX) or b"")
         variables = {

@@ -118,7 +118,8 @@ class TargetBranch:
     def _recover(self) -> None:
         if not self._journal.exists():
             return
-        checkout, move = self._checkout, msgspec.json.decode(self._journal.read_bytes(), type=Move)
+        checkout = self._checkout
+        move = msgspec.json.decode(self._journal.read_bytes(), type=Move)
         locks = [checkout.common_dir / f"{HEADS}{move.branch}.lock"]
         directory = checkout.checked_out_in(move.branch)
         git = checkout.git_in(directory) if directory and str(directory) == move.directory else None

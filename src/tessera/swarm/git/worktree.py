@@ -320,7 +320,8 @@ class Worktree:
         work = set(os.fsdecode((self.git_dir / _EARLIER_WORK).read_bytes()).split("\0")[:-1])
         generated = {name: _fingerprint(self.path, name) for name in self._modified() if name not in work}
         (self.git_dir / _GENERATED).write_bytes(msgspec.msgpack.encode(_by_bytes(generated)))
-        files, ignored = self._untracked(), []
+        files = self._untracked()
+        ignored = []
         for entry in self._untracked("--directory", "--no-empty-directory"):
             names = [name for name in files if name.startswith(entry)] if entry.endswith("/") else [entry]
             is_whole = len(names) > GENERATED_FILES_MAX and work.isdisjoint(names)
@@ -397,7 +398,8 @@ class Worktree:
         """
         if not modified:
             return []
-        wanted, found = set(modified), []
+        wanted = set(modified)
+        found = []
         for entry in self.git.fields("ls-files", "--stage", "-z"):
             info, _, name = entry.partition("\t")
             mode, blob, _ = info.split()

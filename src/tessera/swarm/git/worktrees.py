@@ -128,7 +128,8 @@ class Worktrees:
         that the worktree stays locked while they run. Unlike `git worktree add`, this creates the git
         directory atomically, so concurrent git commands are safe.
         """
-        worktree, partial = Worktree(self._clone, name), self._clone.state / "worktree.partial"
+        worktree = Worktree(self._clone, name)
+        partial = self._clone.state / "worktree.partial"
         with locked(self._clone.state / "worktrees.lock"):
             if self.find(name) or not self._remove_incomplete(worktree):
                 raise GitError(f"the worktree {worktree.path} already exists")
@@ -139,7 +140,8 @@ class Worktrees:
             for file, content in files.items():
                 (partial / file).write_bytes(os.fsencode(f"{content}\n"))
             (partial / TASK_FILE).write_text(task_id)
-            if (keys := self._clone.git_crypt_keys()) is not None:
+            keys = self._clone.git_crypt_keys()
+            if keys is not None:
                 (partial / "git-crypt").symlink_to(keys)
             lock = os.open(partial, os.O_RDONLY)
             try_lock(lock)
@@ -171,7 +173,8 @@ class Worktrees:
             worktree.stage()
             worktree.commit(message, sign=self._sign)
         worktree.repair_link()
-        head, branch = worktree.head(), worktree.branch()
+        head = worktree.head()
+        branch = worktree.branch()
         self._publish_abandoned_branch(worktree, branch)
         is_own = HEADS + (branch or "") == ref_files.head_ref(worktree.git_dir)
         if branch is not None and is_own and self._branches.is_task_branch(branch):
@@ -185,7 +188,8 @@ class Worktrees:
 
         `current` is the branch that is checked out now, or None if HEAD is detached, as during a rebase.
         """
-        if (branch := self.branch_of(worktree)) and branch != current:
+        branch = self.branch_of(worktree)
+        if branch and branch != current:
             commit = worktree.git.resolve(HEADS + branch)
             if commit is not None and not self._branches.contain(commit):
                 self._branches.publish(branch, commit)

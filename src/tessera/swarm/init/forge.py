@@ -90,7 +90,8 @@ def _parse(url: str) -> _Remote | None:
         parts = urlsplit(url)
     except ValueError:
         return None
-    name, path = parts.hostname, parts.path.strip("/").removesuffix(".git")
+    name = parts.hostname
+    path = parts.path.strip("/").removesuffix(".git")
     if name and parts.scheme in ("http", "https"):
         return _Remote(False, name, f"{parts.scheme}://{parts.netloc.rpartition('@')[2].lower()}", path)
     if name and parts.scheme in ("ssh", "git+ssh", "ssh+git", "git"):
@@ -122,7 +123,8 @@ def _recognize(remote: _Remote, env: Mapping[str, str]) -> config.Forge | None:
 
 def _guesses(remote: _Remote, env: Mapping[str, str]) -> Iterator[tuple[Kind, str]]:
     """Yield `(kind, url)` guesses for a remote's forge, from known hosts and `gh` or `tea` logins."""
-    url, name = f"{remote.origin}/{remote.path}", remote.name.removeprefix("www.")
+    url = f"{remote.origin}/{remote.path}"
+    name = remote.name.removeprefix("www.")
     if kind := "github" if name.endswith(".ghe.com") else _KNOWN.get(name):
         yield kind, f"https://{name}/{remote.path}"
     if remote.origin.partition("://")[2] in (*logins.gh_hosts(env), env.get("GH_HOST")):

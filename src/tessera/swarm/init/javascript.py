@@ -90,7 +90,8 @@ def detect(directory: Directory) -> Toolchain | None:
     if _MANIFEST not in directory.files:
         return None
     package = directory.json(_MANIFEST)
-    manager, members = _manager(directory, package), _members(directory, package)
+    manager = _manager(directory, package)
+    members = _members(directory, package)
     is_locked = any(name in directory.committed for name in manager.lock_files)
     run = f"{manager.program} run"
     test = f"{run} test" if manager is _BUN else f"{manager.program} test"  # `bun test` ignores the script

@@ -58,10 +58,12 @@ def _uv(directory: Directory) -> tuple[Toolchain, bool] | None:
     is_used = (directory.path / "uv.lock").exists() or (settings and "poetry.lock" not in directory.files)
     if _PYPROJECT not in directory.files or not is_used:
         return None
-    groups, extras = _groups(directory), _extras(directory)
+    groups = _groups(directory)
+    extras = _extras(directory)
     defaults = settings.get("default-groups", ["dev"])
     defaults = defaults if isinstance(defaults, list) else list(groups)  # "all"
-    test_groups, test_extras = _for_tests(groups), _for_tests(extras)
+    test_groups = _for_tests(groups)
+    test_extras = _for_tests(extras)
     words = ["uv", "sync"]
     # With another index than the lock file's, `--locked` always fails.
     index = os.environ.get("UV_DEFAULT_INDEX") or os.environ.get("UV_INDEX_URL", "")
@@ -84,7 +86,8 @@ def _poetry(directory: Directory) -> tuple[Toolchain, bool] | None:
         return None
     groups = _groups(directory) | table(settings, "group")
     optional = [name for name in groups if table(settings, "group", name).get("optional")]
-    test_groups, test_extras = _for_tests(groups), _for_tests(_extras(directory) | table(settings, "extras"))
+    test_groups = _for_tests(groups)
+    test_extras = _for_tests(_extras(directory) | table(settings, "extras"))
     # Poetry installs into an active environment, and fails if that does not exist yet.
     words = ["env", "-u", "VIRTUAL_ENV", "-u", "CONDA_PREFIX", "poetry", "install", "--no-interaction"]
     words += [f"--with={name}" for name in test_groups if name in optional]
@@ -99,7 +102,8 @@ def _pip(directory: Directory) -> tuple[Toolchain, bool] | None:
     """Return `(toolchain, installs_pytest)` for a pip project, or None if nothing is installable."""
     has_metadata = {"project", "build-system"} & directory.toml(_PYPROJECT).keys()
     package = _PYPROJECT if has_metadata else directory.first("setup.py")
-    groups, extras = _for_tests(_groups(directory)), _for_tests(_extras(directory))
+    groups = _for_tests(_groups(directory))
+    extras = _for_tests(_extras(directory))
     requirements = _requirements_files(directory)
     manifest = package or next(iter(requirements), _PYPROJECT if groups else None)
     if manifest is None:

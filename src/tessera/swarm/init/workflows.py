@@ -183,7 +183,8 @@ def _commands(script: str, env: dict[str, Any], *, is_portable: bool) -> Iterato
     variables = "".join(f"{name}={value} " for name, value in values if re.fullmatch(r"[\w./:]+", value))
     is_portable = is_portable and not _CONTEXT.search(script)
     for line in re.split(r"\n|&&", re.sub(r"(?m)(^|\s)#.*|\\\n", " ", script)):
-        if (command := " ".join(line.split())) and command.isprintable():
+        command = " ".join(line.split())
+        if command and command.isprintable():
             is_safe = bool(_LITERAL.fullmatch(command)) and not DELIVERY.search(command)
             yield JobCommand(command, is_portable and is_safe, variables)
 

@@ -81,14 +81,16 @@ class Admission:
         `local` has issue numbers in this repository. `foreign` has `OWNER/NAME#NUMBER` references to other
         repositories.
         """
-        local, foreign = set(), []
+        local = set()
+        foreign = []
         for link in self.forge.blocked_by(number):
             if link.is_open and link.repository.casefold() == self.forge.repository.casefold():
                 local.add(link.number)
             elif link.is_open:
                 foreign.append(f"{link.repository}#{link.number}")
         for other in set(named) - local - {number}:
-            if (issue := self.listed.get(other) or read(self.forge, other)) and issue.is_open:
+            issue = self.listed.get(other) or read(self.forge, other)
+            if issue and issue.is_open:
                 local.add(other)
         return sorted(local), foreign
 

@@ -46,24 +46,29 @@ class Conversation:
 
     def __init__(self, forge: Forge, store: Tessera, spec: WorkerSpec, say: Callable[[str], object]) -> None:
         assert spec.forge is not None
-        self._forge, self._store, self._say, self._settings = forge, store, say, spec.forge
+        self._forge = forge
+        self._store = store
+        self._say = say
+        self._settings = spec.forge
         self._queues = [*spec.queues, *map(landing_tasks.queue_for, spec.queues)]
         self._places: dict[str, _Place] = {}  # by the topic's key
 
     def poll(self, threads: Mapping[int, str]) -> None:
         """Post new topics and read the replies. `threads` says when each open thread last changed."""
-        known, self._places, busy = self._places, {}, set[int]()
+        known = self._places
+        self._places = {}
+        busy = set[int]()
         for topic in sorted(self._topics(), key=lambda topic: not topic.respond):
             place = self._places[topic.key] = known.get(topic.key) or self._place_of(topic.task_id)
             # An issue's status comment shows problems, without notifying anybody.
             numbers = (place.pull_request, None if topic.is_problem else place.issue)
-            if (
-                number := next((each for each in numbers if each in threads), None)
-            ) is None or number in busy:
+            number = next((each for each in numbers if each in threads), None)
+            if number is None or number in busy:
                 continue
             busy.add(number)
             if place.read != (number, threads[number]):
-                place.read, place.reads = (number, threads[number]), 0
+                place.read = (number, threads[number])
+                place.reads = 0
             if place.reads < _READS:
                 try:
                     self._converse(number, topic)
@@ -74,7 +79,8 @@ class Conversation:
                 place.reads += 1
 
     def _topics(self) -> Iterator[Topic]:
-        store, settled_us = self._store, int(self._settings.poll_seconds * SECOND_US)
+        store = self._store
+        settled_us = int(self._settings.poll_seconds * SECOND_US)
         counts = store.counts()
         now_us = instant_us(counts.as_of)
         for queue in filter(counts.queues.__contains__, self._queues):
@@ -92,7 +98,8 @@ class Conversation:
         place = _Place(None, None)
         with suppress(NotFound):
             task = self._store.task(task_id)
-            place.pull_request = link.number if (link := link_of(self._store, task)) else None
+            link = link_of(self._store, task)
+            place.pull_request = link.number if link else None
             task = self._store.task(task.brief["task"]) if task.kind == landing_tasks.KIND else task
             while not (source := origin_in(task.brief)):
                 task = self._store.task(landing_tasks.attempts_of(task)[0])
@@ -107,7 +114,8 @@ class Conversation:
     def _converse(self, number: int, topic: Topic) -> None:
         forge = self._forge
         comments = forge.comments(number)
-        if not (posted := texts.own_comments(forge, comments, _TOPIC, topic.key)):
+        posted = texts.own_comments(forge, comments, _TOPIC, topic.key)
+        if not posted:
             texts.comment_once(forge, number, _TOPIC, topic.key, topic.text)
             return
         used = texts.answer_ids(forge, comments)
@@ -125,7 +133,8 @@ class Conversation:
         except (Unavailable, RateLimited):
             raise
         except TesseraError as error:
-            outcome, response = None, f"That reply could not be used:\n\n{texts.quotation(error.detail)}"
+            outcome = None
+            response = f"That reply could not be used:\n\n{texts.quotation(error.detail)}"
         if outcome or addressing.has_prefix(reply.body):
             texts.comment_once(self._forge, number, texts.ANSWERED, str(reply.id), response, reply.id)
         elif not topic.is_problem:  # once, because the replies may be a discussion

@@ -13,7 +13,8 @@ from tessera.swarm.issues import text
 
 def apply(forge: Forge, store: Tessera, issue: Issue, task: UserTask) -> bool:
     """Give `task` the current text of `issue` if possible. Return False if an edit was left out."""
-    described, last = text.read(forge, issue, forge.comments(issue.number)), task.last
+    described = text.read(forge, issue, forge.comments(issue.number))
+    last = task.last
     with suppress(NotFound):
         brief = store.task(task.task_ids[-1]).brief
         if described is None or described.text == (before := str(brief.get("do"))):

@@ -80,7 +80,9 @@ class IssueSource:
         self._active: dict[int, UserTask] = {}
         self._memory: defaultdict[int, _Memory] = defaultdict(_Memory)
         self._is_settled = False
-        self._question, self._doubted = "", set[int]()  # the open question, and the issues that it names
+        # The open question, and the issues that it names.
+        self._question = ""
+        self._doubted = set[int]()
 
     def poll(self, confirm: Callable[[str], bool] = lambda _: False) -> bool:
         """Sync issues and tasks once. Return True if done, or False if work remains for the next poll.
@@ -106,7 +108,8 @@ class IssueSource:
                 ):
                     leaving[number] = issue
         # A mistake is undone issue by issue, or during a poll, so the question stays for those that remain.
-        if not (doubted := leaving.keys() & self._active.keys()) or not doubted <= self._doubted:
+        doubted = leaving.keys() & self._active.keys()
+        if not doubted or not doubted <= self._doubted:
             self._question = self._doubt(leaving)
             self._doubted = doubted if self._question else set()
         may_withdraw = confirm(self._question) or not self._question
@@ -153,15 +156,18 @@ class IssueSource:
         A newly seen issue waits until one poll interval after it was last updated. This gives the author time
         to add dependencies.
         """
-        memory, now_us = self._memory[number], self._runtime.now_us()
+        memory = self._memory[number]
+        now_us = self._runtime.now_us()
         if memory.admit_at_us is None:
             memory.admit_at_us = min(now_us, instant_us(self.listed[number].updated_at)) + self._poll_us
         return now_us >= memory.admit_at_us
 
     def _update(self, number: int, task: UserTask) -> None:
         """Update the status comment on issue `number`. Close the issue once its fix is pushed."""
-        memory, final = self._memory[number], status_comment.final_landing(self._store, task)
-        if (issue := self.listed.get(number)) and self._tasks.is_overruled(task):
+        memory = self._memory[number]
+        final = status_comment.final_landing(self._store, task)
+        issue = self.listed.get(number)
+        if issue and self._tasks.is_overruled(task):
             self._tasks.mark(task, has_ended=False)
         if issue and issue != memory.compared and task.status in UNFINISHED:
             memory.is_edit_ignored = not edits.apply(self._forge, self._store, issue, task)
@@ -193,7 +199,8 @@ class IssueSource:
 
     def _was_reopened(self, number: int, landing: TaskView) -> bool:
         """Return True if issue `number` was reopened after its work was merged by the task `landing`."""
-        if (reopened_at := self._forge.reopened_at(number)) is None:
+        reopened_at = self._forge.reopened_at(number)
+        if reopened_at is None:
             return False
         link = link_of(self._store, landing)
         merged_at = self._forge.pull_request(link.number).merged_at if link else None
@@ -224,7 +231,8 @@ class IssueSource:
         """Return True if an issue that is not listed was withdrawn, other than by merging its task's work."""
         if issue and is_wanted(issue, self._label):
             return False  # the list changed between two of its pages
-        task, is_closed = self._active.get(number), issue is None or not issue.is_open
+        task = self._active.get(number)
+        is_closed = issue is None or not issue.is_open
         return not (
             task and task.status in UNFINISHED and self._may_have_landed(number, task, is_closed=is_closed)
         )
@@ -238,7 +246,8 @@ class IssueSource:
             problem = f"The label {self._label!r} no longer exists"
             advice = "rename it back, or change `label` under [forge.issues] and restart"
         elif count > CANCELLATIONS_MAX or not self._doubted.isdisjoint(tasks):
-            problem, advice = "Many issues were closed or lost their label together", "undo that"
+            problem = "Many issues were closed or lost their label together"
+            advice = "undo that"
         else:
             return ""
         numbers = shortened(", ".join(f"#{number}" for number in tasks), 200)

@@ -85,7 +85,8 @@ def describe(store: Tessera, task: UserTask) -> str:
     last = task.last
     is_landing = last.kind == landing_tasks.KIND
     logs = f"`tessera logs {landing_tasks.original_id(task.task_ids[0])}`"
-    if (final := final_landing(store, task)) and (outcome := final.landed):
+    final = final_landing(store, task)
+    if final and (outcome := final.landed):
         where = "" if outcome.pushed_to else ", which has not been pushed"
         through = f", through {outcome.pull_request}" if outcome.pull_request else ""
         return f"Landed in `{outcome.into}` as {outcome.landed}{through}{where}."

@@ -39,7 +39,8 @@ class IssueTasks:
         found = {}
         for task in task_status.of_queue(self._store, self._queue):
             name, generation = generation_of(id_of(task)) or ("", 0)
-            if (digits := name.removeprefix(self._prefix)).isdecimal():
+            digits = name.removeprefix(self._prefix)
+            if digits.isdecimal():
                 found[int(digits), generation] = task
         latest = {number: found[number, generation] for number, generation in sorted(found)}
         for (number, _), task in found.items():
@@ -100,7 +101,8 @@ class IssueTasks:
             Canceller(self._store, WITHDRAWN).cancel(task_id)
 
     def _withdrawal(self, task: UserTask) -> str | None:
-        if (task_id := id_of(task)) not in self._withdrawn_at:
+        task_id = id_of(task)
+        if task_id not in self._withdrawn_at:
             self._withdrawn_at[task_id] = withdrawn_at(self._store, task.task_ids)
         return self._withdrawn_at[task_id]
 

@@ -59,12 +59,15 @@ def of(issue: Issue, comments: Sequence[Comment], is_trusted: Callable[[str], bo
         if not adoptions:
             return None
         position, match = adoptions[-1]
-        description, trusted = match[1], trusted[position + 1 :]
-    parts, quotable = [description.strip()], [Comment(0, issue.author, issue.body, ""), *comments]
+        description = match[1]
+        trusted = trusted[position + 1 :]
+    parts = [description.strip()]
+    quotable = [Comment(0, issue.author, issue.body, ""), *comments]
     for each in trusted:
         parts.append(f"{_COMMENT}{each.author}:\n{without_untrusted(each, quotable, is_trusted).strip()}")
     text = "".join(parts).replace("\r\n", "\n").replace("\0", "")
-    if (start := fitted(text, TEXT_BYTES_MAX)) != text:
+    start = fitted(text, TEXT_BYTES_MAX)
+    if start != text:
         text = f"{start}\n[The remaining comments are too long to include.]"
     return TaskText(shortened(text.partition("\n")[0], TITLE_CHARS), text, dependencies_in(description))
 

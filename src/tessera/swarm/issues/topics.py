@@ -53,7 +53,8 @@ class Topic:
 
 def of_question(store: Tessera, asked: Question) -> Topic | None:
     """Return the topic of an open question, or None if the forge should not show it."""
-    schema, kind = asked.answer_schema or {}, blockers.kind_of(asked)
+    schema = asked.answer_schema or {}
+    kind = blockers.kind_of(asked)
     topic = partial(Topic, asked.question_id, asked.task_id)
     if kind is Kind.IDLE or asked.purpose in ("pull_request", "take_over"):  # a merge task posts its own
         return None
@@ -75,7 +76,8 @@ def of_question(store: Tessera, asked: Question) -> Topic | None:
     def respond(text: str, author: str) -> str | None:
         if is_acceptance and (retried := _retry(store, asked.task_id, text, author)):
             return retried
-        if not (answers := _answers_in(text, schema, choices)):
+        answers = _answers_in(text, schema, choices)
+        if not answers:
             return None
         store.answer(asked.question_id, answers[0], worker=author)
         return "Thank you. The task has your answer."

@@ -20,7 +20,8 @@ def run(repository: Repository, checker: Checker, context: Context, say: Callabl
     """Return the output of a check's task, or a `Release` if it has to run later."""
     if not repository.landing.check:
         raise Failed(f"there is nothing to run: set `check` under [landing] in {config.FILE}", retry=False)
-    work, title = work_in(context.lease.brief["work"]), context.handover.title.removeprefix("Check: ")
+    work = work_in(context.lease.brief["work"])
+    title = context.handover.title.removeprefix("Check: ")
     context.shows_life(lambda: True)  # the check has its own time limit
     try:
         if work and not repository.obtain(work.commit):

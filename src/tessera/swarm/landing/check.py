@@ -150,7 +150,8 @@ class Checker:
     def _run_in(
         self, worktree: Worktree, commit: str, should_stop: Callable[[], bool], label: str
     ) -> CheckFailure | None:
-        settings, in_sandbox = self._repository.landing, self._workspaces.sandbox is not None
+        settings = self._repository.landing
+        in_sandbox = self._workspaces.sandbox is not None
         try:
             submodules.check_out(worktree, commit, base=commit)
             self._announce(label, "the setup", self._workspaces.settings.setup)
@@ -184,7 +185,8 @@ class Checker:
 
     def _reset(self, commit: str) -> Worktree:
         worktrees = self._repository.worktrees
-        if (worktree := worktrees.find(CHECK_WORKTREE)) is not None:
+        worktree = worktrees.find(CHECK_WORKTREE)
+        if worktree is not None:
             self._workspaces.release(worktree)  # the last check may have been killed
             for name in ("home", "tmp"):  # in a sandbox, an earlier branch could write anything there
                 remove_tree(worktree.private / name)
@@ -204,7 +206,8 @@ def _noting_overlap() -> Iterator[threading.Event]:
     """Yield an event that is set if another check runs at any time during the block."""
     own = threading.Event()
     _running.add(own)
-    if len(concurrent := _running.copy()) > 1:
+    concurrent = _running.copy()
+    if len(concurrent) > 1:
         for event in concurrent:
             event.set()
     try:

@@ -96,10 +96,12 @@ class RemoteDestination(Destination):
         With pull requests, this is the remote's tip. Otherwise it also includes the user's unpushed commits,
         through a merge commit if the branches have diverged.
         """
-        repository, target = self._repository, self._repository.target
+        repository = self._repository
+        target = self._repository.target
         self._branch.recover()
         local = repository.local_target()  # first, so that a concurrent landing cannot make it look ahead
-        tip, git = self._fetch(), repository.clone.git
+        tip = self._fetch()
+        git = repository.clone.git
         if tip is not None and repository.uses_pull_requests:
             return Base(tip, tip)
         if tip is None or repository.replaces_remote(local, tip):
@@ -177,9 +179,12 @@ class RemoteDestination(Destination):
 
     def _fast_forward(self, tip: str) -> str | None:
         """Fast-forward the user's branch, or return why that is not possible and what the user can do."""
-        repository, target, remote = self._repository, self._repository.target, self._remote
+        repository = self._repository
+        target = self._repository.target
+        remote = self._remote
         self._branch.recover()
-        local, git = repository.local_target(), repository.checkout.git
+        local = repository.local_target()
+        git = repository.checkout.git
         if git.is_ancestor(tip, local):
             return None
         if repository.uses_pull_requests and not git.is_ancestor(local, tip):
@@ -197,7 +202,8 @@ class RemoteDestination(Destination):
 
     def _merge(self, tip: str, local: str) -> str:
         """Merge the user's unpushed commit `local` into the remote's `tip`, and return the merge commit."""
-        repository, target = self._repository, self._repository.target
+        repository = self._repository
+        target = self._repository.target
         if (tip, local) not in self._merged:
             checker = Checker(repository, Workspaces(repository, Workspace(), self._say))
             with checker.worktree(tip) as worktree:

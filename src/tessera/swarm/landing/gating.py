@@ -58,7 +58,8 @@ def hold_at_gates(
 
 def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lines: str) -> Outcome:
     """Send findings and their changed `lines` back to the agent, or ask a person about them."""
-    redactor, cause = recording.of(candidate.context).redactor, candidate.causes[-1:]
+    redactor = recording.of(candidate.context).redactor
+    cause = candidate.causes[-1:]
     earlier = (stored_output(candidate.context.store, task.task_id) for task, _ in judging.rounds(candidate))
     outputs = [*filter(work_in, earlier), candidate.output]
     reasons = list(filter(None, map(_justification, outputs)))
@@ -75,7 +76,8 @@ def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lin
         )
     summaries = (str(output.get("answer") or "") for output in outputs)
     reason = " / ".join(dict.fromkeys(filter(None, reversed(reasons or [*summaries])))) or "(none)"
-    target, work = repository.target, candidate.work
+    target = repository.target
+    work = candidate.work
     parts = (
         f'May "{shortened(candidate.title, 60)}" land in {target} despite these findings'
         f" ({fingerprint(found)})?",
@@ -101,7 +103,9 @@ def _approved(repository: Repository, candidate: Candidate) -> tuple[set[str], s
     A subject without a commit is from a release with other rules, whose fingerprints cannot be reproduced.
     Its approval covers the commit of its round.
     """
-    store, fingerprints, commits = candidate.context.store, set(), set()
+    store = candidate.context.store
+    fingerprints = set()
+    commits = set()
     for task, landing in judging.rounds(candidate):
         for asked in _gate_answers(store.handover(landing).questions, landing):
             if asked.answer == ALLOW and asked.subject and asked.subject.get("target") == repository.target:

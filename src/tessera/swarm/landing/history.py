@@ -54,7 +54,8 @@ class History:
         Return `NeedsChanges` if there are conflicts or a submodule cannot be fetched.
         """
         squash |= Cause.GATES in candidate.causes  # its first commits may contain a secret
-        work, strategy = candidate.work, "squash" if squash else self._repository.landing.strategy
+        work = candidate.work
+        strategy = "squash" if squash else self._repository.landing.strategy
         excluded = candidate.excluded_commits(self._repository, onto)
         start = self.with_ancestors(onto, excluded)
         worktree.reset(start)
@@ -62,7 +63,8 @@ class History:
             cause = Cause.CONFLICT if self._has_lost_race(work, onto) else Cause.MERGE_QUEUE
             why = self._describe_conflicts(start, work.commit, conflicts)
             return NeedsChanges(why, cause, conflicts=tuple(conflicts))
-        tree, message = worktree.git.text("write-tree"), message_of(candidate)
+        tree = worktree.git.text("write-tree")
+        message = message_of(candidate)
         included = [c for c in work.includes if c not in excluded and not self._git.is_ancestor(c, start)]
         sources = [(provenance.SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
         if strategy in (None, "merge") and not excluded and self._can_keep_commits(onto, work.commit):
@@ -140,14 +142,16 @@ class History:
         """
         log = ("log", "-z", "--reverse", "--topo-order", "--no-merges", "--date=raw")
         fields = self._git.fields(*log, "--format=%H%x00%an%x00%ae%x00%ad%x00%B", commits, "--")
-        entries, tip = [fields[start : start + 5] for start in range(0, len(fields), 5)], onto
+        entries = [fields[start : start + 5] for start in range(0, len(fields), 5)]
+        tip = onto
         if any(message.startswith(INTERIM_SUBJECTS) for *_, message in entries):
             return None
         for commit, name, email, date, message in entries:
             worktree.reset(tip)
             if worktree.cherry_pick(commit):
                 return None
-            is_last, has_task = commit == entries[-1][0], "Task" in dict(trailers_of(message))
+            is_last = commit == entries[-1][0]
+            has_task = "Task" in dict(trailers_of(message))
             added = [
                 (key, value)
                 for key, value in trailers

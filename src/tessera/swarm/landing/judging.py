@@ -35,8 +35,12 @@ class Trial:
     def __init__(
         self, repository: Repository, checker: Checker, candidate: Candidate, tip: str, merged: str
     ) -> None:
-        self._git, self._checker, self._candidate = repository.clone.git, checker, candidate
-        self._check, self._tip, self._merged = repository.landing.check, tip, merged
+        self._git = repository.clone.git
+        self._checker = checker
+        self._candidate = candidate
+        self._check = repository.landing.check
+        self._tip = tip
+        self._merged = merged
         self._gates = inspection_of(repository, candidate)
         self._experiments = Experiments(self._gates, tip, merged, self._passes)
         self._runs = itertools.count(1)
@@ -85,7 +89,9 @@ class Trial:
         )
 
     def _passes(self, tree: str) -> bool:
-        candidate, context, commit = self._candidate, self._candidate.context, self.will_land
+        candidate = self._candidate
+        context = self._candidate.context
+        commit = self.will_land
         context.progress("comparing the old and new tests")
         if tree != self._git.tree(self._merged):
             commit = self._git.text("commit-tree", "--no-gpg-sign", "-p", commit, "-m", "Compare tests", tree)
@@ -133,7 +139,8 @@ def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
 
 def rounds(candidate: Candidate) -> Iterator[tuple[TaskView, str]]:
     """Yield the task of each round of a branch with the id of its landing, oldest first."""
-    for task in tasks.lineage_of(store := candidate.context.store, candidate.task):
+    store = candidate.context.store
+    for task in tasks.lineage_of(store, candidate.task):
         with suppress(NotFound):
             yield task, store.task(tasks.landing_id(task.task_id), follow=True).task_id
     yield candidate.task, candidate.context.lease.task_id  # its id can stem from before a requeue

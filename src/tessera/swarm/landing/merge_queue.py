@@ -139,13 +139,15 @@ class MergeQueue:
         try:
             if not {*self._schedule.suspects} & {*_ids(self._waiting())} and not self._schedule.blocked:
                 self._turns.wait_for_more(self._arrived)
-            if not (group := self._waiting()):
+            group = self._waiting()
+            if not group:
                 return
             if self._turns.other_lander():
                 self._decide(group, Postponed(self._runtime.uniform(0.2, 2)))
                 return
             base = self._destination.base()
-            if not (group := self._without_landed(group, base)):
+            group = self._without_landed(group, base)
+            if not group:
                 return
             if self._watch.quiet_seconds:
                 self._wait_for_quiet(group, base)
@@ -157,10 +159,12 @@ class MergeQueue:
                 case Action.TRY:
                     self._try(group, base)
                 case Action.CHECK_TARGET:
-                    started, failure = self._now(), self._check(base.commit, group, base, is_merged=False)
+                    started = self._now()
+                    failure = self._check(base.commit, group, base, is_merged=False)
                     self._schedule = self._schedule.target_checked(chosen, failure, started, self._now())
                 case Action.RECALL:
-                    started, back = self._now(), self._turns.recall(chosen, lambda: _ids(self._waiting()))
+                    started = self._now()
+                    back = self._turns.recall(chosen, lambda: _ids(self._waiting()))
                     self._schedule = self._schedule.recalled(back, started, self._now())
                 case Action.BLAME:
                     self._blame(group[0])
@@ -182,7 +186,8 @@ class MergeQueue:
 
     def _without_landed(self, group: list[Candidate], base: Base) -> list[Candidate]:
         """Return the branches in `group` that still need merging, and report the others as merged."""
-        git, landed = self._repository.clone.git, {}
+        git = self._repository.clone.git
+        landed = {}
         self._unticked.clear()
         for candidate in group:
             work = candidate.work
@@ -212,7 +217,8 @@ class MergeQueue:
         if len(self._merged) > MERGES_KEPT_MAX:
             self._merged.clear()
             self._failed.clear()
-        batch, tip = _Batch(base, {}, self._now()), base.commit
+        batch = _Batch(base, {}, self._now())
+        tip = base.commit
         for candidate in group:
             candidate.context.progress("merging")
             try:
@@ -237,7 +243,8 @@ class MergeQueue:
         If the branch conflicts or lacks an approval, return an `Outcome` that says so. If the gates
         have yet to judge it, return their `Trial`. The new commit is cached for bisection and retries.
         """
-        git, work = self._repository.clone.git, candidate.work
+        git = self._repository.clone.git
+        work = candidate.work
         if held := self._hold(candidate, ()) or hold_for_approval(self._repository, candidate, base.commit):
             return held
         if (tip, work.commit) not in self._merged:
@@ -264,7 +271,8 @@ class MergeQueue:
     def _try(self, chosen: Sequence[Candidate], base: Base) -> None:
         """Merge and check the `chosen` branches, and land them if they pass."""
         batch = self._merge(chosen, base)
-        if not (group := list(batch.tips)):
+        group = list(batch.tips)
+        if not group:
             return
         if batch.tip != base.tip:
             batch.has_passed = self._passes(batch, [each for each in chosen if each not in batch.on_trial])
@@ -278,7 +286,8 @@ class MergeQueue:
 
     def _passes(self, batch: _Batch, chosen: Sequence[Candidate]) -> bool:
         """Check `batch`, unless the same files have passed since the last landing, or in a branch's trial."""
-        group, tree = list(batch.tips), self._repository.clone.git.tree(batch.tip)
+        group = list(batch.tips)
+        tree = self._repository.clone.git.tree(batch.tip)
         if tree not in self._passed and not any(tree in candidate.passed for candidate in group):
             if failure := self._check(batch.tip, group, batch.base):
                 self._record_failure(batch, chosen, tree, failure)
@@ -292,7 +301,8 @@ class MergeQueue:
     def _record_failure(
         self, batch: _Batch, chosen: Sequence[Candidate], tree: str, failure: CheckFailure
     ) -> None:
-        group, now = _ids(list(batch.tips)), self._now()
+        group = _ids(list(batch.tips))
+        now = self._now()
         self._failed[tree] = failure
         if len(group) < len(chosen):  # choosing them again would leave out the same branches
             self._schedule = self._schedule.failed(_ids(chosen), failure, now, now)
@@ -305,7 +315,8 @@ class MergeQueue:
             self._say(f"the check fails on {len(group)} branches together: bisecting")
 
     def _advance(self, batch: _Batch) -> None:
-        group, base = list(batch.tips), batch.base.commit
+        group = list(batch.tips)
+        base = batch.base.commit
         check = self._repository.landing.check if batch.has_passed else None
         for candidate, commit in batch.tips.items():
             only_ticks = candidate in self._unticked
@@ -364,7 +375,9 @@ class MergeQueue:
 
     def _blame(self, candidate: Candidate) -> None:
         """Send a branch that fails the check back to its agent, or make it wait for a failing target."""
-        schedule, branch, blocked = self._schedule, candidate.context.lease.task_id, None
+        schedule = self._schedule
+        branch = candidate.context.lease.task_id
+        blocked = None
         if candidate in self._unticked:  # its agent could do nothing about that
             self._ticks.give_up(candidate)
         else:
@@ -384,9 +397,11 @@ class MergeQueue:
                 Omit it unless the commits in `landed` are consecutive.
         """
         self._destination.forget([candidate.work for candidate in landed])
-        target, pushed_to = self._repository.target, self._destination.pushed_to
+        target = self._repository.target
+        pushed_to = self._destination.pushed_to
         for candidate, commit in landed.items():
-            work, git = candidate.work, self._repository.clone.git
+            work = candidate.work
+            git = self._repository.clone.git
             file_count = len(git.changed_files(before, commit)) if before and work.includes else None
             self._schedule = self._schedule.left(candidate.context.lease.task_id)
             self._ticks.update_file(commit, candidate)

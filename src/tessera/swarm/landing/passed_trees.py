@@ -34,7 +34,8 @@ def record(workspaces: Workspaces, commit: str, *, has_passed: bool) -> None:
 
 
 def _digest(workspaces: Workspaces, commit: str) -> bytes:
-    landing, tree = workspaces.repository.landing, workspaces.repository.clone.git.tree(commit)
+    landing = workspaces.repository.landing
+    tree = workspaces.repository.clone.git.tree(commit)
     inputs = (tree, workspaces.settings, workspaces.sandbox_settings, landing.check, landing.timeout_seconds)
     return hashlib.sha256(msgspec.json.encode(inputs)).hexdigest().encode()
 

@@ -161,7 +161,8 @@ class Pipeline:
             if postponed := self._hold(candidate, ()):
                 return self._conclude(candidate, postponed)
             for stage in self._stages:
-                if (outcome := stage(candidate)) is not None:
+                outcome = stage(candidate)
+                if outcome is not None:
                     return self._conclude(candidate, outcome)
             return self._conclude(candidate, self._target.land(candidate))
         except Blocked as blocked:
@@ -182,7 +183,8 @@ class Pipeline:
             decision = delivery.decide(candidate.context, candidate.task, candidate.title, candidate.output)
         if isinstance(decision, Accepted) and self._repository.landing.tick:
             ticking = replace(candidate, work=Work("", starting_point(self._repository)))
-            if not isinstance(ticked := self._target.land(ticking), Landed):
+            ticked = self._target.land(ticking)
+            if not isinstance(ticked, Landed):
                 return ticked
             self._attest(ticking, ticked)
         return decision
@@ -229,8 +231,11 @@ class Pipeline:
         return msgspec.to_builtins(outcome)
 
     def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> Any:
-        why, cause = recording.current().redact(needs.why), needs.cause
-        work, context, causes = candidate.work, candidate.context, candidate.causes
+        why = recording.current().redact(needs.why)
+        cause = needs.cause
+        work = candidate.work
+        context = candidate.context
+        causes = candidate.causes
         is_spent = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
         if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
             raise Failed(
@@ -265,14 +270,16 @@ class Pipeline:
 
     def _clean_up(self, candidate: Candidate, pushed_to: str | None, task_ids: Iterable[str]) -> None:
         """Delete the agents' branches for `task_ids`, keeping any that have unmerged commits."""
-        branches, work = self._repository.branches, candidate.work
+        branches = self._repository.branches
+        work = candidate.work
         names = {work.branch} if branches.is_task_branch(work.branch) else set()
         for task_id in task_ids:
             names |= branches.of_task(name_of(task_id)).keys()
         for name in names:
             branches.delete(name, if_part_of=work.commit)
         if pushed_to is not None:  # this push included whatever an earlier release failed to push
-            store, queue = candidate.context.store, candidate.context.lease.queue
+            store = candidate.context.store
+            queue = candidate.context.lease.queue
             with suppress(TesseraError):  # the key may not dismiss tasks
                 dead = store.find_tasks(
                     queue=queue, state="dead", error=_RELEASED_PUSH_ERROR, unresolved=True

@@ -43,7 +43,10 @@ class Repairs:
         self, store: Tessera, runtime: Runtime, say: Callable[[str], object], *, has_agents: bool
     ) -> None:
         """Set `has_agents` if agents are known to run for as long as this lander does."""
-        self._store, self._runtime, self._say, self._has_agents = store, runtime, say, has_agents
+        self._store = store
+        self._runtime = runtime
+        self._say = say
+        self._has_agents = has_agents
         self._line: dict[str, Place] = {}  # by the id of the user's task
         self._postponed: dict[str, str] = {}  # the id of the waiting landing, likewise
         self._recall_at_us = 0
@@ -51,7 +54,8 @@ class Repairs:
 
     def hold(self, candidate: Candidate, conflicts: Sequence[str] = ()) -> Postponed | None:
         """Return None if a branch may land, or be repaired if it has `conflicts`. Otherwise postpone it."""
-        context, task_id = candidate.context, tasks.attempts_of(candidate.task)[0]
+        context = candidate.context
+        task_id = tasks.attempts_of(candidate.task)[0]
         stored = context.handover.checkpoint
         saved = msgspec.convert(stored.get(_KEY, []) if isinstance(stored, dict) else [], list[Place])
         with self._lock:
@@ -80,15 +84,18 @@ class Repairs:
 
     def recall(self) -> None:
         """End the delays of the landings whose turn has come."""
-        self._recall_at_us, is_advancing = self._runtime.elapsed_us() + RECALL_US, cache(self._is_advancing)
+        self._recall_at_us = self._runtime.elapsed_us() + RECALL_US
+        is_advancing = cache(self._is_advancing)
         with self._lock:
             for task_id, landing_id in [*self._postponed.items()]:
-                if (own := self._line.get(task_id)) and ahead_of(own, self._line.values(), is_advancing):
+                own = self._line.get(task_id)
+                if own and ahead_of(own, self._line.values(), is_advancing):
                     continue
                 with suppress(
                     Forbidden, NotFound, ScopeDenied
                 ):  # without the right to edit, it is only later
-                    if (state := self._store.task(landing_id).state) == "leased":
+                    state = self._store.task(landing_id).state
+                    if state == "leased":
                         continue
                     if state == "ready":
                         self._store.edit_tasks([landing_id], delay_seconds=0)
@@ -97,7 +104,8 @@ class Repairs:
     def _is_advancing(self, task_id: str) -> bool:
         """Return True if a branch is on its way to land, and needs no more from a person than a review."""
         store = self._store
-        if (chain := tasks.chain_of(store, task_id)) is not None:
+        chain = tasks.chain_of(store, task_id)
+        if chain is not None:
             last = chain.last
             is_recent = self._runtime.now_us() - instant_us(last.updated_at) < UNCLAIMED_US
             if last.state == "done" and isinstance(chain.outcome, SentBack | None) and not chain.has_expired:

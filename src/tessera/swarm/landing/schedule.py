@@ -68,7 +68,8 @@ class Schedule(Generic[Failure]):
         """Return the next action and its branches. `waiting` is not empty, and starts with the oldest."""
         if self.target_failure is not None:
             return (Action.CHECK_TARGET, waiting) if now >= self.recheck_target_at else self._repair(waiting)
-        if not (suspects := [branch for branch in self.suspects if branch in waiting]):
+        suspects = [branch for branch in self.suspects if branch in waiting]
+        if not suspects:
             return Action.TRY, [branch for branch in waiting if branch in self.rejected][:1] or waiting
         if len(suspects) > 1 or frozenset(suspects) not in self.failures:
             return Action.TRY, suspects[: max(1, len(suspects) // 2)]

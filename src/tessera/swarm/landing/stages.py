@@ -45,7 +45,8 @@ class FetchWork:
 
         Raise `Blocked` if the commit cannot be found, unless it has already been merged.
         """
-        work, repository = candidate.work, self.repository
+        work = candidate.work
+        repository = self.repository
         if repository.obtain(work.commit):
             return None
         if provenance.landed_as(
@@ -66,7 +67,9 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     Call this before every merge attempt, because these things can change while a branch waits. Return None if
     the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
     """
-    git, target, work = repository.clone.git, repository.target, candidate.work
+    git = repository.clone.git
+    target = repository.target
+    work = candidate.work
     if _was_refused(candidate):
         return Refused(work.branch, "a person has refused it")
     merged = [base, *candidate.excluded_commits(repository, base)]
@@ -97,7 +100,8 @@ def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, me
 
     Return None if the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
     """
-    clone, work = repository.clone, candidate.work
+    clone = repository.clone
+    work = candidate.work
     if not clone.is_sandboxed or not (names := clone.used_by_git(clone.git.changed_files(tip, merged))):
         return None
     programs = ", ".join(map(ascii, names))
@@ -147,7 +151,8 @@ def _changed_settings(repository: Repository, merged: list[str], commit: str) ->
 
     `merged` has the target's tip, followed by the commits that count as merged into it.
     """
-    git, root = repository.clone.git, repository.root
+    git = repository.clone.git
+    root = repository.root
     traces = (policy.trace(root / name) for name in _SANDBOX_SETTINGS)
     used = {folded(path) for real, links in traces for path in (real, *links)}
 
@@ -155,7 +160,8 @@ def _changed_settings(repository: Repository, merged: list[str], commit: str) ->
         paths = {name: folded(root / name) for name in git.changed_files(start, commit)}
         return {name for name, path in paths.items() if path in used or path.name == config.FILE}
 
-    if not (different := changed_since(merged[0])):
+    different = changed_since(merged[0])
+    if not different:
         return []
     forks = git.text("merge-base", "--all", commit, *merged, exit_codes=(0, 1)).split()
     return sorted(different & {name for fork in forks for name in changed_since(fork)})
@@ -163,7 +169,8 @@ def _changed_settings(repository: Repository, merged: list[str], commit: str) ->
 
 def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
     """Return the branches that would be merged along with `candidate` despite being cancelled."""
-    store, includes = candidate.context.store, candidate.work.includes
+    store = candidate.context.store
+    includes = candidate.work.includes
     cancelled = tasks.cancelled_prerequisites(store, candidate.task) if includes else []
     return [
         work.branch

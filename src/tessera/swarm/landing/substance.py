@@ -51,7 +51,8 @@ def _shortfall(repository: Repository, candidate: Candidate, work: Work) -> str 
 
 def _edits(repository: Repository, candidate: Candidate, work: Work) -> Iterator[Edit]:
     """Classify each file that `work` changes. Yield nothing if its commit is no longer available."""
-    git, plan = repository.clone.git, source_in(candidate.task.brief)
+    git = repository.clone.git
+    plan = source_in(candidate.task.brief)
     if work.base and repository.obtain(work.commit):
         paths = git.changed_files(work.base, work.commit)
         # A changelog only describes the other changes, if there are any.

@@ -34,7 +34,8 @@ class TargetWatch:
     @contextmanager
     def watching(self, base: Base) -> Iterator[Callable[[], bool]]:
         """Yield a function that returns True once the target has other files than at `base`."""
-        changed, finished = threading.Event(), threading.Event()
+        changed = threading.Event()
+        finished = threading.Event()
 
         def poll() -> None:
             while not finished.wait(REMOTE_POLL_SECONDS if self._repository.remote else LOCAL_POLL_SECONDS):
@@ -77,7 +78,8 @@ class TargetWatch:
         self.quiet_seconds = 0
 
     def _has_changed(self, base: Base) -> bool:
-        repository, git = self._repository, self._repository.clone.git
+        repository = self._repository
+        git = self._repository.clone.git
         if repository.remote:
             tip = repository.remote.fetch(repository.target)
         else:

@@ -84,7 +84,8 @@ class Ticks:
         This happens only if the plan is untracked or has uncommitted changes. Otherwise the merge commit
         `landed` already contains the tick.
         """
-        if (source := self._source(candidate)) is None:
+        source = self._source(candidate)
+        if source is None:
             return
         from tessera.swarm.plans import ticking  # deferred: it loads the parsers of all plan formats
 
@@ -101,10 +102,12 @@ class Ticks:
         The mark is a checkbox in the Markdown plan that the task came from. Return None if the plan needs no
         edit, or if the user's plan file has uncommitted changes.
         """
-        if (source := self._source(candidate)) is None:
+        source = self._source(candidate)
+        if source is None:
             return None
         file = self._file(source)
-        if (entry := self._entry(commit, file)) is None or self._is_being_edited(file):
+        entry = self._entry(commit, file)
+        if entry is None or self._is_being_edited(file):
             return None
         from tessera.swarm.plans import ticking
 
@@ -149,7 +152,8 @@ class Ticks:
         directory = checkout.checked_out_in(self._repository.target)
         if directory is None or not directory.is_dir():
             return False
-        git, name = checkout.git_in(directory), str(file.relative_to(checkout.root))
+        git = checkout.git_in(directory)
+        name = str(file.relative_to(checkout.root))
         options = ("--no-optional-locks", "--literal-pathspecs")
         if git.run(*options, "status", "--porcelain", "--untracked-files=no", "--", name):
             return True
@@ -172,7 +176,8 @@ def _is_task(candidate: Candidate, task_id: str) -> bool:
 
 def _brief_of(candidate: Candidate, source_id: str) -> Any:
     """Return the brief of the task for the plan item `source_id`, or None if it cannot be read."""
-    if (source := source_in(candidate.task.brief)) and source.id == source_id:
+    source = source_in(candidate.task.brief)
+    if source and source.id == source_id:
         return candidate.task.brief
     try:
         return candidate.context.store.task(source_id, follow=True).brief

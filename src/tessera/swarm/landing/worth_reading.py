@@ -26,7 +26,8 @@ EXCERPTS_LOGGED_MAX: Final = 3
 
 def added_to(landed: Landed, repository: Repository, candidate: Candidate) -> Landed:
     """Return `landed` with its `worth_reading` filled in."""
-    git, redactor = repository.clone.git, recording.of(candidate.context).redactor
+    git = repository.clone.git
+    redactor = recording.of(candidate.context).redactor
     try:
         before, after = _span(landed, repository, candidate)
         if not any(map(may_check, git.changed_files(before, after))):
@@ -49,7 +50,9 @@ def log_suffix(landed: Landed) -> str:
 
 def _span(landed: Landed, repository: Repository, candidate: Candidate) -> tuple[str, str]:
     """Return two commits whose difference is the change that has landed."""
-    advance, work, parent = advances.read(candidate.context), candidate.work, f"{landed.landed}^"
+    advance = advances.read(candidate.context)
+    work = candidate.work
+    parent = f"{landed.landed}^"
     if advance and advance.base != advance.commit == landed.landed and not advance.only_ticks:
         return advance.base, advance.commit
     if landed.head and landed.head != landed.landed and repository.obtain(landed.head):

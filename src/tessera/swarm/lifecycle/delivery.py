@@ -62,7 +62,8 @@ def decide(
                 output.get("branch") or "",
                 f"it changed {'too little' if what else 'nothing'}, and a person has refused that",
             )
-    task_id, text = tasks.attempts_of(task)[0], describe(title, output, what)
+    task_id = tasks.attempts_of(task)[0]
+    text = describe(title, output, what)
     notice = f"needs acceptance: {shortened(title, 100)}: {acceptance.command_for(task_id)}"
     return NeedsApproval(text, "acceptance", {"task": task_id}, acceptance.ANSWER_SCHEMA, notice)
 

@@ -44,7 +44,8 @@ def is_own(worker: str, root: Path) -> bool:
 
 def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str]:
     """Return the git clones other than `root` that are running a task from `queues`, as `HOST:PATH`."""
-    names, now = {*queues, *map(landing_tasks.queue_for, queues)}, store.counts().as_of
+    names = {*queues, *map(landing_tasks.queue_for, queues)}
+    now = store.counts().as_of
     busy = (
         worker.worker
         for worker in store.workers()

@@ -80,7 +80,8 @@ class Dependency:
 
 def resolve(store: Tessera, task_id: str) -> Dependency | None:
     """Return the state of a dependency, or None if it was removed or the API key cannot read it."""
-    if (chain := landing_tasks.chain_of(store, task_id)) is None:
+    chain = landing_tasks.chain_of(store, task_id)
+    if chain is None:
         return None
     state = _FINAL.get(chain.status, State.LANDING if chain.landing else State.UNFINISHED)
     failure = (

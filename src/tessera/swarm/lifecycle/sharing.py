@@ -50,7 +50,8 @@ def is_private(repository: Repository, commit: str) -> bool:
 
 def has_other_machines(store: Tessera, repository: Repository, queues: Sequence[str]) -> bool:
     """Return True if another clone works on `queues`, has done so recently, or is blocked on one of them."""
-    root, both = repository.root, [*queues, *map(tasks.queue_for, queues)]
+    root = repository.root
+    both = [*queues, *map(tasks.queue_for, queues)]
     try:
         since = rfc3339(instant_us(store.counts().as_of) - ACTIVE_US)
         asking = (each.asked_by or "" for queue in both for each in blockers.open_questions(store, queue))
@@ -76,7 +77,8 @@ def reconcile(store: Tessera, repository: Repository, queues: Sequence[str]) -> 
     private = _entries(repository, _PRIVATE)
     is_needed = bool(private) and has_other_machines(store, repository, queues)
     for path, task_id in private.items():
-        if (state := _state(store, task_id)) in _NEEDED and is_needed:
+        state = _state(store, task_id)
+        if state in _NEEDED and is_needed:
             offer(repository, task_id, path.name, push=True)
         elif state not in (*_NEEDED, State.FAILED):
             path.unlink(missing_ok=True)

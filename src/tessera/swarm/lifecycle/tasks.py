@@ -150,12 +150,15 @@ def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
 
     Indirect dependencies and subtasks are included.
     """
-    cancelled, todo, seen = [], lineage_of(store, task), set[str]()
+    cancelled = []
+    todo = lineage_of(store, task)
+    seen = set[str]()
     while todo:
         dependent = todo.pop()
         for task_id in sorted({*dependent.depends_on, *dependent.children} - seen):
             seen.add(task_id)
-            if (chain := chain_of(store, task_id)) and chain.landings and chain.status is not Status.LANDED:
+            chain = chain_of(store, task_id)
+            if chain and chain.landings and chain.status is not Status.LANDED:
                 todo += chain.tasks
                 if chain.status is Status.CANCELLED or (
                     isinstance(chain.outcome, outcomes.Refused)

@@ -57,7 +57,8 @@ def files_of(words: Sequence[str]) -> Files | None:
     Return None if the command or one of its options is not recognized, because it could then do anything.
     """
     length = 2 if words[0] == "git" else 1
-    name, arguments = " ".join(words[:length]), words[length:]
+    name = " ".join(words[:length])
+    arguments = words[length:]
     options = [word for word in arguments if word.startswith("-")]
     operands = [word for word in arguments if not word.startswith("-")]
     if name in _WITHOUT_FILES:

@@ -22,7 +22,9 @@ from tessera.core.purposes import Purpose, Subject
 from tessera.core.safe_text import visible
 from tessera.swarm.permissions import paths
 
-ALLOW, ALWAYS, REFUSE = "allow", "always", "refuse"
+ALLOW = "allow"
+ALWAYS = "always"
+REFUSE = "refuse"
 ANSWER_SCHEMA: Final = {"enum": [ALLOW, REFUSE]}
 ALL: Final = "all"
 # The name of a session's MCP server. It differs from the one that `tessera mcp install` configures.
@@ -139,7 +141,9 @@ class Rules:
 
     def allow(self, request: Request, worktree: str) -> bool:
         """Return True if the agent may take the action in `request` without asking a person."""
-        kind, patterns, root = request.kind, self._patterns(request.kind), Path(worktree).resolve()
+        kind = request.kind
+        patterns = self._patterns(request.kind)
+        root = Path(worktree).resolve()
         if request.is_our_tool or kind == "think" or "*" in patterns:
             return True
         if not request.is_complete:
@@ -204,7 +208,8 @@ def _matches_url(url: str, pattern: str) -> bool:
 
     The host and the path are matched separately, so a wildcard in the host cannot match part of the path.
     """
-    given, wanted = _URL.fullmatch(url), _URL.fullmatch(pattern if "://" in pattern else f"https://{pattern}")
+    given = _URL.fullmatch(url)
+    wanted = _URL.fullmatch(pattern if "://" in pattern else f"https://{pattern}")
     if given is None or wanted is None or not fnmatchcase(given[1], wanted[1]):
         return False
     return fnmatchcase(given[2] or "/", wanted[2] or ("*" if pattern.endswith("*") else "/"))

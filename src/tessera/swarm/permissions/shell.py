@@ -99,9 +99,11 @@ def _parts(node: Node, source: bytes) -> Iterator[Command | Redirection]:
 
 
 def _list(node: Node, source: bytes) -> Iterator[Command | Redirection]:
-    end, follows_statement = node.start_byte, False
+    end = node.start_byte
+    follows_statement = False
     for child in node.children:
-        gap, is_operator = source[end : child.start_byte].decode(), child.type in _OPERATORS
+        gap = source[end : child.start_byte].decode()
+        is_operator = child.type in _OPERATORS
         is_statement = not is_operator and child.type != "comment"
         if not (_LINE_BREAK if follows_statement and is_statement else _ANY_SPACE).fullmatch(gap):
             raise Unsupported
@@ -111,7 +113,8 @@ def _list(node: Node, source: bytes) -> Iterator[Command | Redirection]:
             b"((", child.start_byte
         ):
             raise Unsupported
-        end, follows_statement = child.end_byte, not is_operator
+        end = child.end_byte
+        follows_statement = not is_operator
     if source[end : node.end_byte].strip():
         raise Unsupported
 
@@ -157,12 +160,15 @@ def _word(text: str) -> Word:
         return Word(text, quoted["body"].rstrip("\n"))
     if re.match(r"#|=\w|!", text):  # zsh replaces `=name` with a path, and `>!` is one of its operators
         raise Unsupported
-    value, pattern, position = "", "", 0
+    value = ""
+    pattern = ""
+    position = 0
     while position < len(text):
         piece = _PIECE.match(text, position)
         if piece is None or piece.lastgroup is None:
             raise Unsupported
-        part, position = piece[piece.lastgroup], piece.end()
+        part = piece[piece.lastgroup]
+        position = piece.end()
         if piece.lastgroup == "double":
             part = re.sub(r"""\\(["\\$`])""", r"\1", part)
         value += part

@@ -78,15 +78,19 @@ class ToolCall(Struct):
     def _merge_input(self, given: dict[str, Any]) -> None:
         earlier = self.raw_input.get("command")
         self.raw_input |= given
-        if isinstance(later := given.get("command"), str) and _words(later) == [earlier]:
+        later = given.get("command")
+        if isinstance(later, str) and _words(later) == [earlier]:
             self.raw_input["command"] = earlier  # Codex's adapter has left it quoted
 
     def request(self, worktree: str) -> Request:
         """Return the permission request that describes this tool call, with paths relative to `worktree`."""
-        root, raw = Path(worktree).resolve(), self.raw_input
-        kind, name = self.kind, self.name
+        root = Path(worktree).resolve()
+        raw = self.raw_input
+        kind = self.kind
+        name = self.name
         if kind == "execute" and not name.startswith("mcp__") and raw.keys() == _CODEX_MCP_FIELDS:
-            name, raw = f"mcp__{raw['server']}__{raw['tool']}", {"arguments": raw["arguments"]}
+            name = f"mcp__{raw['server']}__{raw['tool']}"
+            raw = {"arguments": raw["arguments"]}
         command = _command(raw.get("command")) if raw else self.title  # Gemini CLI sends only a title
         if name.startswith("mcp__") or (kind == "execute" and not command):
             kind = "other"

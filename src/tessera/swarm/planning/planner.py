@@ -84,7 +84,9 @@ class Planner:
                     self.say(f"cost: {dollars}{used.tokens:,} tokens")
 
     async def _converse(self, agent: Agent, goal: str) -> Path:
-        request, rounds, saved = prompt.first(goal), 0, ""
+        request = prompt.first(goal)
+        rounds = 0
+        saved = ""
         while True:
             rounds += 1
             try:
@@ -93,7 +95,8 @@ class Planner:
                 if agent.answer not in ("", saved):
                     self.say(f"the unfinished answer is in {self._save(agent.answer)}")
                 raise
-            saved, draft = agent.answer, self._save(agent.answer)
+            saved = agent.answer
+            draft = self._save(agent.answer)
             try:
                 self.validate(draft, rounds == ROUNDS_MAX)
             except InvalidRequest as error:

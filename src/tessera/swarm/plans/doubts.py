@@ -25,7 +25,8 @@ def settled(plan: Plan, choose: Choose | None = None, stored: Callable[[], set[I
     """
     doubts = [doubt for doubt in plan.doubts if not (doubt.is_about_order and plan.is_sequential)]
     known = stored() if any(doubt.items for doubt in doubts) else set()
-    if not (doubts := [doubt for doubt in doubts if known.isdisjoint(doubt.items)]):
+    doubts = [doubt for doubt in doubts if known.isdisjoint(doubt.items)]
+    if not doubts:
         return plan
     distinct: dict[object, Plan] = {}
     for format in dict.fromkeys([plan.format, *(name for doubt in doubts for name in doubt.formats), WHOLE]):

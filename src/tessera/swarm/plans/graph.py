@@ -50,7 +50,8 @@ def steps_of(plan: Plan) -> list[PlanStep]:
     joins: dict[tuple[PlanStep, ...], PlanStep] = {}
     last: dict[_Node, Sequence[PlanStep]] = {}  # the steps that must finish before a node is reached
     for node in _in_order(plan, sources):
-        item, is_end = plan.items[node[0]], node[1]
+        item = plan.items[node[0]]
+        is_end = node[1]
         before = [last[source] for source in sources[node] if last.get(source)]
         after = before[0] if len(before) == 1 else tuple(dict.fromkeys(chain.from_iterable(before)))
         if is_end and len(before) > 1:
@@ -75,7 +76,8 @@ def _edges(plan: Plan) -> _Edges:
     index = {item: number for number, item in enumerate(plan.items)}
     sources: _Edges = defaultdict(dict)
     for item, after in references.resolve(plan).items():
-        start, end = (index[item], False), (index[item], True)
+        start = (index[item], False)
+        end = (index[item], True)
         sources[start] = {(index[other], True): False for other in after}
         for other in item.follows:
             sources[start].setdefault((index[other], True), True)
@@ -110,7 +112,8 @@ def _in_order(plan: Plan, sources: _Edges) -> Iterator[_Node]:
     ready = sorted(rank(node) for node in nodes if not pending[node])
     while pending:
         if ready:
-            yield (node := heapq.heappop(ready)[2])
+            node = heapq.heappop(ready)[2]
+            yield node
             del pending[node]
             released = [target for target in targets[node] if node in sources[target]]
         else:

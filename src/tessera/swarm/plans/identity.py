@@ -98,13 +98,16 @@ def named_sources(
 ) -> Iterator[tuple[Item, str, Source]]:
     """Yield each plan item, the hash that it shares with its namesakes, and its `Source`."""
     names = Names(plan, verbatim=verbatim)
-    name_of, digest_of = cache(_name_of), cache(names.digest)
+    name_of = cache(_name_of)
+    digest_of = cache(names.digest)
     seen: Counter[str] = Counter()
     paths: dict[Item | None, str] = {None: ""}
     for item in plan.items:
-        file, title = known_file or name_of(item.place.file), names.digest(_without_key(item), item.body)
+        file = known_file or name_of(item.place.file)
+        title = names.digest(_without_key(item), item.body)
         headings = [digest_of(heading) for heading in item.id_headings or item.headings]
-        section, heading = digest(*headings), "".join(headings[-1:])
+        section = digest(*headings)
+        heading = "".join(headings[-1:])
         paths[item] = digest(paths[item.parent], title)
         if plan.is_excerpt and item.key is not None:  # the next export has another name and other sections
             name = digest(item.key, title)

@@ -58,7 +58,8 @@ def outline_of(text: str) -> tuple[str, str]:
 
 def items_by_line(text: str) -> dict[int, LegacyItem]:
     """Parse a plan as earlier releases did, and return its items keyed by line number."""
-    lines, numbers = text.splitlines(), [1]
+    lines = text.splitlines()
+    numbers = [1]
     for line in text.splitlines(keepends=True):  # which also splits at form feeds and the like
         numbers.append(numbers[-1] + line.endswith("\n"))
     if not any(map(_ITEM.match, lines)):
@@ -66,7 +67,8 @@ def items_by_line(text: str) -> dict[int, LegacyItem]:
     items: dict[int, LegacyItem] = {}
     last: LegacyItem | None = None
     for number, before, line, is_in_block in zip(numbers, ["", *lines], lines, _blocks(lines), strict=False):
-        bullet, indent = None if is_in_block else _ITEM.match(line), len(line) - len(line.lstrip())
+        bullet = None if is_in_block else _ITEM.match(line)
+        indent = len(line) - len(line.lstrip())
         is_continuation = before.strip() and not (bullet or is_in_block) and _TEXT.fullmatch(line)
         while last is not None and indent <= last.indent and line.strip() and not is_continuation:
             last = last.parent
@@ -79,13 +81,16 @@ def items_by_line(text: str) -> dict[int, LegacyItem]:
 
 def _blocks(lines: list[str]) -> Iterator[bool]:
     """Yield one bool per line: whether the line is part of a comment or code block."""
-    end, is_indented = "", False
+    end = ""
+    is_indented = False
     for line in lines:
         if is_indented and line[:1].strip():
             end = ""
         rest = line.lstrip()
         if not end and (opening := next(filter(rest.startswith, _BLOCKS), None)):
-            end, is_indented, rest = _BLOCKS[opening], rest != line, rest.removeprefix(opening)
+            end = _BLOCKS[opening]
+            is_indented = rest != line
+            rest = rest.removeprefix(opening)
         yield bool(end)
         if end in rest:
             end = ""

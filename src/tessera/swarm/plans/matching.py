@@ -143,7 +143,8 @@ def earlier_parts(
     owners = {line: item for item in plan.items for span in item.spans for line in span} if found else {}
     parts: dict[Item, dict[Item, str | None]] = defaultdict(dict)
     for part in plan.list_items:
-        if (owner := owners.get(part.place.line)) and (part.is_open or part in found):
+        owner = owners.get(part.place.line)
+        if owner and (part.is_open or part in found):
             parts[owner][part] = found.get(part)
     return {item: ids for item, ids in parts.items() if any(ids.values())}
 
@@ -232,7 +233,8 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
         task = stored.by_id.get(task_id or "")
         if task_id is None or (task and identity.SOURCE in task.brief):
             continue
-        other, latest = first.setdefault(task_id, item), stored.latest(task_id)
+        other = first.setdefault(task_id, item)
+        latest = stored.latest(task_id)
         if other is item or (other.headings == item.headings and (latest is None or latest.state == "done")):
             found[item] = task_id
     return found

@@ -98,7 +98,8 @@ def _ids(
     """Return an id for each item of one group of namesakes."""
     stored: dict[str, Traits | None] = {}
     for number in count(1):
-        brief = brief_of(source_id := identity.id_of(name, number))
+        source_id = identity.id_of(name, number)
+        brief = brief_of(source_id)
         traits = Traits.of_brief(brief)
         if number <= len(group):
             if brief or (len(group) > 1 and is_taken(source_id)):
@@ -123,7 +124,8 @@ def _ids(
 def _matches(group: dict[Item, Source], stored: dict[str, Traits | None]) -> dict[Item, str]:
     """Pair namesakes with the ids in `stored`: by their traits where possible, and otherwise by order."""
     items = {item: Traits.of_item(item, source) for item, source in group.items()}
-    left, found = dict(stored), dict[Item, str]()
+    left = dict(stored)
+    found = dict[Item, str]()
 
     def pair(alike: list[Item], ids: list[str]) -> None:
         if len(alike) != len(ids):  # their order proves nothing, so first keep the numbers that they have

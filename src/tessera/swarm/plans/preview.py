@@ -82,7 +82,8 @@ def summary(
     if counts and counts.closed:
         line += f", {len(counts.closed):,} cancelled because they are no longer open"
     unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) not in NOT_RUN]
-    if (free := sum("depends_on" not in task.request for task in unfinished)) > 1:
+    free = sum("depends_on" not in task.request for task in unfinished)
+    if free > 1:
         line += f"; {free:,} may run at the same time"
         line += " (--sequential runs them in order)" if advise else ""
     if planned:
@@ -128,7 +129,8 @@ def warnings(plan: Plan) -> list[str]:
 
 
 def _details(task: PlannedTask, status: Status, names: dict[str, str]) -> list[str]:
-    item, after = task.item, [names[name] for name in task.request.get("depends_on", ()) if name in names]
+    item = task.item
+    after = [names[name] for name in task.request.get("depends_on", ()) if name in names]
     more = f" and {len(after) - _NAMED_MAX} more" if len(after) > _NAMED_MAX else ""
     details = [
         f"line {item.place.line}",

@@ -62,12 +62,14 @@ def parse(text: str, file: str, format: str | None = None) -> Plan:
             )
         # Text from a web page has no-break spaces, after which Markdown recognizes no list item.
         plan = markdown.read(text.replace("\xa0", " "), file, format)
-    if (position := text.find("\x1b[")) >= 0:
+    position = text.find("\x1b[")
+    if position >= 0:
         place = Place(file, text.count("\n", 0, position) + 1)
         plan.remarks.append(
             Remark(place, "Terminal color codes can hide items. Remove them.", is_warning=True)
         )
-    plan.text, plan.given_format = text, format
+    plan.text = text
+    plan.given_format = format
     return plan
 
 
@@ -88,7 +90,8 @@ def _check_format(format: str | None) -> None:
 def _read_directory(path: Path, format: str | None, encoding: str | None) -> Plan:
     directory = next(filter(Path.is_dir, (path / "backlog" / "tasks", path / "tasks")), path)
     files = _markdown_files(directory)
-    if (listed := path / "tasks.md") in files:  # a feature of spec-kit, Kiro or OpenSpec
+    listed = path / "tasks.md"
+    if listed in files:  # a feature of spec-kit, Kiro or OpenSpec
         return read(listed, format, encoding)
     if not files:
         raise InvalidRequest(
@@ -96,7 +99,8 @@ def _read_directory(path: Path, format: str | None, encoding: str | None) -> Pla
         )
     if directory.name == "tasks" and (completed := directory.with_name("completed")).is_dir():
         files += _markdown_files(completed)  # open tasks can depend on these
-    texts, remaining = [], BYTES_MAX
+    texts = []
+    remaining = BYTES_MAX
     for file in files:
         data = bytes_of(file, remaining)
         remaining -= len(data)

@@ -56,7 +56,8 @@ def hold_dependents(plan: Plan) -> None:
             continue  # it only marks the end of a phase
         waiting[item.parent].append(item)
         for reference in [*item.after, *item.follows]:
-            if len(found := index.find(reference)) == 1:
+            found = index.find(reference)
+            if len(found) == 1:
                 waiting[found[0]].append(item)
     for item in held:  # the list grows
         for other in waiting[item]:

@@ -171,7 +171,8 @@ class _Changes:
     def _close(self, item: Item, task_ids: Iterable[str | None]) -> None:
         """Cancel the unstarted tasks of an item that was ticked, or is skipped for another reason."""
         for task in self._unfinished(task_ids):
-            if (source := identity.source_in(task.brief)) and source.was_ticked:
+            source = identity.source_in(task.brief)
+            if source and source.was_ticked:
                 continue
             if self._may_replace([task]):
                 self._cancelled[task.task_id] = CLOSED_IN_PLAN
@@ -283,7 +284,8 @@ class _Changes:
         if old.queue != self._queue:
             self._plan.warn(task.item, f"is already on the queue {old.queue}, and stays there")
             return Status.QUEUED
-        request, source = task.request, identity.source_in(old.brief)
+        request = task.request
+        source = identity.source_in(old.brief)
         has_new_rules = (
             is_held
             or self._fingerprint(after) != self._fingerprint(old.depends_on)

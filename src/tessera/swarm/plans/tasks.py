@@ -50,7 +50,8 @@ def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
     chars_max = min(_BACKGROUND_CHARS_MAX, _BACKGROUND_TOTAL_MAX // (len(plan.items) + 1))
     planned: dict[graph.PlanStep, PlannedTask] = {}
     for step in graph.steps_of(plan):
-        item, after = step.item, [planned[earlier] for earlier in step.after]
+        item = step.item
+        after = [planned[earlier] for earlier in step.after]
         depends_on = [task.task_id for task in after]
         if step.is_join:
             task_id = JOIN_PREFIX + identity.digest(*depends_on)

@@ -44,7 +44,8 @@ def ticked(content: bytes, source: Source, is_task: IsTask, brief_of: BriefOf = 
     starts = [0, *(end.end() for end in _LINE_END.finditer(text))]
     for item in _finished_with(plan, _find(plan, source, is_task, brief_of)):
         for line, column in [*item.step_boxes, *([(item.place.line, item.box)] if item.box else [])]:
-            if _BOX.match(text, (at := starts[line - 1] + column) - 1):
+            at = starts[line - 1] + column
+            if _BOX.match(text, at - 1):
                 text = f"{text[:at]}x{text[at + 1 :]}"
     return encode(text)
 
@@ -80,9 +81,11 @@ def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], by
     encoding = source.encoding
     with suppress(ValueError):
         if encoding is None or encoding.lower().startswith("utf"):
-            text, encode = decoded(content), partial(encoded_like, before=content)
+            text = decoded(content)
+            encode = partial(encoded_like, before=content)
         else:
-            text, encode = content.decode(encoding), partial(str.encode, encoding=encoding)
+            text = content.decode(encoding)
+            encode = partial(str.encode, encoding=encoding)
         if encode(text) == content:
             return text, encode
     raise InvalidRequest(

@@ -97,7 +97,8 @@ def split_tag(title: str) -> tuple[str, str | None]:
     for found in filter(None, (pattern.search(title) for pattern in _TAGS)):
         tag = _TAG_NOTE.split(found["tag"], 1)[0]
         is_marked = tag.isupper() or found.groupdict().get("emoji")
-        if (state := state_of(tag)) and (is_marked or not _AMBIGUOUS.fullmatch(_words(tag))):
+        state = state_of(tag)
+        if state and (is_marked or not _AMBIGUOUS.fullmatch(_words(tag))):
             is_partial = re.search(r"(?<!100)%|^\d+/\d+ ", tag)  # "80% complete"
             return (title[: found.start()] + title[found.end() :]).strip(), OPEN if is_partial else state
     return title, None

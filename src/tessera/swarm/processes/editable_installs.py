@@ -32,7 +32,8 @@ def environment(root: Path, worktree: Path | str, env: Mapping[str, str]) -> dic
     if python := shutil.which("python3", path=env.get("PATH")):
         prefixes.append(Path(python).parents[1])
     found = (str(Path(worktree, source)) for prefix in prefixes for source in sources(root, prefix))
-    if not (directories := list(dict.fromkeys(found))):
+    directories = list(dict.fromkeys(found))
+    if not directories:
         return {}
     return {"PYTHONPATH": os.pathsep.join(filter(None, [*directories, env.get("PYTHONPATH")]))}
 

@@ -29,12 +29,14 @@ def environments(of_orphan: Callable[[int, Path], Mapping[str, str]]) -> dict[in
         if pid not in found:
             found[pid] = {}
             with suppress(psutil.Error, OSError):  # the process has exited
-                if (process := psutil.Process(pid)).uids().real == os.getuid():
+                process = psutil.Process(pid)
+                if process.uids().real == os.getuid():
                     found[pid] = process.as_dict(["environ"])["environ"] or inferred(process)
         return found[pid]
 
     def inferred(process: psutil.Process) -> Mapping[str, str]:
-        if (parent := process.ppid()) != _LAUNCHD:
+        parent = process.ppid()
+        if parent != _LAUNCHD:
             return environment(parent)
         return {} if process.terminal() else of_orphan(process.pid, Path(process.cwd()))
 

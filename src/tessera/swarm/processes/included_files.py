@@ -163,7 +163,8 @@ def _copy_file(
     Do nothing if the destination is a directory, or is at least as recent as the source.
     """
     root = checkout.root
-    source, destination = root / name, worktree.path / name
+    source = root / name
+    destination = worktree.path / name
     if existing := untrusted_files.status(worktree.path, name):
         original = source.stat() if source.exists() else source.lstat()
         if stat.S_ISDIR(existing.st_mode) or existing.st_mtime_ns >= original.st_mtime_ns:
@@ -187,7 +188,8 @@ def _copy_file(
                 if pattern.strip("*./")
             )
         if needs_content and source.is_file() and _has_only_users_links(checkout, source, private):
-            source, link = target, None
+            source = target
+            link = None
     if link is None:
         shutil.copy2(source, partial)
     else:

@@ -77,7 +77,8 @@ class Launcher:
 
     def environment(self, extra: Mapping[str, str] = NO_VARIABLES) -> dict[str, str]:
         """Return the complete environment for a command. The variables in `extra` override all others."""
-        path, settings = self.worktree.path, self._settings
+        path = self.worktree.path
+        settings = self._settings
         inherited = environment.inherited(self._repository.root, path, has_setup=settings.setup is not None)
         inherited = self.without_tokens(inherited)
         env = self._inherit(inherited) | strays.marks(path) | ports.environment(self.worktree)
@@ -229,13 +230,16 @@ def _wait(
 ) -> bool:
     """Wait for a process to exit. Return False on timeout, and raise `Stopped` if `should_stop` says so."""
     deadline_us = runtime.elapsed_us() + timeout * SECOND_US
-    size, report_at_us = -1, deadline_us
+    size = -1
+    report_at_us = deadline_us
     while not process.wait(POLL_SECONDS):
         if should_stop():
             say(f"was interrupted. {_last_output(output)}")
             raise Stopped
-        if (written := os.fstat(output.fileno()).st_size) != size:
-            size, report_at_us = written, runtime.elapsed_us() + SILENCE_SECONDS * SECOND_US
+        written = os.fstat(output.fileno()).st_size
+        if written != size:
+            size = written
+            report_at_us = runtime.elapsed_us() + SILENCE_SECONDS * SECOND_US
         elif report_at_us <= runtime.elapsed_us() < deadline_us:
             say(f"is still running, and has been silent for {SILENCE_SECONDS:g} s. {_last_output(output)}")
             report_at_us = deadline_us

@@ -75,7 +75,8 @@ def _leased(directory: Path) -> set[int]:
     """
     ports: set[int] = set()
     for link in directory.iterdir():
-        if (block := _read(link)) and link.name == str(block.start):
+        block = _read(link)
+        if block and link.name == str(block.start):
             ports.update(block)
         else:
             link.unlink()

@@ -212,7 +212,8 @@ def _end(runtime: Runtime, find: Callable[[], list[str]]) -> int:
     """
     ended: set[str] = set()
     for number in _SIGNALS:
-        if not (running := {*find(), *filter(is_alive, ended)}):
+        running = {*find(), *filter(is_alive, ended)}
+        if not running:
             break
         ended |= running
         for identity in running:

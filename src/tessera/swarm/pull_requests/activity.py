@@ -46,7 +46,8 @@ class Activity(Struct, frozen=True):
 
 def read(forge: Forge, pull_request: PullRequest, state: State) -> Activity:
     """Read the activity on an open pull request."""
-    number, rules = pull_request.number, forge.rules(pull_request.into)
+    number = pull_request.number
+    rules = forge.rules(pull_request.into)
     # A queue that classic branch protection requires shows only in the response to a merge.
     entry = forge.queue_entry(number) if rules.has_merge_queue or state.offered_head else None
     checks = forge.checks(pull_request.head)

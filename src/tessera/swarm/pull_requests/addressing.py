@@ -63,7 +63,8 @@ def _is_for_others(forge: Forge, text: str) -> bool:
     if has_prefix(text):
         return False
     if match := _ADDRESS.fullmatch(text):
-        names, rest = re.findall(r"@([\w/\[\]-]+)", match[1]), match[2]
+        names = re.findall(r"@([\w/\[\]-]+)", match[1])
+        rest = match[2]
         is_aside = len(rest.split()) <= ASIDE_WORDS_MAX and not _VERB.match(f"@ {rest}")
         is_command = is_bot(names[0]) or _ASSISTANT.fullmatch(names[0])
         return bool(is_aside or is_command) and not any(map(forge.is_own_account, names))

@@ -65,8 +65,10 @@ class Branches:
 
         Raise `Blocked` if the remote is unreachable or does not have the branch.
         """
-        target, remote = self._repository.target, self._remote
-        if (tip := self.fetch(target)) is None:
+        target = self._repository.target
+        remote = self._remote
+        tip = self.fetch(target)
+        if tip is None:
             advice = f"Run: git push {remote.argument} {target}"
             raise Blocked(Kind.REMOTE, f"{remote.label} has no branch {target} for pull requests. {advice}")
         return tip
@@ -79,7 +81,8 @@ class Branches:
         try:
             self._remote.push(commit, branch)
         except GitError as error:
-            if (current := self.fetch(branch)) == head:
+            current = self.fetch(branch)
+            if current == head:
                 raise Blocked(
                     Kind.REMOTE, f"cannot push {branch} to {self._remote.label}: {error}"
                 ) from error
@@ -150,7 +153,8 @@ class Branches:
 
         Tessera never rewrites the pull request's `branch`, because people push to it too.
         """
-        target, remote = self._repository.target, self._remote.argument
+        target = self._repository.target
+        remote = self._remote.argument
         if dropped := self._remote.last_dropped_commit(target, head, tip):
             raise Blocked(
                 Kind.REMOTE,
@@ -179,7 +183,8 @@ class Branches:
         if self._git.merges_cleanly(tip, head):  # needs no worktree, which a check may be using
             return []
         with self._checker.worktree(head) as worktree:
-            if (files := worktree.merge(tip)) or not worktree.git.text("ls-files", "--resolve-undo"):
+            files = worktree.merge(tip)
+            if files or not worktree.git.text("ls-files", "--resolve-undo"):
                 return files
         return self.updated(head, tip)
 
@@ -239,7 +244,9 @@ class Branches:
                     local.delete(name, if_part_of=commit)
 
     def _failure(self, candidate: Candidate, commit: str) -> CheckFailure | None:
-        context, tree, now_us = candidate.context, self.tree(commit), self._runtime.elapsed_us()
+        context = candidate.context
+        tree = self.tree(commit)
+        now_us = self._runtime.elapsed_us()
         self._failures = {key: entry for key, entry in self._failures.copy().items() if entry[0] > now_us}
         if known := self._failures.get(tree):  # blocked landings are retried often
             return known[1]

@@ -40,7 +40,8 @@ def unhandled(
 
     Pleasantries such as "LGTM" are skipped. So are comments from bots, unless the bot is in `listed`.
     """
-    found, room = Feedback(), REQUESTS_CHARS_MAX
+    found = Feedback()
+    room = REQUESTS_CHARS_MAX
     comments = dict(sorted(_comments(activity), key=lambda entry: entry[1].created_at))
     answers = texts.answer_ids(forge, activity.comments)
     for name, comment in comments.items():
@@ -49,7 +50,8 @@ def unhandled(
         is_old = key in handled or name in handled or (name.startswith("c") and comment.id in answers)
         if is_old or not _asks_for_something(comment.body) or not addressing.is_heard(forge, comment, listed):
             continue
-        if (word := addressing.word_in(comment.body)) in (addressing.RETRY, addressing.ACCEPT):
+        word = addressing.word_in(comment.body)
+        if word in (addressing.RETRY, addressing.ACCEPT):
             found.commands[key] = word
             continue
         is_edited = any(each.startswith(f"{name}:") for each in handled)
@@ -57,13 +59,15 @@ def unhandled(
         if comment.hunk:
             hunk = "\n".join(comment.hunk.splitlines()[-HUNK_LINES_MAX:])[-LOG_CHARS_MAX:]
             parts += "\n\n" + quoted("The comment is on the last line of this part of the diff:", hunk)
-        if (parent := comments.get(f"l{comment.reply_to}")) and forge.is_trusted(parent.author):
+        parent = comments.get(f"l{comment.reply_to}")
+        if parent and forge.is_trusted(parent.author):
             parts += "\n\nIt replies to this thread, in which " + _quotation(forge, parent, "wrote", comments)
         elif parent:
             parts += "\n\nIt replies to a comment by an untrusted account, which is left out."
             found.withheld.append(comment)
         found.requests[key] = parts
-        if (room := room - len(parts)) <= 0:
+        room = room - len(parts)
+        if room <= 0:
             break
     return found
 

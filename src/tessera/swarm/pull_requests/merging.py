@@ -54,8 +54,11 @@ class Merger:
 
 
 def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None:
-    branches, state, pull_request = visit.branches, visit.state, seen.pull_request
-    head, tip = pull_request.head, branches.tip()
+    branches = visit.branches
+    state = visit.state
+    pull_request = seen.pull_request
+    head = pull_request.head
+    tip = branches.tip()
     branches.require_current_history(pull_request.branch, head, tip)
     merged = branches.updated(head, tip)
     if not isinstance(merged, str):
@@ -83,7 +86,8 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
             if branches.push(merged, pull_request.branch, head):
                 visit.set_head(merged)
             return Postponed()
-        state.refused_at, state.refusals = visit.now_us, min(state.refusals + 1, REFUSALS_COUNTED_MAX)
+        state.refused_at = visit.now_us
+        state.refusals = min(state.refusals + 1, REFUSALS_COUNTED_MAX)
         state.refusal = str(refusal)
         return _wait_after_refusal(visit, action)
     advances.retract_moves([visit.context])  # closing the pull request takes it out of the forge's queue
@@ -94,7 +98,8 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
 
 def _wait_after_refusal(visit: Visit, action: Action) -> Postponed:
     """Wait for what the rules are known to lack, or else for what the forge has named."""
-    reason, awaited = action.text or visit.state.refusal, action.awaited
+    reason = action.text or visit.state.refusal
+    awaited = action.awaited
     if not action.text and not _ABOUT_REVIEWS.search(reason):
         awaited = Awaited.MERGE
     return visit.wait(awaited, _retry_at_us(visit), reason)
@@ -111,7 +116,8 @@ def _strategy(visit: Visit, seen: Activity, tip: str) -> Strategy:
     "rebase" is avoided if the branch has merge commits, because rebasing would drop their conflict
     resolutions.
     """
-    repository, allowed = visit.services.repository, seen.rules.methods
+    repository = visit.services.repository
+    allowed = seen.rules.methods
     default: Strategy = min(allowed or _STRATEGIES, key=_STRATEGIES.index)
     strategy = repository.landing.strategy or default
     merges = ("rev-list", "--merges", f"{tip}..{seen.pull_request.head}", "--")
@@ -125,8 +131,12 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
 
     Return `Refused` if a person merged it into a branch other than the target branch.
     """
-    repository, forge, work = visit.services.repository, visit.forge, visit.candidate.work
-    git, head, url = repository.clone.git, pull_request.head, pull_request.url
+    repository = visit.services.repository
+    forge = visit.forge
+    work = visit.candidate.work
+    git = repository.clone.git
+    head = pull_request.head
+    url = pull_request.url
     assert repository.remote is not None
     visit.state.is_merged = True
     if pull_request.into != repository.target:
@@ -179,7 +189,8 @@ def _keep_later_work(visit: Visit, pull_request: PullRequest) -> None:
 
     They go on a local branch whose name ends in `-later`. A pull request comment and a warning report this.
     """
-    candidate, commit = visit.candidate, visit.candidate.work.commit
+    candidate = visit.candidate
+    commit = visit.candidate.work.commit
     branch = visit.services.repository.branches.publish(f"{pull_request.branch}-later", commit)
     text = (
         "This was merged while the agent was working on feedback. Its later changes are not merged."

@@ -66,7 +66,8 @@ def close(
     text: str = "A person has refused the agent's latest changes, which ends the task.",
 ) -> Refused:
     """Close the task's pull request, if any, with the comment `text`. Return `refused` unchanged."""
-    if (number := visit.state.record.number) is not None:
+    number = visit.state.record.number
+    if number is not None:
         texts.comment_once(visit.forge, number, "refused", visit.candidate.task.task_id, text)
         visit.forge.close_pull_request(number)
     return refused
@@ -84,9 +85,14 @@ def withdraw(visit: Visit) -> Outcome:
 
 
 def _push(visit: Visit) -> Outcome | None:
-    candidate, branches, repository = visit.candidate, visit.branches, visit.services.repository
-    work, record, git = candidate.work, visit.state.record, repository.clone.git
-    tip, head = branches.tip(), branches.fetch(record.branch)
+    candidate = visit.candidate
+    branches = visit.branches
+    repository = visit.services.repository
+    work = candidate.work
+    record = visit.state.record
+    git = repository.clone.git
+    tip = branches.tip()
+    head = branches.fetch(record.branch)
     if head is not None:
         visit.set_head(head)
         is_old = visit.earlier is not None and git.is_ancestor(work.commit, head)
@@ -133,7 +139,8 @@ def _push(visit: Visit) -> Outcome | None:
 
 def _message_of_fix(visit: Visit) -> str:
     """Return the message of the commit that a later round adds. It describes only that round."""
-    message, purpose = message_of(visit.candidate), visit.state.record.purpose
+    message = message_of(visit.candidate)
+    purpose = visit.state.record.purpose
     if not purpose:
         return message
     # Commit conventions, which CI may enforce, often apply to the start of the subject.
@@ -147,7 +154,9 @@ def _message_of_fix(visit: Visit) -> str:
 
 def report_round(visit: Visit, seen: Activity) -> None:
     """Post the agent's response to the feedback of the last round, and ask for another review."""
-    state, number, record = visit.state, seen.pull_request.number, visit.earlier
+    state = visit.state
+    number = seen.pull_request.number
+    record = visit.earlier
     if record is None or visit.is_resumed or not (record.purpose or record.has_requests):
         return
     reply = texts.inert(summary_of(str(visit.candidate.output.get("answer") or "")))
@@ -176,9 +185,11 @@ def _landed_without_pull_request(visit: Visit, commit: str) -> Landed:
 
 def describe(visit: Visit, pull_request: PullRequest | None) -> PullRequest:
     """Open the pull request, or update Tessera's section of its description."""
-    forge, message = visit.forge, message_of(visit.candidate)
+    forge = visit.forge
+    message = message_of(visit.candidate)
     if pull_request is None:
-        title, target = texts.inert(message.partition("\n")[0]), visit.services.repository.target
+        title = texts.inert(message.partition("\n")[0])
+        target = visit.services.repository.target
         pull_request = forge.create_pull_request(visit.state.record.branch, target, title, _section(visit))
         visit.state.update(number=pull_request.number, url=pull_request.url)
     elif not visit.state.is_shown or approvals.of(visit.candidate):  # an approval can follow the push
@@ -189,7 +200,8 @@ def describe(visit: Visit, pull_request: PullRequest | None) -> PullRequest:
 
 
 def _section(visit: Visit) -> str:
-    candidate, store = visit.candidate, visit.context.store
+    candidate = visit.candidate
+    store = visit.context.store
     message = message_of(candidate).rstrip()
     trailers = trailers_of(message)
     summary = (message.rpartition("\n\n")[0] if trailers else message).partition("\n")[2].strip()

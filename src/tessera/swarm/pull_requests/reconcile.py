@@ -86,7 +86,8 @@ class Situation(Struct, frozen=True, kw_only=True):
 
 def next_action(seen: Situation) -> Action:
     """Return the step that brings a task and its pull request into agreement, or closer to a merge."""
-    pull, is_running = seen.pull_request, seen.task == "running"
+    pull = seen.pull_request
+    is_running = seen.task == "running"
     if pull and pull.state == "merged":
         return Action(Do.RECORD_MERGE if is_running else Do.RESUME)
     if pull and pull.state == "closed" and not is_running:
@@ -112,8 +113,10 @@ def next_action(seen: Situation) -> Action:
 
 def _respond(now: Progress) -> Action | None:
     """Return the response to comments and problems, or None if there are none."""
-    jobs, is_running = now.jobs, bool(now.jobs.having("pending"))
-    failure, doubts = jobs.failure(), [*jobs.doubts()]
+    jobs = now.jobs
+    is_running = bool(now.jobs.having("pending"))
+    failure = jobs.failure()
+    doubts = [*jobs.doubts()]
     # Jobs get cancelled because another has failed, so they matter only without a failure.
     found = [*now.problems, *([failure] if failure else () if is_running else jobs.stopped())]
     if now.wants_retry and (found or doubts or now.has_requests or now.has_only_replied):
@@ -138,7 +141,8 @@ def _respond(now: Progress) -> Action | None:
 
 def _await_ci(now: Progress) -> Action | None:
     """Return a wait for CI, or None if CI has finished."""
-    jobs, merges = now.jobs, now.settings.merge
+    jobs = now.jobs
+    merges = now.settings.merge
     if jobs.having("pending"):
         return Action(Do.WAIT, _unfinished(jobs), Awaited.CI)
     is_absent = now.settings.ci and not jobs.all
@@ -153,15 +157,19 @@ def _await_ci(now: Progress) -> Action | None:
 
 def _conclude(now: Progress, pull: PullRequest) -> Action:
     """Return a merge, or a wait for people."""
-    rules, jobs = now.rules, now.jobs
+    rules = now.rules
+    jobs = now.jobs
     if pull.is_draft or now.wants_changes:
         return Action(Do.WAIT, "it is a draft" if pull.is_draft else "changes were requested", Awaited.REVIEW)
     if jobs.missing:  # a merge is still tried, because the token may be unable to see the job
-        awaited, text = Awaited.CI_START, _unreported(jobs)
+        awaited = Awaited.CI_START
+        text = _unreported(jobs)
     elif now.approvals < rules.approvals:
-        awaited, text = Awaited.REVIEW, f"it has {now.approvals} of {rules.approvals} required approvals"
+        awaited = Awaited.REVIEW
+        text = f"it has {now.approvals} of {rules.approvals} required approvals"
     else:
-        awaited, text = Awaited.MERGE if now.approvals else Awaited.REVIEW, ""
+        awaited = Awaited.MERGE if now.approvals else Awaited.REVIEW
+        text = ""
     if not now.settings.merge:
         return Action(Do.WAIT, text or next((each.text for each in jobs.doubts()), ""), awaited)
     if now.has_only_replied:  # the comment may have been "do not merge yet"

@@ -24,7 +24,8 @@ def hold(visit: Visit, review: Stage, pull_request: PullRequest | None) -> Outco
     Return None if it has them all. Otherwise return `Postponed` or `NeedsApproval` while a review is pending,
     `NeedsChanges` if changes are needed, or `Refused` if the work was rejected.
     """
-    state, outcome = visit.state, review(visit.candidate)
+    state = visit.state
+    outcome = review(visit.candidate)
     if isinstance(outcome, Refused):
         return publishing.close(visit, outcome)
     if isinstance(outcome, NeedsChanges) and state.is_pushed:
@@ -48,7 +49,8 @@ def hold(visit: Visit, review: Stage, pull_request: PullRequest | None) -> Outco
 
 def _read_head(visit: Visit) -> None:
     state = visit.state
-    if (head := visit.branches.fetch(state.record.branch)) is not None:
+    head = visit.branches.fetch(state.record.branch)
+    if head is not None:
         state.is_unchanged = state.is_unchanged and head == state.record.head
         visit.set_head(head)
 

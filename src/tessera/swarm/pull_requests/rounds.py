@@ -37,8 +37,10 @@ class Round:
     """The feedback on a pull request's latest commit. Creating it applies people's answers to the state."""
 
     def __init__(self, visit: Visit, activity: Activity) -> None:
-        self._visit, self._state = visit, visit.state
-        self._activity, self._pull_request = activity, activity.pull_request
+        self._visit = visit
+        self._state = visit.state
+        self._activity = activity
+        self._pull_request = activity.pull_request
         self._suffix = f":{activity.pull_request.head[:12]}"  # of the keys that apply to one commit
         self._jobs = ci.Jobs(activity.checks, activity.rules, visit.services.rules.ignore_jobs)
         self._feedback = feedback.unhandled(
@@ -60,8 +62,11 @@ class Round:
 
     def progress(self, problems: Sequence[Problem]) -> Progress:
         """Return what is known about the pull request, including `problems` that were found locally."""
-        visit, state, activity = self._visit, self._state, self._activity
-        services, entry = visit.services, activity.queue_entry
+        visit = self._visit
+        state = self._state
+        activity = self._activity
+        services = visit.services
+        entry = activity.queue_entry
         state.failed_at = (state.failed_at or visit.now_us) if self._jobs.failure() else 0
         is_own_entry = state.offered_head == self._pull_request.head
         if entry and is_own_entry and not entry.is_queued and entry.id != state.earlier_entry:
@@ -92,7 +97,9 @@ class Round:
 
     def send_back(self, problems: Sequence[Problem]) -> Outcome:
         """Return the outcome that gives the comments and `problems` to an agent."""
-        visit, requests, entry = self._visit, self._feedback.requests, self._activity.queue_entry
+        visit = self._visit
+        requests = self._feedback.requests
+        entry = self._activity.queue_entry
         kinds = [each.kind for each in problems if each.kind]
         failed = [*self._jobs.having("failed"), *(entry.failed if entry and QUEUE in kinds else ())]
         logs = feedback.describe_failures(visit.forge, failed) if problems else ""
@@ -123,12 +130,15 @@ class Round:
         )
         record = visit.record_for_agent(*(kind + self._suffix for kind in kinds), *requests, *self._retries)
         headline = f"The pull request {self._pull_request.url} needs changes: {self._reasons(problems)}."
-        why, has_failed = "\n\n".join([headline, *details]), bool({*kinds} - {CONFLICT})
+        why = "\n\n".join([headline, *details])
+        has_failed = bool({*kinds} - {CONFLICT})
         return NeedsChanges(why, Cause.PULL_REQUEST, self._pull_request.head, record, has_failed)
 
     def ask(self, problems: Sequence[Problem]) -> Outcome:
         """Ask a person what to do, both on the pull request and in Tessera, and wait for the answer."""
-        visit, state, pull_request = self._visit, self._state, self._pull_request
+        visit = self._visit
+        state = self._state
+        pull_request = self._pull_request
         if state.asked_about != (keys := sorted(each.key + self._suffix for each in problems)):
             self.withdraw_question()  # an answer must accept only what the person has read
         situation = f"needs a person: {self._reasons(problems)}{self._obstacle(problems)}."
@@ -157,7 +167,8 @@ class Round:
     def withdraw_question(self) -> None:
         """Close the open question that asks a person what to do with this pull request, if any."""
         self._state.handle(*self._retries)
-        if (asked := self._question) is not None:
+        asked = self._question
+        if asked is not None:
             self._state.handle(asked.question_id)
             self._visit.save()  # first, so that a late answer is ignored
             blockers.withdraw(self._visit.context.store, asked)
@@ -165,7 +176,9 @@ class Round:
 
     def _apply_answers(self) -> None:
         """Record what people have accepted: in Tessera, in a comment, or by a new approval."""
-        state, asked, answers = self._state, self._question, dict(self._feedback.commands)
+        state = self._state
+        asked = self._question
+        answers = dict(self._feedback.commands)
         if asked is not None and asked.answered_at:
             answers[asked.question_id] = str(asked.answer)
         self._retries = [key for key, answer in answers.items() if answer == RETRY]

@@ -60,15 +60,21 @@ class StoppedTasks:
         say: Callable[[str], object],
         runtime: Runtime,
     ) -> None:
-        self._forge, self._store, self._queues, self._target = forge, store, queues, target
-        self._poll_seconds, self._say, self._runtime = poll_seconds, say, runtime
+        self._forge = forge
+        self._store = store
+        self._queues = queues
+        self._target = target
+        self._poll_seconds = poll_seconds
+        self._say = say
+        self._runtime = runtime
         self._entries: dict[tuple[str, Status], list[_Entry]] = {}  # by the id and status that decide
         self._totals: object = None
 
     def poll(self, by_branch: Mapping[str, PullRequest]) -> None:
         """Act on each stopped task whose pull request is open, as listed in `by_branch`, or merged."""
         self._refresh()
-        now_us, reads = self._runtime.now_us(), 0
+        now_us = self._runtime.now_us()
+        reads = 0
         for entry in (entry for entries in reversed(self._entries.values()) for entry in entries):
             listed = by_branch.get(entry.record.branch)
             number = entry.record.number or (listed.number if listed else None)
@@ -76,7 +82,8 @@ class StoppedTasks:
                 if listed and listed.number == number:
                     self._reconcile(entry, listed)
                 elif entry.is_current and now_us >= entry.read_at_us and reads < READS_MAX:
-                    idle_us, reads = now_us - instant_us(entry.task.last.updated_at), reads + 1
+                    idle_us = now_us - instant_us(entry.task.last.updated_at)
+                    reads = reads + 1
                     pause = activity.pause_seconds(idle_us, self._poll_seconds, WATCHED_SECONDS_MAX)
                     if pull_request := self._read(entry.record):
                         self._reconcile(entry, pull_request)
@@ -101,22 +108,26 @@ class StoppedTasks:
             for task in (task for queue in self._queues for task in task_status.of_queue(self._store, queue)):
                 key = task.last.task_id, Status.TO_DO if task.status in _RUNNING else task.status
                 entries[key] = known[key] if key in known else list(self._entries_of(task))
-            self._entries, self._totals = entries, totals
+            self._entries = entries
+            self._totals = totals
 
     def _entries_of(self, task: UserTask) -> Iterator[_Entry]:
         is_running = task.status in _RUNNING
         is_first = task.last.task_id == task.task_ids[0] == tasks.original_id(task.last.task_id)
         if is_first or task.status in (Status.LANDED, Status.UNCHANGED):
             return
-        if (chain := tasks.chain_of(self._store, task.task_ids[0])) is None:
+        chain = tasks.chain_of(self._store, task.task_ids[0])
+        if chain is None:
             return
         restarts = (each.created_at for each in chain.tasks if _cause_of(each) in RESTARTS)
-        restarted_at, inherited = max(restarts, default=""), state.inherited(chain.tasks[-1])
+        restarted_at = max(restarts, default="")
+        inherited = state.inherited(chain.tasks[-1])
         found: dict[str, _Entry | None] = (
             {inherited.branch: _Entry(task, inherited, True)} if inherited else {}
         )
         for landing in chain.landings:
-            is_current, saved = landing.created_at >= restarted_at, state.with_history(self._store, landing)
+            is_current = landing.created_at >= restarted_at
+            saved = state.with_history(self._store, landing)
             if saved and (is_current or saved.record.number):
                 found[saved.record.branch] = (
                     None if saved.is_merged else _Entry(task, saved.record, is_current)
@@ -124,9 +135,12 @@ class StoppedTasks:
         yield from (each for each in found.values() if each and not (each.is_current and is_running))
 
     def _reconcile(self, entry: _Entry, pull_request: PullRequest) -> None:
-        forge, last, number = self._forge, entry.task.last, pull_request.number
+        forge = self._forge
+        last = entry.task.last
+        number = pull_request.number
         task: TaskState = "cancelled" if last.state == "cancelled" else "refused"
-        comments, was_closed = [], False
+        comments = []
+        was_closed = False
         if task == "cancelled" and pull_request.state == "open":
             # The comment comes before the closing, so the pull request was reopened after Tessera closed it.
             comments = texts.own_comments(forge, forge.comments(number), texts.CANCELLED, last.task_id)
@@ -149,9 +163,11 @@ class StoppedTasks:
         if action.do is Do.RESUME:
             self._resume(entry, pull_request, [f"c{comment.id}" for comment in comments])
             return
-        key, text = texts.CANCELLED, "The task was cancelled. To continue it, reopen this pull request."
+        key = texts.CANCELLED
+        text = "The task was cancelled. To continue it, reopen this pull request."
         if action.text:
-            key, text = "replaced", f"Closed, because {action.text}."
+            key = "replaced"
+            text = f"Closed, because {action.text}."
         texts.comment_once(forge, number, key, last.task_id, text)
         forge.close_pull_request(number)
         self._say(f"closed {pull_request.url}: {action.text or 'its task was cancelled'}")

@@ -79,7 +79,8 @@ class PullRequestTarget:
             if not self._is_unavailable:
                 self._services.say(f"waiting for the forge: {error}")
             self._is_unavailable = True
-            visit.state.waiting_for, visit.state.detail = Awaited.FORGE, ""
+            visit.state.waiting_for = Awaited.FORGE
+            visit.state.detail = ""
             visit.save()
             return Postponed(error.retry_seconds)
         except (Blocked, ForgeError) as error:
@@ -98,7 +99,8 @@ class PullRequestTarget:
 
     def _step(self, visit: Visit) -> Outcome:
         seen = _observe(visit)
-        if (action := next_action(seen)).do is not Do.PUBLISH:
+        action = next_action(seen)
+        if action.do is not Do.PUBLISH:
             return self._perform(visit, seen, action)
         if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
             return publishing.withdraw(visit)
@@ -108,7 +110,8 @@ class PullRequestTarget:
             return outcome
         if approvals.of(visit.candidate):  # the review may have taken long
             seen = _observe(visit)
-            if (action := next_action(seen)).do is not Do.PUBLISH:
+            action = next_action(seen)
+            if action.do is not Do.PUBLISH:
                 return self._perform(visit, seen, action)
         if not visit.state.is_pushed:
             # The check may have taken long too.
@@ -118,10 +121,13 @@ class PullRequestTarget:
     def _follow(self, visit: Visit, seen: Situation) -> Outcome:
         """Respond to the CI results and the feedback on a pull request that has the agent's work."""
         assert seen.pull_request is not None
-        state, pull_request, head = visit.state, seen.pull_request, seen.pull_request.head
+        state = visit.state
+        pull_request = seen.pull_request
+        head = seen.pull_request.head
         is_known = head == state.record.head and self._services.repository.clone.import_commit(head)
         if not is_known and visit.branches.fetch(pull_request.branch) != head:
-            state.waiting_for, state.detail = Awaited.CI, ""  # the forge has not noticed the latest push yet
+            state.waiting_for = Awaited.CI  # the forge has not noticed the latest push yet
+            state.detail = ""
             return Postponed(activity.pause_seconds(visit.now_us - state.head_at, 1.0))
         state.is_unchanged = state.is_unchanged and head == state.record.head
         observed = visit.read(pull_request)
@@ -143,7 +149,8 @@ class PullRequestTarget:
         current = rounds.Round(visit, observed)
         action = next_action(replace(seen, progress=current.progress(problems)))
         if action.do is Do.MERGE:
-            if not isinstance(result := self._merger.merge(visit, observed, action), str):
+            result = self._merger.merge(visit, observed, action)
+            if not isinstance(result, str):
                 current.withdraw_question()
                 return result
             problems.append(Problem(rounds.CHECK, rounds.CHECK, result))
@@ -157,7 +164,8 @@ class PullRequestTarget:
 
     def _perform(self, visit: Visit, seen: Situation, action: Action) -> Outcome:
         """Perform an action that does not depend on feedback."""
-        pull_request, branch = seen.pull_request, visit.candidate.work.branch
+        pull_request = seen.pull_request
+        branch = visit.candidate.work.branch
         match action.do:
             case Do.RECORD_MERGE if pull_request:
                 return merging.conclude(visit, pull_request)
@@ -179,7 +187,8 @@ class PullRequestTarget:
 
 def _observe(visit: Visit) -> Situation:
     """Read the state of the task's issue and pull request."""
-    task, pull_request = visit.candidate.task, _find(visit)
+    task = visit.candidate.task
+    pull_request = _find(visit)
     is_from_issue = origin.origin_in(task.brief) is not None
     is_closed = pull_request is not None and pull_request.state == "closed"
     comments = visit.forge.comments(pull_request.number) if pull_request and is_closed else []
@@ -195,7 +204,8 @@ def _observe(visit: Visit) -> Situation:
 
 def _is_issue_withdrawn(visit: Visit) -> bool:
     """Return True if the task's issue is closed or lacks the label, unless a person has overruled that."""
-    task, settings = visit.candidate.task, visit.services.settings.issues
+    task = visit.candidate.task
+    settings = visit.services.settings.issues
     if settings is None or (source := origin.origin_in(task.brief)) is None:
         return False
     with suppress(ForgeNotFound):
@@ -207,7 +217,9 @@ def _is_issue_withdrawn(visit: Visit) -> bool:
 
 def _find(visit: Visit) -> PullRequest | None:
     """Return the task's pull request, or None if it has none yet."""
-    forge, record, lease = visit.forge, visit.state.record, visit.context.lease
+    forge = visit.forge
+    record = visit.state.record
+    lease = visit.context.lease
     if record.number is not None:
         return forge.pull_request(record.number)
     if visit.is_first and visit.context.store.task(lease.task_id).requeued_from is None:

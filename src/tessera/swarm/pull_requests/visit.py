@@ -61,8 +61,11 @@ class Visit:
     """
 
     def __init__(self, services: Services, candidate: Candidate) -> None:
-        self.services, self.forge, self.branches = services, services.forge, services.branches
-        self.candidate, self.context = candidate, candidate.context
+        self.services = services
+        self.forge = services.forge
+        self.branches = services.branches
+        self.candidate = candidate
+        self.context = candidate.context
         self.now_us = instant_us(self.context.lease.claimed_at)
         self.earlier = state.inherited(candidate.task)
         saved = state.load(self.context)
@@ -115,13 +118,17 @@ class Visit:
         """Record `head` as the pull request's latest commit. A new commit restarts the wait for CI."""
         if head != self.state.record.head or not self.state.head_at:
             self.state.update(head=head)
-            self.state.head_at, self.state.failed_at = self.now_us, 0
+            self.state.head_at = self.now_us
+            self.state.failed_at = 0
 
     def read(self, pull_request: PullRequest) -> Activity:
         """Read the activity on the pull request, and note when it last changed."""
-        seen, saved = activity.read(self.forge, pull_request, self.state), self.state
+        seen = activity.read(self.forge, pull_request, self.state)
+        saved = self.state
         if seen.fingerprint != saved.fingerprint:
-            saved.fingerprint, saved.changed_at, saved.refusals = seen.fingerprint, self.now_us, 0
+            saved.fingerprint = seen.fingerprint
+            saved.changed_at = self.now_us
+            saved.refusals = 0
         return seen
 
     def check(self, commit: str, tip: str) -> str | None:
@@ -130,10 +137,12 @@ class Visit:
         Return a description of the failure, or None if the check passes. The check is skipped if `commit` has
         the same tree as the most recent commit that passed.
         """
-        command, tree = self.services.repository.landing.check, self.branches.tree(commit)
+        command = self.services.repository.landing.check
+        tree = self.branches.tree(commit)
         if not command or (self.state.checked and self.state.checked.tree == tree):
             return None
-        if (why := self.branches.check(self.candidate, commit, tip)) is None:
+        why = self.branches.check(self.candidate, commit, tip)
+        if why is None:
             self.state.checked = Checked(command[: state.COMMAND_CHARS_MAX], commit, tree=tree)
         return why
 
@@ -142,10 +151,12 @@ class Visit:
 
         The task runs again when the pull request changes, and no later than `until_us`.
         """
-        saved, poll_seconds = self.state, self.services.settings.poll_seconds
+        saved = self.state
+        poll_seconds = self.services.settings.poll_seconds
         blockers.resolve(self.context)
         before = saved.waiting_for, saved.detail
-        saved.waiting_for, saved.detail = awaited, shortened(detail, DETAIL_CHARS_MAX)
+        saved.waiting_for = awaited
+        saved.detail = shortened(detail, DETAIL_CHARS_MAX)
         if before != (awaited, saved.detail):
             self.services.say(f"{self.candidate.title}: {saved.link}")
         idle_us = self.now_us - saved.changed_at
@@ -161,7 +172,8 @@ def _branch_name(candidate: Candidate) -> str:
 
     The creation time keeps tasks with the same id in different stores from sharing a branch.
     """
-    task_id, created_at = tasks.attempts_of(candidate.task)[0], candidate.task.created_at
+    task_id = tasks.attempts_of(candidate.task)[0]
+    created_at = candidate.task.created_at
     with suppress(NotFound):
         created_at = candidate.context.store.task(task_id).created_at
     restarts = "".join(cause for cause in candidate.causes if cause in RESTARTS)

@@ -138,7 +138,8 @@ class Watcher:
         """Return True if the pull request's conflict status may have changed with the new target `tip`."""
         if tip is None or tip in (watched.tip, saved.tip) or saved.record.head is None:
             return False
-        watched.tip, clone = tip, self._repository.clone
+        watched.tip = tip
+        clone = self._repository.clone
         with suppress(GitError, GitKilled):
             if not clone.import_commit(saved.record.head) and self._repository.remote is not None:
                 self._repository.remote.fetch(saved.record.branch)

@@ -55,11 +55,13 @@ class AcpAgent:
         self._say = say
         self._last_line = ""
         try:
-            program, self._rules = program_for(replace(choice, mode=None), workspaces, say), Rules([ALL])
+            program = program_for(replace(choice, mode=None), workspaces, say)
+            self._rules = Rules([ALL])
         except InvalidRequest as error:
             raise CannotRun(str(error)) from error
         if workspaces.sandbox is None:
-            program, self._rules = _read_only(program), Rules(read_only=True)
+            program = _read_only(program)
+            self._rules = Rules(read_only=True)
         self._usage = TurnUsage(program, lambda run: request_for_more(budget, run))
         with_plugin = with_usage_plugin(program, scratch, user_environment(workspaces))
         access = Access(read=(scratch,))

@@ -78,10 +78,13 @@ class CommandAgent:
 
     async def ask(self, prompt: str) -> None:
         """Run the command with the prompt on stdin. Raise `AgentError` if it fails."""
-        choice, workspaces, worktree = self._choice, self._workspaces, self._worktree
+        choice = self._choice
+        workspaces = self._workspaces
+        worktree = self._worktree
         if self._transcript:
             self._transcript += f"\nYour answer was:\n\n{self.answer}\n\n"
-        self._transcript, self.answer = f"{self._transcript}{prompt}\n", ""
+        self._transcript = f"{self._transcript}{prompt}\n"
+        self.answer = ""
         line, named = named_programs.locate_in_shell(choice.runs, workspaces, worktree)
         recorder = recording.current()
         recorder.add("prompt", prompt)

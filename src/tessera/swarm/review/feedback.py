@@ -22,7 +22,8 @@ def text_of(verdict: Verdict, reviewer: str, diff: Diff) -> str:
 
 
 def _quoted(comment: Comment, diff: Diff) -> str:
-    file, quote = diff.file(comment.file), list[str]()
+    file = diff.file(comment.file)
+    quote = list[str]()
     for line in file.lines() if file else ():
         code = f"> {line.sign}{revealed(line.text[:QUOTED_CHARS_MAX])}"
         quote = [] if line.kind == "hunk" else [*quote, code][-QUOTED_LINES:]

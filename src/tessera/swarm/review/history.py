@@ -58,7 +58,8 @@ def baseline(repository: Repository, worktree: Worktree, candidate: Candidate, o
     conflict, or that the person was not shown, keep the target's content, so they are shown in full.
     """
     git = repository.clone.git
-    if (found := _last_decided(candidate)) is None:
+    found = _last_decided(candidate)
+    if found is None:
         return None
     earlier, person = found
     if (
@@ -100,7 +101,8 @@ def completed(review: Review, candidate: Candidate, whole: diffs.Diff, changes: 
     description = _cut(task_prompt.whole_request(brief) if brief else "", DESCRIPTION_BYTES_MAX)
     comments = _comments(candidate)
     room = CONTENT_CHARS_MAX - len(msgspec.json.encode([description, comments]))
-    packed, revision = diffs.pack(whole, room), review.revision
+    packed = diffs.pack(whole, room)
+    revision = review.revision
     if revision and changes:
         revision = replace(revision, packed_diff=diffs.pack(changes, max(room - len(packed), room // 4)))
         packed = diffs.pack(whole, room - len(revision.packed_diff))
@@ -128,7 +130,8 @@ def _comments(candidate: Candidate) -> tuple[str, ...]:
     briefs = (
         split_brief(task.brief)[1] for task in tasks.lineage_of(candidate.context.store, candidate.task)
     )
-    kept, room = list[str](), COMMENTS_BYTES_MAX
+    kept = list[str]()
+    room = COMMENTS_BYTES_MAX
     for returned in reversed({each.times: each for each in briefs if each and each.why}.values()):
         if room < REASON_BYTES_MAX:
             return ("[Earlier comments are omitted.]", *kept)
@@ -139,4 +142,5 @@ def _comments(candidate: Candidate) -> tuple[str, ...]:
 
 
 def _cut(text: str, size: int) -> str:
-    return text if (start := fitted(text, size)) == text else f"{start}… [truncated]"
+    start = fitted(text, size)
+    return text if start == text else f"{start}… [truncated]"

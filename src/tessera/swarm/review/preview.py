@@ -65,7 +65,8 @@ def merged(
         if isinstance(tip, NeedsChanges):
             yield tip
             return
-        git, work = repository.clone.git, candidate.work
+        git = repository.clone.git
+        work = candidate.work
         output = git.run("diff-tree", *diffs.GIT_OPTIONS, onto, tip)
         diff = diffs.parse(output)
         changes = (

@@ -126,7 +126,8 @@ def verdict_in(review_id: str, message: str) -> Verdict:
 
 def _last_object(text: str) -> dict[str, Any] | None:
     """Return the JSON object at the very end of a text."""
-    text, decoder = text[-4 * VERDICT_BYTES_MAX :], json.JSONDecoder(strict=False)
+    text = text[-4 * VERDICT_BYTES_MAX :]
+    decoder = json.JSONDecoder(strict=False)
     for start in re.finditer(r'\{\s*"', text):
         try:
             document, end = decoder.raw_decode(text, start.start())

@@ -127,7 +127,9 @@ class Reviewer:
         The setup command is not run, because it would execute the branch's code, which could tamper with the
         review.
         """
-        git, worktree, onto = self._workspaces.repository.clone.git, preview.worktree, preview.review.onto
+        git = self._workspaces.repository.clone.git
+        worktree = preview.worktree
+        onto = preview.review.onto
         self._workspaces.adopt_sandbox()
         worktree.reset(preview.merged)
         worktree.configure(is_sandboxed=self._workspaces.sandbox is not None)
@@ -168,7 +170,8 @@ class Reviewer:
             agent = throwaway.start_agent(
                 self._block, self._workspaces, preview.worktree, scratch, report, isolation.without_store()
             )
-            jobs, status = _Jobs(context, agent), "incomplete"
+            jobs = _Jobs(context, agent)
+            status = "incomplete"
             conversation = asyncio.ensure_future(_converse(agent, review_id, request))
             try:
                 await self._wait(conversation, context, jobs)
@@ -181,21 +184,27 @@ class Reviewer:
                 jobs.note(status)
 
     async def _wait(self, conversation: asyncio.Future[Verdict], context: Context, jobs: _Jobs) -> None:
-        deadline_us, polls = self._runtime.elapsed_us() + self._timeout_seconds * SECOND_US, 0
+        deadline_us = self._runtime.elapsed_us() + self._timeout_seconds * SECOND_US
+        polls = 0
         while not (await asyncio.wait({conversation}, timeout=POLL_SECONDS))[0]:
             context.check()
             if self._runtime.elapsed_us() >= deadline_us:
                 raise GaveUp(f"The reviewer did not finish within {self._timeout_seconds:g} seconds.")
-            if (polls := polls + 1) % USAGE_POLLS == 0:
+            polls = polls + 1
+            if polls % USAGE_POLLS == 0:
                 await asyncio.to_thread(jobs.note, "in_progress")
 
     def _pause_if_limited(self, task_id: str, error: AgentError) -> None:
         now_us = self._runtime.now_us()
-        problem, reason = "has reached its account's usage limit", recording.current().redact(str(error))
+        problem = "has reached its account's usage limit"
+        reason = recording.current().redact(str(error))
         if not error.may_be_limit or (until_us := paused_until(str(error), error.limit, now_us)) is None:
-            if not (pause := self._outages.seconds_after(task_id, reason)):
+            pause = self._outages.seconds_after(task_id, reason)
+            if not pause:
                 return
-            problem, reason, until_us = "is paused", f"{outages.REASON}: {reason}", now_us + pause * SECOND_US
+            problem = "is paused"
+            reason = f"{outages.REASON}: {reason}"
+            until_us = now_us + pause * SECOND_US
         if self._accounts.pause(self._account, (until_us - now_us) / SECOND_US, reason):
             self._say(
                 f"the reviewer {problem}: {reason}\n"

@@ -80,7 +80,8 @@ class ReviewStage:
         Otherwise return the outcome that stops the merge, such as `NeedsChanges` or `NeedsApproval`. Raise
         `Blocked` if the review cannot run, for example because the reviewer agent does not start.
         """
-        review, work = _saved(candidate), candidate.work
+        review = _saved(candidate)
+        work = candidate.work
         onto = self._target()
         if provenance.landed_as(self._git, work.commit, onto, *work.bases):
             answer = review and _answer(candidate.context, review)
@@ -144,7 +145,8 @@ class ReviewStage:
 
     def _ask_agent(self, candidate: Candidate, new: Preview, review: Review) -> Review | Postponed:
         assert self._reviewer is not None
-        context, review = candidate.context, replace(review, reviewer=self._reviewer.name)
+        context = candidate.context
+        review = replace(review, reviewer=self._reviewer.name)
         self._say(f"{self._reviewer.name} is reviewing: {candidate.title}")
         try:
             self._reviewer.review(
@@ -155,10 +157,8 @@ class ReviewStage:
         except GaveUp as reason:
             _save(context, replace(review, escalation=str(reason)))
         except AgentError as error:
-            failures, cause = (
-                review.failures + 1,
-                shortened(recording.current().redact(str(error)), ESCALATION_BYTES_MAX),
-            )
+            failures = review.failures + 1
+            cause = shortened(recording.current().redact(str(error)), ESCALATION_BYTES_MAX)
             if failures < FAILURES_MAX:
                 _save(context, replace(review, failures=failures))
                 blockers.resolve(context)
@@ -173,7 +173,8 @@ class ReviewStage:
         if review.approvers and (review.was_asked or not self._settings.person):
             return None
         review = replace(review, approvers=())  # the agent's approval was enough under earlier settings
-        verdict, rounds = review.verdict, candidate.causes.count(Cause.REVIEWER)
+        verdict = review.verdict
+        rounds = candidate.causes.count(Cause.REVIEWER)
         approvers = [f"{review.reviewer}, reviewer agent"] if verdict and verdict.decision == APPROVE else []
         if verdict and not approvers and not review.was_asked:
             if rounds < self._settings.rounds:

@@ -107,7 +107,9 @@ class AcpHandler(TaskHandler):
         budget: Budget,
         approvals: Approvals,
     ) -> Report | Park | Request | None:
-        agent, job, turn = self._agent(saved), ModelJob(context), None
+        agent = self._agent(saved)
+        job = ModelJob(context)
+        turn = None
         usage = TurnUsage(agent.program, partial(request_for_more, budget))
         asker = Asker(
             context,
@@ -119,7 +121,8 @@ class AcpHandler(TaskHandler):
             agent.block.answer_wait_seconds,
             partial(self._announce, context),
         )
-        ending, mailbox = Ending(context, saved, worktree), Mailbox(context, saved)
+        ending = Ending(context, saved, worktree)
+        mailbox = Mailbox(context, saved)
         step: Report | Park | Request | None = None
 
         async def converse(prompt: str) -> Turn:
@@ -146,7 +149,8 @@ class AcpHandler(TaskHandler):
                     )
                 following = await asyncio.to_thread(ending.after_turn, turn.answer)
                 if isinstance(following, str):
-                    prompt, step = following, request_for_more(budget, usage.run)
+                    prompt = following
+                    step = request_for_more(budget, usage.run)
                 else:
                     step = following
             return turn
@@ -177,7 +181,8 @@ class AcpHandler(TaskHandler):
                         situation = [task_prompt.unfinished_work(saved.worktree)]
                         first = await asyncio.to_thread(self._first_prompt, context, saved, situation)
                         prompt = f"{first}\n\n{prompt}"
-                    saved.session, saved.model = conversation.session_id, conversation.model
+                    saved.session = conversation.session_id
+                    saved.model = conversation.model
                     await asyncio.to_thread(saved.save, context)
                     turn = await _run_turn(conversation, context, converse(prompt), job, mailbox)
                     saved.model = conversation.model  # some programs resolve an alias only during the turn

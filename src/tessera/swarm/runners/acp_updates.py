@@ -56,10 +56,8 @@ class AcpTranscript:
         if kind in _TEXT_KINDS:
             if self._text is None or self._text_key != (kind, update.message_id):
                 self.end_text()
-                self._text, self._text_key = (
-                    self._recorder.stream(_TEXT_KINDS[kind]),
-                    (kind, update.message_id),
-                )
+                self._text = self._recorder.stream(_TEXT_KINDS[kind])
+                self._text_key = (kind, update.message_id)
             self._text.write(getattr(update.content, "text", None) or "")
         elif kind in ("tool_call", "tool_call_update"):
             self._update_call(update)
@@ -99,7 +97,8 @@ class AcpTranscript:
         has_ended = update.status in ("completed", "failed")
         if not (is_known or has_ended or update.session_update == "tool_call"):
             return  # some programs add details after a call has ended
-        call, meta = self._merged(update), update.field_meta or {}
+        call = self._merged(update)
+        meta = update.field_meta or {}
         is_running = update.status == "in_progress" and bool(call.known.raw_input)
         if has_ended or is_running or "command" in call.known.raw_input:
             self._record_call(call)
@@ -123,7 +122,8 @@ class AcpTranscript:
         if call.is_recorded:
             return
         self.end_text()
-        known, call.is_recorded = call.known, True
+        known = call.known
+        call.is_recorded = True
         try:
             request = known.request(self.directory)
         except (OSError, ValueError, RuntimeError):  # a path that cannot be resolved
@@ -150,7 +150,9 @@ class AcpTranscript:
             self._recorder.add_exit(None, call.label, "failed")
 
     def _diff(self, part: Any) -> str:
-        old, new, path = part.old_text or "", part.new_text, part.path.removeprefix(f"{self.directory}/")
+        old = part.old_text or ""
+        new = part.new_text
+        path = part.path.removeprefix(f"{self.directory}/")
         if len(old) + len(new) > DIFF_CHARS_MAX:
             return f"+++ {path}\n{new}"
         old, new = map(self._recorder.redact, (old, new))  # a diff can show a part of a private key

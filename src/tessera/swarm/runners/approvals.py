@@ -55,7 +55,8 @@ class Approvals:
 def _predecessors(store: Tessera, task_id: str) -> Iterator[str]:
     with suppress(*_UNREADABLE):
         while (earlier := store.task(task_id).requeued_from) is not None:
-            yield (task_id := earlier)
+            task_id = earlier
+            yield task_id
 
 
 def _allowed(store: Tessera, task_id: str) -> list[Question]:

@@ -83,7 +83,8 @@ class Asker:
         leaves_mode = request.kind == "switch_mode"
         if not is_allowed:
             request = await asyncio.to_thread(self._fitted, request)
-        decision, self._question = None, None
+        decision = None
+        self._question = None
         with suppress(TesseraError):  # the worker retries when it parks the task
             decision = await asyncio.to_thread(self._earlier_decision, request, is_allowed)
             if decision is None and self._wait_seconds:
@@ -144,7 +145,8 @@ class Asker:
 
         If the task already has the same question open, for example from a worker that was killed, reuse it.
         """
-        store, task_id = self._context.store, self._context.lease.task_id
+        store = self._context.store
+        task_id = self._context.lease.task_id
         for question in store.questions(task_id, open=True, limit=PAGE_MAX).questions:
             # If the description is incomplete, the same subject may stand for a different action.
             if request.is_complete and (question.purpose, question.subject) == (

@@ -104,7 +104,8 @@ class Attempts:
         `author` is for tasks that fix reviewed code. It is the checkpoint of the attempt that wrote the code,
         whose conversation the new attempt continues.
         """
-        lease, repository = context.lease, self.repository
+        lease = context.lease
+        repository = self.repository
         at = Path(author.worktree.path) if author else None
         reviewed = earlier_work.reviewed_commit(context, repository)
         base = reviewed or earlier_work.starting_point(repository)
@@ -145,18 +146,25 @@ class Attempts:
         )
         saved.use(choice)
         saved.heard = author.heard if author and saved.continues else []
-        situation, returned = merged.situation, split_brief(lease.brief)[1]
+        situation = merged.situation
+        returned = split_brief(lease.brief)[1]
         if interrupted is not None:
             has_all_work = previous and previous.children == saved.children and not situation
             if previous and has_all_work:
-                saved.report, saved.justification = previous.report, previous.justification
+                saved.report = previous.report
+                saved.justification = previous.justification
             if previous and previous.answer is not None and has_all_work and worktree.head() != base:
-                saved.answer, saved.program, saved.model = previous.answer, previous.program, previous.model
-                saved.heard, saved.exit_decides = previous.heard, previous.exit_decides
+                saved.answer = previous.answer
+                saved.program = previous.program
+                saved.model = previous.model
+                saved.heard = previous.heard
+                saved.exit_decides = previous.exit_decides
             situation.append(task_prompt.unfinished_work(place))
         elif returned is not None and returned.cause in BY_HAND:
             if not (situation or last.failures):  # conflicts and rejected commits need the agent
-                saved.answer, saved.model, saved.outcome = FINISHED_BY_HAND, None, "done"
+                saved.answer = FINISHED_BY_HAND
+                saved.model = None
+                saved.outcome = "done"
         elif returned is not None and returned.cause != Cause.REDO and returned not in works and not rejected:
             saved.answer = ALREADY_LANDED
         elif earlier and last.failures and not rejected:

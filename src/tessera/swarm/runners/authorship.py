@@ -54,7 +54,8 @@ def message(context: Context, saved: checkpoint.Checkpoint, title: str, answer: 
 
 def earlier_subject(context: Context, saved: checkpoint.Checkpoint) -> str:
     """Return the subject of the work that the leased task continues, or "" if none is known."""
-    store, output = context.store, {"includes": saved.includes}
+    store = context.store
+    output = {"includes": saved.includes}
     parts = contributions(store, store.task(context.lease.task_id), output)
     return parts[-2].subject if parts[1:] else ""
 
@@ -75,7 +76,8 @@ def contributions(store: Tessera, task: TaskView, output: dict[str, Any]) -> lis
     parts = [_contribution(store, task, output)]
     try:
         while earlier := _continued_task(store, task, output):
-            task, output = earlier, stored_output(store, earlier.task_id) or {}
+            output = stored_output(store, earlier.task_id) or {}
+            task = earlier
             parts.append(_contribution(store, task, output))
     except (NotFound, Forbidden, ScopeDenied):  # removed by retention, or in another key's queue
         first = split_brief(task.brief)[1] or call_in(task.brief)
@@ -85,7 +87,8 @@ def contributions(store: Tessera, task: TaskView, output: dict[str, Any]) -> lis
 
 def _continued_task(store: Tessera, task: TaskView, output: dict[str, Any]) -> TaskView | None:
     """Return the earlier round or call from whose unlanded work a task started."""
-    returned, after = split_brief(task.brief)[1], call_in(task.brief).after
+    returned = split_brief(task.brief)[1]
+    after = call_in(task.brief).after
     if returned and returned.task and returned.branch:
         return store.task(tasks.attempts_of(task)[-2], follow=True)
     if after and after["commit"] in output.get("includes", ()):
@@ -94,7 +97,8 @@ def _continued_task(store: Tessera, task: TaskView, output: dict[str, Any]) -> T
 
 
 def _contribution(store: Tessera, task: TaskView, output: dict[str, Any]) -> Contribution:
-    returned, summary = split_brief(task.brief)[1], str(output.get("answer") or "")
+    returned = split_brief(task.brief)[1]
+    summary = str(output.get("answer") or "")
     if task.kind == CALL_KIND:
         is_correction = not returned and str(task.brief.get("prompt")).startswith(CORRECTION)
         summary = "" if is_correction else JSON_BLOCK.sub("", summary)
@@ -117,7 +121,8 @@ def _resolves_conflicts(returned: Returned) -> bool:
 
 def _agent_of(store: Tessera, task: TaskView, output: dict[str, Any]) -> tuple[str | None, str | None]:
     """Return a task's agent program and model. A model that was not configured comes from reported usage."""
-    if (saved := checkpoint.read(store.handover(task.task_id).checkpoint)) is None:
+    saved = checkpoint.read(store.handover(task.task_id).checkpoint)
+    if saved is None:
         return _named_in(output)
     jobs = [] if saved.model else store.jobs(task.task_id, limit=PAGE_MAX).jobs
     return saved.program, jobs[-1].model if jobs and jobs[-1].model != saved.program else saved.model

@@ -33,7 +33,8 @@ class Background:
 
         With the process `group` of a plain command, return only what its shell started with `&`.
         """
-        found, omitted = {}, set(self._own)
+        found = {}
+        omitted = set(self._own)
         for process, session in self._sessions().items():
             with suppress(psutil.Error, OSError):  # the process has exited
                 is_job = group in (None, os.getpgid(process.pid)) and _has_null_input(process.pid)

@@ -71,13 +71,15 @@ class Checkpoint(Struct):
                 continue
             self.report = None
             if accepted := self.accepted_by(given.input):
-                self.answer, self.outcome = accepted.message, accepted.outcome
+                self.answer = accepted.message
+                self.outcome = accepted.outcome
             if self.asked is not None and given.park == self.parks + 1:
                 verb = "allowed" if given.input in (ALLOW, ALWAYS) else "refused"
                 sentences.append(f"A person has {verb} what you asked for: {self.asked.what}")
             else:
                 sentences.append(f"A person has answered: {msgspec.json.encode(given.input).decode()}")
-        self.asked, self.parks = None, lease.parks
+        self.asked = None
+        self.parks = lease.parks
         return sentences
 
     def accepted_by(self, answer: Any) -> Report | None:
@@ -87,8 +89,10 @@ class Checkpoint(Struct):
 
     def use(self, choice: Choice) -> None:
         """Record which agent program, model and account this attempt now uses."""
-        self.choice, self.program = choice.key, choice.name
-        self.model, self.account = choice.model, choice.account
+        self.choice = choice.key
+        self.program = choice.name
+        self.model = choice.model
+        self.account = choice.account
 
     def save(self, context: Context) -> None:
         """Save this checkpoint in the store."""

@@ -54,11 +54,9 @@ def choices_of(block: Agents, argv: Sequence[str] = ()) -> list[Choice]:
         base = first
         if entry.program is not None and entry.program != block.program:
             base = Choice(entry.program, _name_of(entry.program), _name_of(entry.program))
-        account, model, mode = (
-            entry.account or base.account,
-            entry.model or base.model,
-            entry.mode or base.mode,
-        )
+        account = entry.account or base.account
+        model = entry.model or base.model
+        mode = entry.mode or base.mode
         choices.append(Choice(base.runs, base.name, account, model, mode))
     return choices
 

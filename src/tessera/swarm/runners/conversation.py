@@ -182,7 +182,8 @@ class Conversation:
     def _read_model(self, response: Any) -> None:
         for option in getattr(response, "config_options", None) or ():
             if option.category == "model":
-                self._model_option, self.run.model = option, str(option.current_value)
+                self._model_option = option
+                self.run.model = str(option.current_value)
 
     @property
     def model(self) -> str | None:
@@ -196,7 +197,8 @@ class Conversation:
 
     async def configure(self) -> None:
         """Select the model and permission mode. Raise `CannotStart` if the agent rejects either."""
-        program, session_id = self._program, self.session_id
+        program = self._program
+        session_id = self.session_id
         if program.model and not program.model_is_in_command:
             await self._set_model(program.model)
         if program.mode:
@@ -227,7 +229,8 @@ class Conversation:
 
         Raise `TurnFailed` if the program fails, and `CannotStart` if it turns out not to be logged in.
         """
-        turn, refusals = await self._prompt(prompt), Counter[Request]()
+        turn = await self._prompt(prompt)
+        refusals = Counter[Request]()
         while (refused := self._refused) and not self._is_cancelled:  # some programs stop at a refusal
             refusals[refused] += 1
             if refusals[refused] > REFUSALS_MAX:
@@ -244,7 +247,10 @@ class Conversation:
     async def _prompt(self, prompt: str) -> Turn:
         if self._is_interrupted and self._unconfirmed:  # the program may have dropped it
             prompt = f"{self._unconfirmed}\n\n{prompt}"
-        self._chunks, self._refused, self._is_interrupted, self._unconfirmed = [], None, False, prompt
+        self._chunks = []
+        self._refused = None
+        self._is_interrupted = False
+        self._unconfirmed = prompt
         self._transcript.prompt(prompt)
         blocks: list[Any] = [TextContentBlock(type="text", text=prompt)]
         self._turn_running = asyncio.ensure_future(
@@ -328,7 +334,8 @@ class Conversation:
         if decision == ALLOW:
             call.allow(request)
         elif decision == REFUSE:
-            self._chunks, self._refused = [], request
+            self._chunks = []
+            self._refused = request
         for wanted in _OPTION_KINDS.get(decision, ()):
             for option in options:
                 if option.kind == wanted:
@@ -356,13 +363,15 @@ class Conversation:
             return  # loading a session replays its history
         self._transcript.update(update)
         if update.session_update in _WORK:
-            self.has_worked, self._unconfirmed = True, ""
+            self.has_worked = True
+            self._unconfirmed = ""
             self.updated.set()
         match update.session_update:
             case "agent_message_chunk":
                 text = getattr(update.content, "text", None)
                 if update.message_id != self._message_id:
-                    self._chunks, self._message_id = [], update.message_id
+                    self._chunks = []
+                    self._message_id = update.message_id
                 if text:
                     self._chunks.append(text)
             case "tool_call" | "tool_call_update":

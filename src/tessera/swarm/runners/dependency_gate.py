@@ -67,7 +67,9 @@ class Gate:
         self._pull_requests = pull_requests
         self._store = store
         self._say = say
-        self._has_lander, self._lands, self._gates = has_lander, lands, gates
+        self._has_lander = has_lander
+        self._lands = lands
+        self._gates = gates
         self._postponed: dict[str, set[str]] = {}  # task ids by dependency
         self._postponed_at_us = 0  # of the latest task, by the store's clock
         self._reported: set[str] = set()  # the ids of failed tasks
@@ -85,7 +87,8 @@ class Gate:
                 checks.insert(0, self._decide)
             for decide in checks:
                 try:
-                    if (outcome := await asyncio.to_thread(decide, context)) is not None:
+                    outcome = await asyncio.to_thread(decide, context)
+                    if outcome is not None:
                         return outcome
                 except (Unavailable, RateLimited):
                     return Release(POSTPONE_SECONDS)
@@ -121,9 +124,11 @@ class Gate:
         - An output dict, which completes a join task. A join task only groups dependencies and needs no
           agent.
         """
-        lease, is_paid = context.lease, _is_paid(context)
+        lease = context.lease
+        is_paid = _is_paid(context)
         for child in lease.children if self._pull_requests and not is_paid else ():
-            if (subtask := resolution.resolve(self._store, child.task_id)) and self._must_wait_for(subtask):
+            subtask = resolution.resolve(self._store, child.task_id)
+            if subtask and self._must_wait_for(subtask):
                 return self._postpone(lease, subtask)
         if lease.children or is_paid:
             return None
@@ -151,7 +156,9 @@ class Gate:
 
         The dependency's landing asks. If this worker cannot rely on one, the task asks for itself.
         """
-        store, lease, task = self._store, context.lease, dependency.task
+        store = self._store
+        lease = context.lease
+        task = dependency.task
         if dependency.outcome or dependency.state is State.FAILED or self._must_wait_for(dependency):
             return None
         given = (each.output for each in lease.dependencies if each.task_id == dependency.task_id)
@@ -207,14 +214,16 @@ class Gate:
         return Release(max(POSTPONE_SECONDS, backoff, len(postponed) / CLAIMS_PER_SECOND_MAX))
 
     def _block(self, context: Context, failed: Dependency) -> Park | Release:
-        lease, cause = context.lease, blocked.describe(self._store, failed)
+        lease = context.lease
+        cause = blocked.describe(self._store, failed)
         if lease.parent_id is not None and failed.landing is None:
             with suppress(Forbidden, ScopeDenied):  # the parent's agent deals with failed subtasks
                 self._store.cancel(lease.task_id, f"It {cause}.")
                 return Release()
         command = f"retry {failed.retry_id}" if failed.retry_id else f"retry {failed.task_id} -m COMMENT"
         fix = f" To continue: tessera {command}"
-        if (failed_id := failed.retry_id or failed.task_id) not in self._reported:
+        failed_id = failed.retry_id or failed.task_id
+        if failed_id not in self._reported:
             self._reported.add(failed_id)
             title = title_of(context.handover.title, lease.brief) or lease.task_id
             self._say(f"blocked: {title}: {cause}. No task that needs it will start.{fix}")

@@ -63,14 +63,18 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
     landed, or if its pull request will never be merged. Raise `Blocked` if a branch's commit cannot be
     fetched.
     """
-    store, lease, git = context.store, context.lease, repository.clone.git
+    store = context.store
+    lease = context.lease
+    git = repository.clone.git
 
     def is_absent(work: Work) -> bool:
         return not provenance.landed_as(git, work.commit, base, *work.bases)
 
-    needed, notes = [], []
+    needed = []
+    notes = []
     for task in (*resolution.results(store, lease), *lease.children):
-        if (work := work_in(output_of(store, task))) is None or not is_absent(work):
+        work = work_in(output_of(store, task))
+        if work is None or not is_absent(work):
             continue
         dependency = resolution.resolve(store, task.task_id)
         if dependency and dependency.state is resolution.State.FAILED and repository.uses_pull_requests:
@@ -93,7 +97,8 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
             own = [pinned(repository, returned)]
         except InvalidState as error:
             raise Blocked(Kind.CHECKOUT, error.detail) from error
-        if (record := returned.pull_request) and record.head and record.head != returned.commit:
+        record = returned.pull_request
+        if record and record.head and record.head != returned.commit:
             own.append(Work(record.branch, record.head, returned.base))  # people may have pushed to it
         needed += filter(is_absent, own)
     for work in needed:
@@ -111,7 +116,8 @@ def pinned(repository: Repository, work: Work) -> Work:
 def committed_tip(repository: Repository, branch: str) -> str:
     """Return the tip of a person's branch. Raise `InvalidState` if it is gone or has uncommitted changes."""
     checkout = repository.checkout
-    if (commit := checkout.git.resolve(HEADS + branch)) is None:
+    commit = checkout.git.resolve(HEADS + branch)
+    if commit is None:
         raise InvalidState(f"the branch {branch} is not in {checkout.root}: create it with `git branch`")
     path = checkout.checked_out_in(branch)
     if path and checkout.git_in(path).text("--no-optional-locks", "status", "--porcelain", "-uno"):
@@ -154,7 +160,8 @@ def merge(
     applied last, so that the agent can fix them. Its history is left out, because it may contain a secret or
     a huge file.
     """
-    git, merged = worktree.git, Merged()
+    git = worktree.git
+    merged = Merged()
     if rejected and not repository.clone.import_commit(rejected.commit):
         rejected = None
     sources = [work for work in (*works, rejected) if work]
@@ -173,7 +180,8 @@ def merge(
     while remaining and not conflicts:
         work = remaining.pop(0)
         incoming = work.branch or work.commit[:12]
-        if not (conflicts := worktree.merge(work.commit, "--ff")):
+        conflicts = worktree.merge(work.commit, "--ff")
+        if not conflicts:
             _commit_merge(repository, worktree, work.branch, is_merge_base=bool(excluded))
     if rejected:
         if conflicts:

@@ -37,7 +37,9 @@ class Ending:
     """Receives an agent's reports during one lease, and judges the end of each turn. All methods block."""
 
     def __init__(self, context: Context, saved: Checkpoint, worktree: Worktree) -> None:
-        self._context, self._saved, self._worktree = context, saved, worktree
+        self._context = context
+        self._saved = saved
+        self._worktree = worktree
         self._redact = recording.current().redact
         self._is_read_only = call_in(context.lease.brief).is_read_only  # its files do not matter
         self._background: Background | None = None
@@ -78,7 +80,8 @@ class Ending:
         if isinstance(step, str):
             self.forget()
         else:
-            self.report, self._before_reminder = None, ""
+            self.report = None
+            self._before_reminder = ""
         return step
 
     def await_jobs(self, group: int) -> None:
@@ -137,7 +140,8 @@ class Ending:
         if running := self._running(BACKGROUND_SECONDS if _RUNNING in self._reminded else EXIT_SECONDS):
             problem = _RUNNING
         elif report is None:
-            problem, self._before_reminder = _MISSING, self._before_reminder or message
+            problem = _MISSING
+            self._before_reminder = self._before_reminder or message
         elif not (problem := _STALE if report.changes != self._changes() else self._doubt(report)):
             return Report(report.outcome, (report.changes and (report.message or message)) or everything)
         details = f"{problem}\n{fitted(self._redact(task_prompt.bullets(running)), MESSAGE_BYTES_MAX // 2)}"

@@ -56,7 +56,8 @@ class Chooser:
             resumed.use(current)
             return current
         retries = self._retries(context)
-        chosen, planned = pick(self._own, retries, paused), pick(self._own, retries, ())
+        chosen = pick(self._own, retries, paused)
+        planned = pick(self._own, retries, ())
         if chosen is None or planned is None:
             return None
         first = self._own[0]
@@ -94,7 +95,8 @@ class Chooser:
 
         The count includes earlier tasks for the same work, because each rejection creates a new task.
         """
-        lease, store = context.lease, context.store
+        lease = context.lease
+        store = context.store
         retries = lease.failures
         if len(self._own) > 1 and (returned := split_brief(lease.brief)[1]) is not None:
             retries -= sum(cause != Cause.MERGE_QUEUE for cause in returned.causes)

@@ -31,7 +31,8 @@ def author_of(context: Context, repository: Repository) -> Checkpoint | None:
     - the task has already failed once, or
     - the conversation is not on this machine, or another follow-up has continued it.
     """
-    store, lease = context.store, context.lease
+    store = context.store
+    lease = context.lease
     returned = split_brief(lease.brief)[1]
     repairs = Cause.MERGE_QUEUE, Cause.CONFLICT
     has_author = returned.cause not in repairs if returned else bool(call_in(lease.brief).earlier)

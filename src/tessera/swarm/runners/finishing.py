@@ -53,7 +53,8 @@ def commit_work(
     worktree.stage()
     if marked := worktree.files_with_conflict_markers(place.base):
         raise Failed(f"conflict markers are left in {_listed(marked)}")
-    lease, files = context.lease, [] if worktree.is_merging() else worktree.staged_files()
+    lease = context.lease
+    files = [] if worktree.is_merging() else worktree.staged_files()
     if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
         raise Failed(f"the agent changed files that this task may not change: {why}")
     if left := list(side_work.save(worktree, place.branch, repository.branches)):
@@ -117,7 +118,8 @@ def _require_finished(repository: Repository, worktree: Worktree, place: TaskBra
             f"the agent stopped in the middle of a git {operation}, so its work cannot be committed."
             f" The agent must finish or abort the {operation} before it ends its turn"
         )
-    if (branch := worktree.branch()) != place.branch:
+    branch = worktree.branch()
+    if branch != place.branch:
         _return_to_branch(repository, worktree, place, branch)
     if not worktree.git.is_ancestor(place.base, worktree.git.resolve("HEAD") or "HEAD"):
         raise Failed(
@@ -133,7 +135,8 @@ def _return_to_branch(
     repository: Repository, worktree: Worktree, place: TaskBranch, other: str | None
 ) -> None:
     """Move the task's branch to HEAD and check it out. `other` is the branch that the agent switched to."""
-    git, ref = worktree.git, HEADS + place.branch
+    git = worktree.git
+    ref = HEADS + place.branch
     own = git.resolve(ref) or place.base
     if not git.is_ancestor(own, "HEAD"):
         raise Failed(
@@ -180,7 +183,8 @@ def _reject_large_files(worktree: Worktree, revisions: list[str], base: str, lim
 
     Files that were already over the limit in `base` are allowed.
     """
-    git, limit = worktree.git, limit_mb * MEGABYTE
+    git = worktree.git
+    limit = limit_mb * MEGABYTE
     objects = git.run("rev-list", "--objects", *revisions, "--")
     lines = git.text("cat-file", "--batch-check=%(objecttype) %(objectsize) %(rest)", stdin=objects)
     large = [

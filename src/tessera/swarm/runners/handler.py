@@ -198,14 +198,16 @@ class TaskHandler(ABC):
                 kept = await asyncio.to_thread(self._attempts.resume, previous, lease, news)
         choose = partial(self._chooser.choose, context, title=_title(context))
         if previous is not None and kept is not None:
-            saved, worktree = previous, kept
+            saved = previous
+            worktree = kept
             if saved.answer is None and not await asyncio.to_thread(choose, saved):
                 return Release()
             saved.awaits_fallback = False
         else:
             author = await asyncio.to_thread(feedback.author_of, context, self._repository)
             author = author if author and is_vacant and self._can_resume(author) else None
-            if not (choice := await asyncio.to_thread(choose, author)):
+            choice = await asyncio.to_thread(choose, author)
+            if not choice:
                 return Release()  # the last account was paused while this worker was claiming
             saved, worktree, news = await asyncio.to_thread(
                 self._attempts.begin, context, previous, choice, author
@@ -236,7 +238,8 @@ class TaskHandler(ABC):
             while outcome is _AGAIN:
                 prompt = await asyncio.to_thread(self._prompt, context, saved, news, is_resumed)
                 outcome = await self._run_agent(context, saved, worktree, prompt)
-                is_resumed, news = True, []
+                is_resumed = True
+                news = []
             keep = (self.keeps_worktree or saved.awaits_fallback) and isinstance(outcome, Park | Release)
             return outcome
         except (asyncio.CancelledError, GitKilled, Stopped, Blocked, StaleLease) as error:
@@ -305,7 +308,8 @@ class TaskHandler(ABC):
         return await asyncio.to_thread(self._conclude, context, saved, worktree, reply)
 
     def _prompt(self, context: Context, saved: Checkpoint, news: list[str], is_resumed: bool) -> str:
-        saved.sent, mailbox = saved.heard, Mailbox(context, saved)
+        saved.sent = saved.heard
+        mailbox = Mailbox(context, saved)
         if saved.continues:
             return task_prompt.feedback(context.lease, saved.worktree, [*news, *mailbox.take()])
         if is_resumed and saved.session:
@@ -326,7 +330,8 @@ class TaskHandler(ABC):
             lease = msgspec.structs.replace(
                 lease, children=list(resolution.subtask_results(context.store, lease))
             )
-        spec, request = self._settings.spec, task_prompt.text_of(split_brief(brief)[0])
+        spec = self._settings.spec
+        request = task_prompt.text_of(split_brief(brief)[0])
         # A script from before the gates may search its prompt for a title, and must find only its own.
         is_script = self.rules is task_prompt.FOR_COMMANDS and not spec.landing.gates
         sections = [
@@ -348,7 +353,8 @@ class TaskHandler(ABC):
             return reply
         if not reply.is_success:
             changes = worktree.digest_of_changes(saved.worktree.base)
-            saved.report, saved.given_up = None, list(filter(None, {*saved.given_up, changes}))
+            saved.report = None
+            saved.given_up = list(filter(None, {*saved.given_up, changes}))
             saved.save(context)
             raise Failed(reply.message or "the agent gave up without a reason")
         saved.outcome = reply.outcome
@@ -379,14 +385,18 @@ class TaskHandler(ABC):
 
         For those, pause the LLM provider account and release the task. For any other error, raise `Failed`.
         """
-        error, now_us = recording.current().redact(error), self._settings.runtime.now_us()
+        error = recording.current().redact(error)
+        now_us = self._settings.runtime.now_us()
         until_us = paused_until(error, limit, now_us)
-        problem, task_id = "has reached its account's usage limit", context.lease.task_id
+        problem = "has reached its account's usage limit"
+        task_id = context.lease.task_id
         if until_us is None:
-            if not (pause := self._outages.seconds_after(task_id, error)):
+            pause = self._outages.seconds_after(task_id, error)
+            if not pause:
                 raise Failed(error)
             until_us = now_us + pause * SECOND_US
-            problem, error = "is paused", f"{outages.REASON}: {error.strip()[-MESSAGE_CHARS_MAX:]}"
+            problem = "is paused"
+            error = f"{outages.REASON}: {error.strip()[-MESSAGE_CHARS_MAX:]}"
         assert saved.account is not None
         seconds = (until_us - now_us) / SECOND_US
         if self._settings.limits.pause_account(seconds, error.strip(), saved.account):
@@ -415,7 +425,8 @@ class TaskHandler(ABC):
         # This follows the saving of the result, after which `tessera tell` refuses new messages.
         if Mailbox(context, saved).unread():
             return _reopen(context, saved)
-        if (lease := context.lease).kind != CALL_KIND:
+        lease = context.lease
+        if lease.kind != CALL_KIND:
             return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
         used = used_by(context.store, lease.task_id)
         extra = {"task": lease.task_id, "cost_usd": used.usd, "unpriced": used.unpriced}

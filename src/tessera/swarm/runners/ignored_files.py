@@ -46,7 +46,8 @@ def _sources(worktree: Worktree, entries: tuple[str, ...], base: str) -> list[st
     """
     git = worktree.git
     tracked = [PurePath(name) for name in git.fields("ls-files", "-z")]
-    stems, suffixes = {path.name.split(".")[0] for path in tracked}, {path.suffix for path in tracked}
+    stems = {path.name.split(".")[0] for path in tracked}
+    suffixes = {path.suffix for path in tracked}
     patch = git.run("diff-tree", "-r", "--unified=0", base, "HEAD").decode(errors="replace")
     added = "\n".join(re.findall(r"^\+(?!\+\+ ).*", patch, re.MULTILINE))
     references = set(re.findall(r"(?<![\w-])([\w-]+)(?:[/.]|::| import )(?=([\w-]+))", added))

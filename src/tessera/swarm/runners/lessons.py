@@ -53,7 +53,8 @@ def section(store: Tessera, queue: str, title: str, text: str) -> str:
     text = text[:QUERY_CHARS_MAX]
     sentences = [part.strip() for part in _SENTENCE_END.split(text) if part.strip()][:SENTENCES_MAX]
     queries = dict.fromkeys([title, text[:TRIGGER_CHARS_MAX], *sentences])
-    task, entries = f"{title}\n{text}", list[Mapping[str, Any]]()
+    task = f"{title}\n{text}"
+    entries = list[Mapping[str, Any]]()
     with suppress(TesseraError):
         found = {query: store.match_reflex(query) for query in queries}
         reflexes = _best([(match.score, match.key) for each in found.values() for match in each.matches])
@@ -94,8 +95,10 @@ def _dead_ends(
     """Yield one entry per distinct error. As in `overview`, only tasks of the agent's queue show a title."""
     seen = set()
     for task_id, score in matches:
-        record, title = store.get_record(TOMBSTONES, task_id), ""
-        if not (error := redact(record.value["last_error"] or "")) or error in seen:
+        record = store.get_record(TOMBSTONES, task_id)
+        title = ""
+        error = redact(record.value["last_error"] or "")
+        if not error or error in seen:
             continue
         with suppress(NotFound, Forbidden, ScopeDenied):  # removed by retention, or outside the key's queues
             title = store.handover(task_id).title

@@ -30,7 +30,9 @@ def locate(argv: Sequence[str], workspaces: Workspaces, worktree: Worktree) -> t
     Return the new command and the sandbox access needed to read those files. A relative path that is missing
     from the worktree, such as an untracked script, is resolved in the user's checkout.
     """
-    argv, root, readable = list(argv), workspaces.repository.root, []
+    argv = list(argv)
+    root = workspaces.repository.root
+    readable = []
     for index in _programs_in(argv):
         path = Path(os.path.expanduser(argv[index]))
         if not path.is_absolute():
@@ -87,7 +89,8 @@ def _is_managed(path: Path, workspaces: Workspaces) -> bool:
     An agent could replace the file at `path` with a link to a private directory. If the result is True, the
     caller must not make the link's destination readable in the sandbox.
     """
-    settings, root = workspaces.sandbox_settings, workspaces.repository.root
+    settings = workspaces.sandbox_settings
+    root = workspaces.repository.root
     writable = [root / os.path.expanduser(entry) for entry in (settings.write if settings else ())]
     managed = {directory.resolve() for directory in (*homes(), *writable)}
     resolved = map(Path.resolve, (path, *path.parents))

@@ -58,7 +58,8 @@ def program_access(
     Raises:
         OSError: The state directory cannot be written.
     """
-    program, launcher = PROGRAMS.get(name), workspaces.launcher(worktree)
+    program = PROGRAMS.get(name)
+    launcher = workspaces.launcher(worktree)
     environ = user_environment(workspaces)
     if program is None or not isinstance(launcher, SandboxLauncher):
         yield Granted(NO_ACCESS, {}, program.config_directory(environ) if program else None)

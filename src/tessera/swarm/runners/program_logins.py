@@ -39,7 +39,9 @@ _REFRESH_TOKEN: Final = re.compile(r"refresh(_?token)?", re.I)
 @contextmanager
 def shared(program: AgentProgram, root: Path, environ: Mapping[str, str], runtime: Runtime) -> Iterator[None]:
     """Context manager that keeps current copies of the user's logins in a sandbox's directory `root`."""
-    files, ended, copying = _files(program, environ), threading.Event(), threading.Lock()
+    files = _files(program, environ)
+    ended = threading.Event()
+    copying = threading.Lock()
 
     def copy() -> None:
         for relative, file in files.items():
@@ -95,9 +97,12 @@ def _files(program: AgentProgram, environ: Mapping[str, str]) -> dict[Path, Path
 
 def _due(program: AgentProgram, file: Path, early: bool, runtime: Runtime) -> Iterator[Refresh]:
     """Yield the refreshes that a login needs, except those that have failed recently."""
-    now, tries, tried_at = runtime.now_us() / SECOND_US, "", 0.0
+    now = runtime.now_us() / SECOND_US
+    tries = ""
+    tried_at = 0.0
     with suppress(OSError):
-        tries, tried_at = file.with_name(LOCK).read_text(), file.with_name(LOCK).stat().st_mtime
+        tries = file.with_name(LOCK).read_text()
+        tried_at = file.with_name(LOCK).stat().st_mtime
     for each in program.refresh(read_file(file)) if program.refresh else ():
         left = (
             _expiry(each.tokens) - now
@@ -111,7 +116,8 @@ def _run(
     name: str, due: Refresh, file: Path, environ: Mapping[str, str], lock: int, runtime: Runtime
 ) -> None:
     """Run a refresh. The program inherits `lock`, in case it outlives this worker."""
-    before, null = read_file(file), subprocess.DEVNULL
+    before = read_file(file)
+    null = subprocess.DEVNULL
     env = {**environ, "PATH": os.environ.get("PATH", os.defpath), "PWD": str(file.parent), **due.env}
     with (
         TemporaryFile() as output,

@@ -96,7 +96,8 @@ def _seed_claude(root: Path, environ: Mapping[str, str], worktree: Path) -> None
 
     This also turns off Claude Code's start-up dialogs and its built-in sandbox.
     """
-    config, private = CLAUDE.config_directory(environ), Path(CLAUDE.config.default)
+    config = CLAUDE.config_directory(environ)
+    private = Path(CLAUDE.config.default)
     state = {}
     with suppress(OSError, ValueError):
         file = (config if environ.get(CLAUDE.config_variable) else config.parent) / _CLAUDE_STATE

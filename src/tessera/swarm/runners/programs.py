@@ -66,11 +66,13 @@ def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], obj
     Inside Tessera's sandbox, the program's built-in sandbox is turned off. Without Tessera's sandbox, the
     program is made to ask for permission before it acts.
     """
-    found, known = program(choice.runs, say), PROGRAMS.get(choice.runs)
+    found = program(choice.runs, say)
+    known = PROGRAMS.get(choice.runs)
     if workspaces.sandbox is not None and known is not None:
         found = replace(found, mode=known.sandbox_mode or found.mode, settings=known.sandbox_settings)
     elif workspaces.sandbox is None and found.name == OPENCODE.name:
-        environ, root = user_environment(workspaces), workspaces.repository.root
+        environ = user_environment(workspaces)
+        root = workspaces.repository.root
         found = replace(found, env=program_settings.asking_opencode(environ, root, TOOL_SERVER, choice.mode))
     flags = known.model_arguments(choice.model) if known and not known.acp_model_option else ()
     return replace(

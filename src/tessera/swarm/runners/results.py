@@ -63,7 +63,8 @@ def finish(
     call = call_in(lease.brief)
     saved.answer = saved.report = None
     room = max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
-    place, saved.answer = saved.worktree, fitted(answer, room)  # the message gets the other half
+    place = saved.worktree
+    saved.answer = fitted(answer, room)  # the message gets the other half
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
     message = authorship.message(context, saved, title, answer)
     try:
@@ -106,7 +107,10 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     If `lands` is True, also enqueue a task that merges the branch, or has a task without changes accepted.
     """
     assert saved.finished is not None
-    store, lease, place, finished = context.store, context.lease, saved.worktree, saved.finished
+    store = context.store
+    lease = context.lease
+    place = saved.worktree
+    finished = saved.finished
     title = title_of(context.handover.title, lease.brief) or lease.task_id
     returned = split_brief(lease.brief)[1]
     has_pull_request = lands and returned is not None and returned.pull_request is not None
@@ -132,7 +136,8 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
 
 def resubmit(context: Context, returned: Returned) -> dict[str, Any]:
     """Enqueue another landing for the latest work of an earlier round, and return that work's output."""
-    store, lease = context.store, context.lease
+    store = context.store
+    lease = context.lease
     earlier = reversed(landing_tasks.lineage_of(store, store.task(lease.task_id)))
     outputs = filter(work_in, (stored_output(store, task.task_id) for task in earlier))
     _enqueue_landing(context)
@@ -141,7 +146,8 @@ def resubmit(context: Context, returned: Returned) -> dict[str, Any]:
 
 
 def _enqueue_landing(context: Context) -> None:
-    store, lease = context.store, context.lease
+    store = context.store
+    lease = context.lease
     title = title_of(context.handover.title, lease.brief) or lease.task_id
     landing_tasks.enqueue_landing(
         store, lease.queue, lease.task_id, title, commit_check.alone_of(store, lease.task_id)
@@ -156,7 +162,8 @@ def _share(
     A failed push only prints a warning, because this machine can still merge the commit.
     """
     if repository.remote is not None:
-        store, lease = context.store, context.lease
+        store = context.store
+        lease = context.lease
         push = repository.lands_elsewhere or sharing.has_other_machines(store, repository, [lease.queue])
         gates = Inspection(repository.clone.git, recording.of(context).redactor)
         if repository.landing.gates and gates.secrets(base, commit):

@@ -49,7 +49,8 @@ def reached_limit(budget: Budget, usd: float = 0, tokens: int = 0) -> Subject | 
 def request_for_more(budget: Budget, run: AgentRun | None = None) -> Request | None:
     """Return a request for more if a task's budget is spent. `run` began after the budget was read."""
     usd, tokens = (run.cost_usd or 0, tokens_in(json_text(run.usage))) if run else (0, 0)
-    if (limit := reached_limit(budget, usd, tokens)) is None:
+    limit = reached_limit(budget, usd, tokens)
+    if limit is None:
         return None
     return Request("spend", f"more than {limit['exceeded']} {limit['unit']} on this task", limit=limit)
 

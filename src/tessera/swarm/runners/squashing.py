@@ -38,7 +38,8 @@ def drop_unchecked_history(
             replaced[commit] = parents
     if len(replaced) < 2:
         return False
-    git, branch = worktree.git, saved.worktree.branch
+    git = worktree.git
+    branch = saved.worktree.branch
     kept = [parent for parents in replaced.values() for parent in parents if parent not in replaced]
     options = [f"-p{parent}" for parent in git.text("merge-base", "--independent", *kept).split()]
     squashed = git.text("commit-tree", "--no-gpg-sign", *options, "-m", "Unfinished: squashed", "HEAD^{tree}")

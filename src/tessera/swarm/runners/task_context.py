@@ -20,8 +20,10 @@ TASKS_PER_STATE_MAX: Final = 8
 
 def earlier_rounds(context: Context) -> list[str]:
     """Return the prompt's sections with the summaries and answered questions of all rounds so far."""
-    store, returned = context.store, split_brief(context.lease.brief)[1]
-    summaries, questions = [], []
+    store = context.store
+    returned = split_brief(context.lease.brief)[1]
+    summaries = []
+    questions = []
     for task in tasks.lineage_of(store, store.task(context.lease.task_id)):
         # Approvals are left out, because they do not carry over to another round.
         questions += [each for each in store.questions(task.task_id).questions if each.purpose == "general"]
@@ -42,7 +44,9 @@ def earlier_rounds(context: Context) -> list[str]:
 
 def other_tasks(context: Context) -> str:
     """Return the prompt's section on the other tasks of the queue whose work may land first."""
-    queue, own, items = context.lease.queue, tasks.original_id(context.lease.task_id), []
+    queue = context.lease.queue
+    own = tasks.original_id(context.lease.task_id)
+    items = []
     for name, state, label in (
         (queue, "leased", "running"),
         (queue, "ready", "queued"),

@@ -64,7 +64,8 @@ class ModelJob:
         The first call creates the record and needs a valid lease. Later calls update it, even after the lease
         has ended.
         """
-        store, state = self._context.store, (status, dict(run.usage), run.cost_usd)
+        store = self._context.store
+        state = (status, dict(run.usage), run.cost_usd)
         cost_usd = run.cost_usd
         if cost_usd is None and self._context.lease.has_budget is True:
             cost_usd = _list_price(run, has_ended=status != "in_progress")
@@ -79,7 +80,8 @@ def _list_price(run: AgentRun, *, has_ended: bool) -> float | None:
     """Price a run whose program reports only tokens, as Codex does, so that a workflow's budget counts it."""
     from tessera.durable.costs import prices
 
-    total, output = run.usage.get("total_tokens", 0), run.usage.get("output_tokens", 0)
+    total = run.usage.get("total_tokens", 0)
+    output = run.usage.get("output_tokens", 0)
     # An unfinished turn has only the sum of its requests' context sizes, nearly all of which is cached.
     cached = run.usage.get("cached_read_tokens", 0) if "output_tokens" in run.usage else total
     usd = prices.usd(run.model, input_tokens=total - output, output_tokens=output, cache_read_tokens=cached)

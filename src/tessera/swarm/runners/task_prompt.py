@@ -107,7 +107,8 @@ def first(
     further background, such as earlier answers and similar work.
     """
     brief, returned = split_brief(lease.brief)
-    call, title = call_in(brief), title_of(handover.title, brief) or lease.task_id
+    call = call_in(brief)
+    title = title_of(handover.title, brief) or lease.task_id
     # A plan's item starts with a copy of its title. Scripts may parse that line, so it stays in set-ups from
     # before the gates, and if it starts with markup, which would lose its meaning in a heading.
     is_repeated = SOURCE in brief and spec.landing.gates and title[0].isalnum()
@@ -117,7 +118,8 @@ def first(
         parts.append(
             quoted("This follows earlier requests, whose work your worktree has:", "\n\n".join(earlier))
         )
-    if (plan := source_in(brief)) and not os.path.lexists(os.path.join(place.path, plan.file)):
+    plan = source_in(brief)
+    if plan and not os.path.lexists(os.path.join(place.path, plan.file)):
         parts.append("The plan's file is not in your worktree, so do not look for it.")
     if call.is_read_only and (work := work_in(call.after)) and work.base:
         span = f"{work.base[:12]}..{'HEAD' if work.commit == place.base else work.commit[:12]}"
@@ -221,7 +223,8 @@ def last_line(answer: str) -> str:
 
 def section(heading: str, items: Iterable[str]) -> str:
     """Format items as a Markdown list under a heading. Return an empty string if there are none."""
-    return f"# {heading}\n\n{listed}" if (listed := bullets(items)) else ""
+    listed = bullets(items)
+    return f"# {heading}\n\n{listed}" if listed else ""
 
 
 def indented(text: str) -> str:

@@ -76,7 +76,8 @@ class ToolSocket:
         Outside the `with` block, the tools are still listed, but every call is refused. `on_report`
         receives the calls of the `report` tool.
         """
-        self.requests.context, self.requests.on_report = context, on_report
+        self.requests.context = context
+        self.requests.on_report = on_report
         try:
             yield
         finally:
@@ -90,7 +91,8 @@ class ToolSocket:
         """
         if isinstance(launcher, SandboxLauncher):
             store_env = {"TESSERA_STORE": f"{TASK_SCHEME}{self.path}"}
-        hooks, check = self.path.with_name("hooks"), [*self.command, "paths"]
+        hooks = self.path.with_name("hooks")
+        check = [*self.command, "paths"]
         return {
             **store_env,
             **commit_check.environment(launcher.worktree, hooks, check, launcher.environment()),

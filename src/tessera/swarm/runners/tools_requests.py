@@ -90,7 +90,8 @@ class ToolRequests:
         return result
 
     def _report(self, arguments: dict[str, Any]) -> Result:
-        if (on_report := self.on_report) is None:
+        on_report = self.on_report
+        if on_report is None:
             return Result("You have no task that takes a report now.", is_error=True)
         try:
             on_report(msgspec.convert(arguments, reports.Report))
@@ -114,7 +115,8 @@ class ToolRequests:
         return task_socket.SocketReply(Raw(msgspec.json.encode(response)))
 
     def _run(self, operation: str, request: dict[str, Any]) -> Any:
-        if (context := self.context) is None:
+        context = self.context
+        if context is None:
             raise InvalidState(
                 "this tool needs a task, and you have no task now", next="Wait until you are given a task."
             )
@@ -131,9 +133,11 @@ class ToolRequests:
             raise TesseraError from None
 
     def _check_paths(self, message: Message) -> str | None:
-        if (context := self.context) is None:
+        context = self.context
+        if context is None:
             return None
-        files, lease = message.param("files", list[str]), context.lease
+        files = message.param("files", list[str])
+        lease = context.lease
         try:
             return commit_check.refusal(context.store, lease.queue, lease.task_id, files)
         except TesseraError as error:

@@ -101,7 +101,8 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
                 f" {', '.join(sorted(allowed)) or 'none'}",
                 next=_OWN_TASK_ONLY,
             )
-    if isinstance(children := fields.get("children"), list):
+    children = fields.get("children")
+    if isinstance(children, list):
         for index, child in enumerate(children):
             _check_child(lease, child, f"children[{index}]")
     return fields

@@ -89,7 +89,8 @@ class TurnUsage:
 
     async def begin(self, session_id: str, session_usd: float) -> None:
         """Start tracking the usage of an agent session. `session_usd` is what it has already cost."""
-        self.run.session, self._session_usd = session_id, session_usd
+        self.run.session = session_id
+        self._session_usd = session_usd
 
     async def observe(self, update: Any) -> Request | None:
         """Add the tokens and cost from one Agent Client Protocol `session/update` notification.
@@ -111,7 +112,8 @@ class TurnUsage:
 
         Agent programs send this field, but the SDK's model of the response omits it since version 1.2.
         """
-        if "stopReason" in (result := lenient.convert(message, dict, key="result") or {}):
+        result = lenient.convert(message, dict, key="result") or {}
+        if "stopReason" in result:
             self._reported = lenient.convert(result, _PromptUsage, key="usage")
 
     async def end(self) -> None:

@@ -68,7 +68,9 @@ class Watchdog:
 
     def _poll(self, seconds: float) -> None:
         """Account for the `seconds` since the last poll, and raise or withdraw the idle flag."""
-        context, lease, volume = self.context, self.context.lease, recording.current().volume
+        context = self.context
+        lease = self.context.lease
+        volume = recording.current().volume
         if context.store.task(lease.task_id).state == "cancelled":
             context.progress("stopping")  # its heartbeat fails, so the agent is stopped without delay
         questions = context.store.questions(task_id=lease.task_id, open=True).questions

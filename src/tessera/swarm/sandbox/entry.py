@@ -17,7 +17,9 @@ else:
 
 DEFERRED = "TESSERA_DEFERRED_"  # see `backend.deferred`
 SCOPE_SOCKETS = "--scope-abstract-sockets"  # an option before the command
-_CREATE_RULESET, _RESTRICT_SELF = 444, 446  # Landlock's system calls
+# Landlock's system calls.
+_CREATE_RULESET = 444
+_RESTRICT_SELF = 446
 _SCOPE_ABSTRACT_UNIX_SOCKET = 1
 
 
@@ -29,7 +31,8 @@ def scope_abstract_sockets(*, apply: bool) -> bool:
     """
     import ctypes
 
-    syscall, word = ctypes.CDLL(None).syscall, ctypes.c_long
+    syscall = ctypes.CDLL(None).syscall
+    word = ctypes.c_long
     attributes = (ctypes.c_uint64 * 3)(0, 0, _SCOPE_ABSTRACT_UNIX_SOCKET)  # no file or TCP rules
     ruleset = syscall(word(_CREATE_RULESET), attributes, word(ctypes.sizeof(attributes)), word(0))
     if ruleset < 0:

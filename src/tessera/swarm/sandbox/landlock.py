@@ -107,6 +107,7 @@ def _rules(policy: Policy) -> Iterator[tuple[str, Path | str]]:
             yield main.LIST, directory
     yield main.READ, "/proc"  # Landlock protects the memory, variables and files of other processes
     yield from ((main.DEVICE, os.path.realpath(device)) for device in DEVICES)
-    shared, private = SHARED_MEMORY.resolve(), (*policy.secrets, Path(tempfile.gettempdir()))
+    shared = SHARED_MEMORY.resolve()
+    private = (*policy.secrets, Path(tempfile.gettempdir()))
     if not any(Path(os.path.realpath(path)).is_relative_to(shared) for path in private):
         yield main.SHARED, shared

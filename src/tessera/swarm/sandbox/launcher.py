@@ -118,8 +118,12 @@ class SandboxLauncher(Launcher):
 
     def _policy(self, env: Mapping[str, str], program: list[Path]) -> Policy:
         """Return the sandbox policy for a command, after creating its home and temporary directories."""
-        settings, access, checkout = self.sandbox.settings, self._access, self._repository.checkout
-        real_home, state, temporary = Path.home(), homes(), self.worktree.private / "tmp"
+        settings = self.sandbox.settings
+        access = self._access
+        checkout = self._repository.checkout
+        real_home = Path.home()
+        state = homes()
+        temporary = self.worktree.private / "tmp"
         tools = toolchains.find(env, real_home, *state)
         read, write = (
             [checkout.root / os.path.expanduser(path) for path in paths]

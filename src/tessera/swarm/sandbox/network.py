@@ -121,7 +121,8 @@ class LoopbackProxies:
                 self._proxies.pop(removed)[0].close()  # another worker finished that worktree's task
             if directory not in self._proxies:
                 listener = socket.create_server((PROXY.host, 0))
-                server, proxy = relay.Server(), Proxy(self._report, dict(os.environ), outbound.resolve)
+                server = relay.Server()
+                proxy = Proxy(self._report, dict(os.environ), outbound.resolve)
                 self._proxies[directory] = server, proxy, listener.getsockname()[1]
                 server.serve(listener, proxy.handle)
             _, proxy, port = self._proxies[directory]

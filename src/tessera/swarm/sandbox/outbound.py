@@ -38,7 +38,8 @@ class Blocked(Exception):
 
         If the host name is allowed but resolves to a private IP address, pass that address as `internal`.
         """
-        cause, entry = "", target.host
+        cause = ""
+        entry = target.host
         if internal is not None:
             cause = f", which resolves to the internal address {internal}"
             entry = str(Endpoint(str(internal), target.port) if internal.is_link_local else target)
@@ -112,7 +113,8 @@ async def connect(target: Endpoint, allowed: AllowList, resolver: Resolver) -> S
         if hosts.ip_address(found[0]) is None:
             found = await asyncio.to_thread(resolver, target.host)
         addresses = [address for each in found if (address := hosts.ip_address(each)) is not None]
-        if not (candidates := usable(addresses, target, allowed)):
+        candidates = usable(addresses, target, allowed)
+        if not candidates:
             raise Blocked(target, addresses[0]) if addresses else OSError("the name has no address")
         *others, last = _alternate_families(candidates)
         for address in others:

@@ -125,7 +125,9 @@ def _mode_of(path: Path, paths: Mapping[Path, Mode]) -> Mode:
 
 def trace(path: Path) -> tuple[Path, dict[Path, str]]:
     """Resolve an absolute `path`. Return the real path, and a dict of each link followed and its target."""
-    real, rest, links = "/", list(path.parts[1:]), {}
+    real = "/"
+    rest = list(path.parts[1:])
+    links = {}
     followed = 0
     while rest and followed <= LINKS_MAX:
         step = os.path.normpath(os.path.join(real, rest.pop(0)))

@@ -172,7 +172,8 @@ def _outgoing(request: h11.Request, target: Endpoint, path: str, upstream: Upstr
     host = str(target).removesuffix(f":{hosts.DEFAULT_PORTS['http']}")
     headers = [(b"Host", host.encode()), *_end_to_end(request.headers.raw_items()), _CLOSE]
     if upstream is not None:
-        path, headers = f"http://{host}{path}", [*headers, *upstream.headers]
+        path = f"http://{host}{path}"
+        headers = [*headers, *upstream.headers]
     return h11.Request(method=request.method, target=path, headers=headers)
 
 

@@ -56,7 +56,8 @@ class Sandbox:
         problems = []
         for kind in _candidates(settings):
             backend = kind(settings, say)
-            if (problem := backend.problem()) is None:
+            problem = backend.problem()
+            if problem is None:
                 return cls(backend)
             problems.append(f"{kind.name}: {problem}")
         raise SandboxUnavailable(problems)

@@ -30,7 +30,8 @@ class ShortPaths:
     def holder(self, policy: Policy) -> Path:
         """Return the directory that contains a worktree's short `TMPDIR` alias. Create it on first use."""
         with self._lock:
-            if (holder := self._holders.get(policy.directory)) is None:
+            holder = self._holders.get(policy.directory)
+            if holder is None:
                 usual = tempfile.gettempdir()
                 # sandbox-runtime cannot expose anything in /dev.
                 is_usable = len(usual) <= PARENT_CHARS_MAX and not usual.startswith("/dev/")

@@ -42,7 +42,8 @@ def inherited(env: Mapping[str, str], requested: Sequence[str]) -> dict[str, str
     A variable that contains a URL with credentials is returned only if it is requested. `TESSERA_*` variables
     are never returned.
     """
-    harmless, wanted = _any_of(HARMLESS), _any_of(requested)
+    harmless = _any_of(HARMLESS)
+    wanted = _any_of(requested)
     return {
         name: value
         for name, value in env.items()

@@ -35,8 +35,10 @@ class AppWorkers:
         self, address: str, app: App, task: Task[..., Any] | None, brief: Any, checkout: Checkout
     ) -> None:
         """`address` is for `tessera work`. Raise `InvalidValue` unless `brief` has the task's arguments."""
-        self.task, self.task_id = task, ""
-        self._address, self._app = address, app
+        self.task = task
+        self.task_id = ""
+        self._address = address
+        self._app = app
         self._arguments = task._declaration.parameters.arguments(brief) if task else {}
         call = hashlib.sha256(msgspec.json.encode([task and task.name, brief], order="sorted"))
         self._file = checkout.control_path(f"workflow.{call.hexdigest()[:16]}")

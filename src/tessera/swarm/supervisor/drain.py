@@ -114,7 +114,8 @@ class Drain:
             for question in blockers.all_open_questions(self._store, queue)
             if question.purpose == "acceptance"
         }
-        if not (held := blocked | unaccepted):
+        held = blocked | unaccepted
+        if not held:
             return None
         resolve = cache(partial(resolution.resolve, self._store))
         runnable = set()

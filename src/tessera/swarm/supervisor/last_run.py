@@ -55,7 +55,8 @@ def find(root: Path | None) -> tuple[Run | None, Target | None]:
     """
     if root is None:
         return None, None
-    run, landing = None, config.Landing()
+    run = None
+    landing = config.Landing()
     with suppress(InvalidRequest):
         landing = config.read(root / config.FILE).landing
     with suppress(InvalidRequest, GitError):

@@ -42,7 +42,8 @@ def record(repository: Repository, queues: Sequence[str], stopped_at: str | None
 
 def require_unchanged(store: Tessera, repository: Repository, queues: Sequence[str]) -> None:
     """Raise `InvalidRequest` if `into` is not set, and unfinished work is meant for another branch."""
-    target, git = repository.target, repository.checkout.git
+    target = repository.target
+    git = repository.checkout.git
     if target.startswith(intervention.BRANCH_PREFIX):
         raise InvalidRequest(
             f"no agent was started, because work would land in {target}, which you have taken over. Switch"

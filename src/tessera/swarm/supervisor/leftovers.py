@@ -106,7 +106,8 @@ def delete_landed(store: Tessera, repository: Repository, tasks: Iterable[UserTa
     """
     landed = _by_branch_name(task for task in tasks if task.status is Status.LANDED)
     for branch in repository.checkout.task_branches():
-        if (task := landed.get(_task_part(branch))) is not None:
+        task = landed.get(_task_part(branch))
+        if task is not None:
             output = store.results(task.task_ids[-1])[-1].output
             if isinstance(output, dict) and str(output.get("commit")).isalnum():
                 repository.branches.delete(branch, if_part_of=str(output.get("commit")))
@@ -163,7 +164,8 @@ def _unmerged_branches(
         command = shlex.join(["git", "diff", f"{target[:12]}...{branch}"])
         whose = " of a failed task" if _task_part(branch) in failed else ""
         yield f"not merged: the branch {branch}{whose} ({size}). To see its changes: {command}"
-    if (more := len(branches) - min(len(by_commit), LINES_MAX)) > 0:
+    more = len(branches) - min(len(by_commit), LINES_MAX)
+    if more > 0:
         yield f"other branches that are not merged: {more:,}. To list them: {_LIST_BRANCHES}"
 
 

@@ -65,7 +65,8 @@ class NextSteps:
         if task.last.state == "done":  # a person has refused it
             redo = self._command("retry", task.task_ids[0], "-m", "COMMENT")
             return NextStep(detail, {} if task.first.kind == CALL_KIND else {"To send it back": redo})
-        logs, retry = self._command("logs", last_id), self._command("retry", last_id)
+        logs = self._command("logs", last_id)
+        retry = self._command("retry", last_id)
         return NextStep(detail, {"To see why": logs, "To try again": retry})
 
     def _blockage(self, blockage: blocked.Blockage) -> NextStep:
@@ -82,7 +83,8 @@ class NextSteps:
 
     def _question(self, asked: Question) -> NextStep:
         if task_id := review_questions.task_of(asked.purpose, asked.subject):
-            detail, commands = "needs review", {"To review it": self._command("answer", task_id)}
+            detail = "needs review"
+            commands = {"To review it": self._command("answer", task_id)}
         elif task_id := acceptance.task_of(asked.purpose, asked.subject):
             detail = (
                 f"needs acceptance: {asked.question}\n"
@@ -96,7 +98,8 @@ class NextSteps:
             detail = asked.question
             commands = {"To allow it (or answer refuse)": self._command("answer", asked.task_id, ALLOW)}
         else:
-            detail, commands = asked.question, {"To answer": self._command("answer", asked.task_id, "ANSWER")}
+            detail = asked.question
+            commands = {"To answer": self._command("answer", asked.task_id, "ANSWER")}
         return NextStep(detail, commands, needs_you=True)
 
     @cached_property

@@ -56,9 +56,11 @@ def undone_items(store: Tessera, plan: Plan, queue: str, target: Target | None) 
     found: dict[Item, Earlier] = {}
     for item in (item for item in plan.items if item in matched and item.skipped in (None, DONE)):
         task_id = matched[item]
-        task, latest = current.get(task_id), stored.latest(task_id)
+        task = current.get(task_id)
+        latest = stored.latest(task_id)
         if task and task.landed:
-            ids, last_id = tuple(task.task_ids), task.last.task_id
+            ids = tuple(task.task_ids)
+            last_id = task.last.task_id
             found[item] = Earlier(ids, last_id, Status.LANDED, landed=task.landed, is_stored=True)
         elif latest is None or (task and latest.state == "done"):
             found[item] = _follow(store, task_id)
@@ -76,9 +78,11 @@ def _follow(store: Tessera, task_id: str) -> Earlier:
     records = LookupsWithRemoved(
         lambda name, follow: store.task(name, follow=follow), partial(stored_output, store)
     )
-    if (chain := chains.follow(records, task_id)) is None:  # an older service: only git has the outcome
+    chain = chains.follow(records, task_id)
+    if chain is None:  # an older service: only git has the outcome
         return Earlier((task_id,), task_id, Status.LANDED)
-    last, landed = chain.last, chain.outcome if isinstance(chain.outcome, Landed) else None
+    last = chain.last
+    landed = chain.outcome if isinstance(chain.outcome, Landed) else None
     is_stored = not any(isinstance(each, Removed) for each in (chain.tasks[0], last))
     ids = tuple(each.task_id for each in chain.tasks)
     found = Earlier(ids, last.task_id, chain.status, landed=landed, is_stored=is_stored)
@@ -100,7 +104,8 @@ def _missing(found: dict[Item, Earlier], target: Target) -> dict[Item, Earlier]:
     verdicts = target.check({each.task_ids: each.landed for each in landed.values()})
     missing = {}
     for item, each in landed.items():
-        if (verdict := verdicts[each.task_ids]).commit is None:
+        verdict = verdicts[each.task_ids]
+        if verdict.commit is None:
             missing[item] = replace(
                 each, status=verdict.status, detail=verdict.detail, is_lost=verdict.is_lost
             )

@@ -70,7 +70,9 @@ class Preflight:
 
         The branch is created if it does not exist. Without a remote, nothing is fetched.
         """
-        repository, target, remote = self._repository, self._repository.target, self._repository.remote
+        repository = self._repository
+        target = self._repository.target
+        remote = self._repository.remote
         tip = None
         if remote is not None:
             self._say(f"fetching {target} from {remote.label}")
@@ -93,7 +95,9 @@ class Preflight:
 
     def _compare(self, local: str, tip: str | None) -> str | None:
         """Compare the `local` target branch with the remote's `tip`. Return a notice for the user, if any."""
-        repository, target, remote = self._repository, self._repository.target, self._repository.remote
+        repository = self._repository
+        target = self._repository.target
+        remote = self._repository.remote
         assert remote is not None
         if tip is None and repository.uses_pull_requests:
             raise InvalidRequest(
@@ -125,12 +129,14 @@ class Preflight:
         )
 
     def _describe_landing(self, commit: str) -> None:
-        repository, landing = self._repository, self._repository.landing
+        repository = self._repository
+        landing = self._repository.landing
         where = (
             f"{repository.target} on {repository.remote.label}" if repository.remote else repository.target
         )
         self._say(f"branches land in {where}, after: {landing.check or 'no check'}")
-        if visible_part(area := repository.clone.areas[0]) != area:
+        area = repository.clone.areas[0]
+        if visible_part(area) != area:
             self._say(
                 f"warning: the worktrees in {area} are below a hidden directory, which breaks some tools."
                 " To avoid that, set XDG_STATE_HOME to a path in which no name starts with a dot"
@@ -160,7 +166,8 @@ class Preflight:
         Skip them if its files have already passed with the same settings.
         """
         repository = self._repository
-        landing, target = repository.landing, repository.target
+        landing = repository.landing
+        target = repository.target
         if landing.check and passed_trees.contains(self._workspaces, commit):
             self._say(f"preflight: skipped, because this commit of {target} has passed before")
             return

@@ -125,10 +125,8 @@ class OpenQuestions:
                     and asked.question_id not in self._reported
                 ):
                     self._reported.add(asked.question_id)
-                    title, text = (
-                        read_title(self._store, asked.task_id),
-                        shortened(asked.question, REASON_CHARS),
-                    )
+                    title = read_title(self._store, asked.task_id)
+                    text = shortened(asked.question, REASON_CHARS)
                     self._say(f"{blockers.NEEDS_ANSWER}: {title}: {text}")
 
 
@@ -142,7 +140,8 @@ def _failure(report: Report) -> str:
     """Format a failed attempt as text, such as `(no retries left): ERROR`."""
     state, separator, error = report.why.partition("; ")
     if report.receipt is None or not separator:
-        state, error = "", report.why
+        state = ""
+        error = report.why
     if report.receipt is not None and report.receipt.state == "dead":
         outlook = "no retries left"
     else:
@@ -157,7 +156,8 @@ def _occasion(lease: Lease, *, is_agent: bool, has_run: bool) -> str:
     """
     if lease.failures:
         return f" (retry {lease.failures})"
-    if (returned := split_brief(lease.brief)[1]) and returned.cause in (Cause.TAKE_OVER, Cause.HAND_BACK):
+    returned = split_brief(lease.brief)[1]
+    if returned and returned.cause in (Cause.TAKE_OVER, Cause.HAND_BACK):
         return " (taken over by a person)"
     if returned and returned.cause == Cause.RESUMED:
         return " (its pull request was reopened or merged)"

@@ -137,11 +137,14 @@ def verdicts_of(tasks: Iterable[UserTask], target: Target) -> dict[str, Verdict]
 def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, advice: Advice) -> list[Row]:
     """Return a row for each of `tasks`. Without a `target`, commits are those that the store has recorded."""
     verdicts = verdicts_of(tasks, target) if target else {}
-    titles, costs = titles_of(store, tasks), costs_of(store, tasks)
+    titles = titles_of(store, tasks)
+    costs = costs_of(store, tasks)
     next_steps = NextSteps(store, advice)
     rows = []
     for task in tasks:
-        task_id, landed, step = task.task_ids[0], task.landed, next_steps.of(task)
+        task_id = task.task_ids[0]
+        landed = task.landed
+        step = next_steps.of(task)
         verdict = verdicts.get(task_id) or Verdict(landed.landed if landed else None)
         row = Row(
             task_id=task_id,

@@ -48,7 +48,9 @@ class Reruns:
 
         `arguments` are those of `tessera up` that select the plan. Without them, no rerun is suggested.
         """
-        self._queue, self._advice, self._arguments = queue, advice, tuple(arguments)
+        self._queue = queue
+        self._advice = advice
+        self._arguments = tuple(arguments)
         self.history = storing.History()
         self._shown: dict[Item, Earlier] = {}
         self._missing_count = 0

@@ -38,7 +38,8 @@ class RunReporter:
         These are the tasks of a run that was killed before its report, and those that have newly gone missing
         from the target.
         """
-        previous, branch = self._previous, self._target.branch
+        previous = self._previous
+        branch = self._target.branch
         if previous and not previous.has_ended and previous.branch == branch:
             run = structs.replace(run, started_at=previous.run.started_at)
         self._reported |= run.superseded

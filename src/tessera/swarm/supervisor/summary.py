@@ -40,7 +40,9 @@ def width_of(stream: TextIO) -> int:
 
 def lines(report: Report, advice: Advice, width: int = _PIPE_WIDTH) -> Iterator[Line]:
     """Yield the sections of a report that have tasks, and then a line of totals for each queue."""
-    rows, target, layout = report.tasks, report.target, _Layout(advice, width)
+    rows = report.tasks
+    target = report.target
+    layout = _Layout(advice, width)
     landed = [row for row in rows if row.status is Status.LANDED]
     heading = f"Landed in {target}" if target else "Landed, but not checked against git"
     yield from layout.landed(heading, [row for row in landed if not row.worth_reading])

@@ -99,7 +99,8 @@ class Target:
         if not landings:
             return {}
         git = self.checkout.git
-        local, remote = git.resolve(HEADS + branch), self._remote_tip(branch)
+        local = git.resolve(HEADS + branch)
+        remote = self._remote_tip(branch)
         if branch == self.branch and not (local or remote):  # it is about to be created there
             local = git.resolve("HEAD")
         by_tip: dict[str | None, list[Wanted]] = {}

@@ -31,7 +31,8 @@ def clear(
     Unmerged work stays on its branch, and the store at `location` stays too. `say` receives a line for each
     branch or worktree that is kept.
     """
-    control, head = checkout.root / CONTROL_DIRECTORY, checkout.commit_of("HEAD")
+    control = checkout.root / CONTROL_DIRECTORY
+    head = checkout.commit_of("HEAD")
     has_worktrees = False
     if state_directory.find(checkout) or any((control / name).exists() for name in ("worktrees", "landing")):
         repository = Repository(checkout, runtime)  # adopts the worktrees of earlier releases

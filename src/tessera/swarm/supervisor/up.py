@@ -87,7 +87,8 @@ class RunningSwarm:
         if not landing.push and (others := other_clones.holding_leases(store, swarm.queues, root)):
             raise InvalidRequest(other_clones.explanation(others))
         workflows = [app.part(other_clones.worker_name("workflows", root), env, runtime)] if app else []
-        self._app, app_queues = app, app.start(store, say, runtime) if app else []
+        self._app = app
+        app_queues = app.start(store, say, runtime) if app else []
         self._drain = Drain(store, swarm.queues, runtime, app_queues)
         self._questions = OpenQuestions(store, [*swarm.queues, *app_queues], say)
         self._serves_web_ui = not is_service(env["TESSERA_STORE"])
@@ -158,7 +159,8 @@ class RunningSwarm:
         define_queues(self._store, [*queues, *map(landing_tasks.queue_for, queues), *polling])
 
     def _services(self, env: Mapping[str, str]) -> list[Part]:
-        swarm, services = self._swarm, {}
+        swarm = self._swarm
+        services = {}
         if self._serves_web_ui:
             services["the web UI"] = parts.web_ui(swarm, env)
             if swarm.port and not parts.is_free(swarm.port):
@@ -234,7 +236,8 @@ class RunningSwarm:
 
     def _warn_of_other_clones(self) -> None:
         if self._repository.remote is None:
-            queues, root = self._swarm.queues, self._repository.root
+            queues = self._swarm.queues
+            root = self._repository.root
             active = other_clones.active_since(self._store, queues, root, self._drain.started_at)
             if new := active - self._other_clones:
                 self._other_clones |= new
@@ -249,7 +252,8 @@ class RunningSwarm:
 
     def _summarize(self, reporter: RunReporter, run: Run) -> bool:
         """Delete obsolete branches and print the summary. Return True if the run was a success."""
-        repository, store = self._repository, self._store
+        repository = self._repository
+        store = self._store
         tasks = [task for queue in run.queues for task in reported.of_queue(store, queue)]
         try:
             target = repository.local_target()

@@ -63,12 +63,15 @@ def require_forge(
 
     Raise `InvalidRequest` with all problems that were found.
     """
-    if (forge := swarm.forge) is None:
+    forge = swarm.forge
+    if forge is None:
         return
     from tessera.swarm.forges import access, connect
 
     require_command_outside(forge, checkout.root)
-    landing, problems, uses_token = replace(swarm.landing, sign=checkout.signs(swarm.landing.sign)), [], False
+    landing = replace(swarm.landing, sign=checkout.signs(swarm.landing.sign))
+    problems = []
+    uses_token = False
     env = {**env, **{name: checkout.git.env[name] for name in ("GIT_AUTHOR_EMAIL", "GIT_COMMITTER_EMAIL")}}
     if landing.push:
         landing = replace(landing, into=landing.into or checkout.current_branch())

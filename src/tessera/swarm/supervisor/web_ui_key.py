@@ -28,7 +28,8 @@ def renew(store: Tessera, checkout: Checkout, runtime: Runtime) -> bool:
 
     A new key is needed if the saved one is missing, is invalid or expires within 7 days.
     """
-    path, now_us = state_directory.ensure(checkout, runtime) / FILE, runtime.now_us()
+    path = state_directory.ensure(checkout, runtime) / FILE
+    now_us = runtime.now_us()
     _link(checkout, path)
     expiry = path.with_suffix(".expires")
     with suppress(OSError, ValueError, Unauthorized):

@@ -35,7 +35,8 @@ def main() -> None:
     gc.set_threshold(YOUNG_OBJECTS_MAX)
     atexit.register(gc.freeze)  # skips the final garbage collection
     spec = msgspec.json.decode(sys.stdin.buffer.read(), type=WorkerSpec)
-    url, key_file = os.environ["TESSERA_STORE"], os.environ.get("TESSERA_KEY_FILE") or None
+    url = os.environ["TESSERA_STORE"]
+    key_file = os.environ.get("TESSERA_KEY_FILE") or None
     runtime = real_runtime()
     try:
         with (

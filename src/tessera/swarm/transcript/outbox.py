@@ -69,7 +69,8 @@ class Outbox:
                     if not isinstance(error, StaleLease):
                         log.info("the store does not accept a transcript: %s", error)
                     self._is_rejected = True
-                self._first, self._batch = self._first + len(batch), []
+                self._first = self._first + len(batch)
+                self._batch = []
         return True
 
     def _store(self, entries: list[dict[str, Any]]) -> None:

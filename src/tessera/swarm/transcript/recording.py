@@ -50,7 +50,8 @@ def attempt(context: Context, secrets: Iterable[str]) -> Iterator[Recorder]:
 
 def finish(context: Context) -> None:
     """Store the rest of an attempt's transcript, and stop recording."""
-    if (recorder := _by_attempt.pop(context, None)) is not None:
+    recorder = _by_attempt.pop(context, None)
+    if recorder is not None:
         recorder.close(0 if context.lost else SHUTDOWN_SECONDS if context.stopping else FLUSH_SECONDS)
 
 

@@ -42,14 +42,16 @@ class TextBuffer:
         """Append `text` to the buffer."""
         self._text += text
         if len(self._text) > 2 * WINDOW_CHARS:
-            self._text, tail = self._text[:-WINDOW_CHARS], self._text[-WINDOW_CHARS:]
+            tail = self._text[-WINDOW_CHARS:]
+            self._text = self._text[:-WINDOW_CHARS]
             self.skip(0)
             self._text = tail
 
     def skip(self, size: int) -> None:
         """Record that `size` bytes were omitted before the next `write`."""
         if self._head is None:
-            self._head, self._text = self._text[:WINDOW_CHARS], self._text[WINDOW_CHARS:]
+            self._head = self._text[:WINDOW_CHARS]
+            self._text = self._text[WINDOW_CHARS:]
         self._gap_bytes += size + size_of(self._text)
         self._text = ""
 
@@ -59,10 +61,13 @@ class TextBuffer:
         An incomplete last line stays in the buffer, because it may hold the start of a secret. If `is_final`
         is True, everything is returned.
         """
-        pieces, omitted = [], 0
-        text, start = self._taken + _plain(self._text), len(self._taken)
+        pieces = []
+        omitted = 0
+        text = self._taken + _plain(self._text)
+        start = len(self._taken)
         if self._head is not None:
-            head, text = _plain(self._head), text[start:]
+            head = _plain(self._head)
+            text = text[start:]
             end = head.rfind("\n", len(head) // 2, len(head) * 2 // 3) + 1 or len(head) * 2 // 3
             pieces.append(Piece(self._redacted(self._taken + head, start, start + end)))
             start = text.find("\n", len(text) // 3, len(text) // 2) + 1 or len(text) // 3
@@ -71,8 +76,10 @@ class TextBuffer:
         if not is_final:
             end = max(text.rfind("\n", 0, unfinished_key(text)) + 1, end - MARGIN_CHARS, start)
         pieces.append(Piece(self._redacted(text, start, end), omitted))
-        self._taken, self._text = text[max(0, end - MARGIN_CHARS) : end], _unread(self._text, text, end)
-        self._head, self._gap_bytes = None, 0
+        self._taken = text[max(0, end - MARGIN_CHARS) : end]
+        self._text = _unread(self._text, text, end)
+        self._head = None
+        self._gap_bytes = 0
         return [piece for piece in pieces if piece.text or piece.omitted_bytes]
 
     def _redacted(self, text: str, start: int, end: int) -> str:

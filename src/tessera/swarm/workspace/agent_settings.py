@@ -52,7 +52,8 @@ def copy(repository: Repository, worktree: Worktree) -> None:
     Most files are copied into the worktree, where git ignores them. `CLAUDE.md` and `.mcp.json` are copied to
     a parent directory of all worktrees, where Claude Code also looks for them.
     """
-    checkout, area = repository.checkout, worktree.area
+    checkout = repository.checkout
+    area = worktree.area
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
     tracked = set(worktree.git.fields("ls-files", "-z", "--", *names))
     own_servers = _table(_claude_project(checkout), "mcpServers")

@@ -18,7 +18,8 @@ def worktree_at(workspaces: Workspaces, commit: str, prefix: str, suffix: str = 
     The worktree's name is `prefix`, the process id and `suffix`. Any worktrees left over from crashed
     processes are deleted first, if they have the same prefix. May raise `GitError` or `OSError`.
     """
-    repository, name = workspaces.repository, f"{prefix}{os.getpid()}{suffix}"
+    repository = workspaces.repository
+    name = f"{prefix}{os.getpid()}{suffix}"
     for old in repository.worktrees.all():
         pid = old.name.removeprefix(prefix).partition(".")[0]
         if old.name.startswith(prefix) and (old.name == name or started(int(pid)) is None):

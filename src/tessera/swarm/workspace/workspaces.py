@@ -193,7 +193,8 @@ class Workspaces:
         return self.settings.teardown is None or strays.is_alive(preparation.owner)
 
     def _set_up(self, worktree: Worktree, env: Mapping[str, str], should_stop: Callable[[], bool]) -> None:
-        settings, repository = self.settings, self.repository
+        settings = self.settings
+        repository = self.repository
         recorded = {name: env[name] for name in _RECORDED if name in env}
         record = _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))

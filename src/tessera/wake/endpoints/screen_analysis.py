@@ -171,7 +171,8 @@ def presence(screen: Screen, style: PromptStyle, message_id: str, texts: tuple[s
     caret = _caret(screen)
     if caret is None or caret[1] >= len(screen.rows):
         return "absent"
-    first, last = _squeezed(head(message_id)), _squeezed(end(message_id))
+    first = _squeezed(head(message_id))
+    last = _squeezed(end(message_id))
     found: Presence = "absent"
     below = ""
     for row in range(caret[1], -1, -1):
@@ -268,7 +269,8 @@ def _draft_above(screen: Screen, caret: tuple[int, int], style: PromptStyle) -> 
         text = screen.text(row)
         if _RULE.match(text):
             return None
-        if (mark := style.mark.match(text)) and _continues(screen, row, caret):
+        mark = style.mark.match(text)
+        if mark and _continues(screen, row, caret):
             return text[mark.end() :]
     return None
 

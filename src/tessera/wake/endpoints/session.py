@@ -27,7 +27,9 @@ class SessionEndpoint:
     """
 
     def __init__(self, row: EndpointRow, session: Session | None, sessions: LiveSessions) -> None:
-        self._row, self._session, self._sessions = row, session, sessions
+        self._row = row
+        self._session = session
+        self._sessions = sessions
 
     async def identify(self) -> Liveness:
         """Check whether the agent's session still exists.

@@ -202,7 +202,8 @@ class TmuxEndpoint:
                 message.message_id, text, self._style, earlier=earlier, pause_us=self._pause_us
             )
             while True:
-                if (reason := self._closed(seen)) is not None:
+                reason = self._closed(seen)
+                if reason is not None:
                     return attempt.refused(reason)
                 if gate.late():
                     return attempt.refused("write_timeout")
@@ -216,12 +217,14 @@ class TmuxEndpoint:
                 elif step is not allowed:  # Run the slow checks first, then act on a fresh snapshot.
                     if not await (gate.typing() if step is Action.PASTE else gate.typed()):
                         return attempt.refused("lease_lost")
-                    if (reason := self._typing(seen) or await self._front(seen)) is not None:
+                    reason = self._typing(seen) or await self._front(seen)
+                    if reason is not None:
                         return attempt.refused(reason)
                     allowed = step
                 elif await self._press(step, text, seen):
                     attempt.done(step, _now_us())
-                    allowed, typing = None, True
+                    allowed = None
+                    typing = True
                 seen = await self._capture()
         except Gone as gone:
             return Result(states.LOST, str(gone))

@@ -72,7 +72,9 @@ def _is_current(info: dict[str, Any], since: str | None) -> bool:
 
 def _session(home: Path, path: Path) -> Session | None:
     info = _read(path)
-    pid, session_id, folder = info.get("pid"), info.get("sessionId"), info.get("cwd")
+    pid = info.get("pid")
+    session_id = info.get("sessionId")
+    folder = info.get("cwd")
     if not isinstance(pid, int) or not isinstance(session_id, str) or not isinstance(folder, str):
         return None
     if (

@@ -55,7 +55,8 @@ def register(
     - runs in Codex's background server, where Tessera finds it automatically
     - is outside the repositories listed in gita (a multi-repository tool)
     """
-    session, folder = payload.get("session_id"), payload.get("cwd")
+    session = payload.get("session_id")
+    folder = payload.get("cwd")
     if not isinstance(session, str) or not isinstance(folder, str):
         return None
     repo = gita_registry.user_registry(runtime).name_of(Path(folder))

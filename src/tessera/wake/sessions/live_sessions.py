@@ -57,7 +57,10 @@ class LiveSessions:
         programs: Mapping[str, Program] = PROGRAMS,
     ) -> None:
         self.programs = programs
-        self._run, self._run_blocking, self._registry, self._runtime = run, run_blocking, registry, runtime
+        self._run = run
+        self._run_blocking = run_blocking
+        self._registry = registry
+        self._runtime = runtime
         self._reported_homes: dict[str, set[Path]] = {name: set() for name in programs}
         self._scanned_us: int | None = None
         self._scan_lock = asyncio.Lock()

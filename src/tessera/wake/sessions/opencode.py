@@ -119,13 +119,16 @@ def find(homes: Iterable[Path]) -> list[Session]:
 def _session(process: psutil.Process, since: str, home: Path) -> Session:
     port = next(iter(running_programs.ports(process)), None)
     address = "" if port is None else f"http://127.0.0.1:{port}"
-    folder, status, version = running_programs.folder(process), _UNKNOWN, ""
+    folder = running_programs.folder(process)
+    status = _UNKNOWN
+    version = ""
     trouble = "" if address else "no_port"
     with suppress(_RequestError):  # A busy machine may time out.
         if address:
             try:
                 version = _request(address, "/global/health", _Health).version
-                folder, status = _request(address, "/path", _Where).directory, _status(address)
+                folder = _request(address, "/path", _Where).directory
+                status = _status(address)
             except _StatusError as error:
                 trouble = "no_password" if error.status == 401 else "no_inbox"
     return Session(
@@ -225,7 +228,8 @@ def _taken(session: Session, message_ids: set[str]) -> set[str]:
 def last_messages(session: Session) -> tuple[Status, list[Any]]:
     """Return the session's status, and the latest messages of its conversation as raw JSON."""
     try:
-        status, current = _status(session.address), _current_conversation(session)
+        status = _status(session.address)
+        current = _current_conversation(session)
         path = f"/session/{current}/message?limit={MESSAGES}"
         return status, [] if current is None else _request(session.address, path, list[Any])
     except (_RequestError, psutil.Error):

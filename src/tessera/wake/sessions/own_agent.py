@@ -78,7 +78,8 @@ class Claude(Agent):
     program = claude.PROGRAM
 
     def __init__(self, pid: int) -> None:
-        self._home, self._pid = claude.home_of(os.environ), pid
+        self._home = claude.home_of(os.environ)
+        self._pid = pid
         self._last: dict[str, object] = {}
 
     def sessions(self) -> dict[str, Session]:
@@ -108,9 +109,11 @@ class Codex(Agent):
     def __init__(self, process: psutil.Process, server: str, instance: str) -> None:
         self._inherited = running_programs.environment(process)
         self.environ = {**self._inherited, **os.environ}
-        self._home, self._pid = codex.home_of(self.environ), process.pid
+        self._home = codex.home_of(self.environ)
+        self._pid = process.pid
         self._is_shared = "app-server" in running_programs.words(process)
-        self._server, self._instance = server, instance
+        self._server = server
+        self._instance = instance
         self._shown: set[str] = set()  # the conversations that have had a terminal
         self._closed: set[str] = set()  # those of them that had none when terminals were last listed
 

@@ -93,7 +93,8 @@ def test_each_chunk_and_the_publish_commit_separately(harness: StoreHarness) -> 
 
 def test_new_blob_records_one_event(harness: StoreHarness) -> None:
     """Storing new bytes is one event with hash, size and key, and none of the bytes."""
-    keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
+    keyed = harness.key(scopes=["store"])
+    key_id = harness.key_id()
     name = keyed.put_blob(b"secret")
 
     line = harness.log()[-1]
@@ -114,7 +115,8 @@ def test_duplicate_file_upload_is_swept(harness: StoreHarness) -> None:
     """A duplicate uploaded from a file is staged, then swept by the next reap without an event."""
     data = some(2 * MIB)
     name = harness.store.put_blob(data)
-    before, lines = chunks(harness), len(harness.log())
+    before = chunks(harness)
+    lines = len(harness.log())
 
     assert harness.store.put_blob(io.BytesIO(data)) == name
     assert harness.store.reap() == 0
@@ -186,7 +188,8 @@ def test_slice_read_buffers_only_the_slice(harness: StoreHarness) -> None:
 
 def test_invalid_slices_are_rejected(harness: StoreHarness) -> None:
     """A slice past the end is `range_not_satisfiable`, and an inexpressible one is `invalid_request`."""
-    name, empty = harness.store.put_blob(b"0123456789"), harness.store.put_blob(b"")
+    name = harness.store.put_blob(b"0123456789")
+    empty = harness.store.put_blob(b"")
     for start, stop in ((10, None), (10, 11), (99, 1_000)):
         rejection = refused(harness, "range_not_satisfiable", harness.store.get_blob, name, start, stop)
         assert rejection.extra == {"size": 10}
@@ -209,10 +212,8 @@ def test_invalid_hashes_are_rejected(harness: StoreHarness) -> None:
 def test_bytes_need_the_store_scope(harness: StoreHarness) -> None:
     """A key without the store scope neither stores nor reads, whatever else it may do; one with it may."""
     name = harness.store.put_blob(b"x")
-    other, stranger = (
-        harness.key(scopes=["store"]),
-        harness.key(scopes=["admin"], effect_classes=["write-repo"]),
-    )
+    other = harness.key(scopes=["store"])
+    stranger = harness.key(scopes=["admin"], effect_classes=["write-repo"])
     refused(harness, "forbidden", stranger.put_blob, b"y")
     refused(harness, "forbidden", stranger.put_blob, b"")
     refused(harness, "forbidden", stranger.put_blob, io.BytesIO(b"y"))
@@ -224,7 +225,8 @@ def test_bytes_need_the_store_scope(harness: StoreHarness) -> None:
 
 def test_revocation_stops_an_upload(harness: StoreHarness) -> None:
     """An upload stops when its key becomes invalid, and none of it becomes readable."""
-    keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
+    keyed = harness.key(scopes=["store"])
+    key_id = harness.key_id()
     data = some(3 * MIB)
 
     class Revoking(io.BytesIO):

@@ -42,7 +42,8 @@ def test_new_store_has_six_buckets(harness: StoreHarness) -> None:
 
 def test_a_new_bucket(harness: StoreHarness) -> None:
     """Creating a bucket stores its description and records one event without the description."""
-    keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
+    keyed = harness.key(scopes=["store"])
+    key_id = harness.key_id()
     harness.world.pass_seconds(5)
     made = keyed.define_bucket("drafts", "secret words")
 
@@ -97,7 +98,8 @@ def test_totals_equal_a_recount(harness: StoreHarness) -> None:
     heads: dict[tuple[str, str], tuple[int, int]] = {}
     for _ in range(150):
         where = chance.choice(("nouns", "kits")), chance.choice("abcd")
-        size, stale = chance.randrange(50), chance.random() < 0.3
+        size = chance.randrange(50)
+        stale = chance.random() < 0.3
         version = heads.get(where, (None, 0))[0]
         expected = (version or 0) + 7 if stale else version
         if stale:

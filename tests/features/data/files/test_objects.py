@@ -28,7 +28,8 @@ def keys_of(harness: StoreHarness, prefix: str = "", **page: Any) -> list[str]:
 
 def test_a_new_object(harness: StoreHarness) -> None:
     """An object's first version is 1. Its content and type are returned, and its event has no content."""
-    keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
+    keyed = harness.key(scopes=["store"])
+    key_id = harness.key_id()
     meta = keyed.put_object("nouns", "plan.md", b"# Plan", content_type="text/markdown")
 
     name = sha256(b"# Plan")
@@ -52,7 +53,8 @@ def test_a_new_object(harness: StoreHarness) -> None:
 
 def test_every_version_stays_readable(harness: StoreHarness) -> None:
     """Versions follow each other without a gap; each keeps its bytes, type and time for ever."""
-    metas, bodies = [], []
+    metas = []
+    bodies = []
     for n in range(5):
         bodies.append(b"v%d" % n * n)
         metas.append(harness.store.put_object("kits", "k", bodies[n], n or None, content_type=f"text/x-{n}"))

@@ -26,7 +26,8 @@ MIB = 1 << 20
 def staged(harness: StoreHarness, chunks: int) -> Iterator[int]:
     """Start an upload from a file, yield after each staged chunk, and publish at the end."""
     act = put_blob(PutBlob())
-    step, taken = next(act), 0
+    step = next(act)
+    taken = 0
     engine = harness.store._transport._engine
     try:
         while True:
@@ -121,7 +122,8 @@ def test_partly_swept_upload_cannot_be_published(harness: StoreHarness) -> None:
 
 def test_concurrent_identical_uploads_create_one_blob(harness: StoreHarness) -> None:
     """Two interleaved uploads of the same content create one blob, and the second upload is swept."""
-    first, second = unpublished_upload(harness, 2), unpublished_upload(harness, 2)
+    first = unpublished_upload(harness, 2)
+    second = unpublished_upload(harness, 2)
     list(first)
     list(second)
 
@@ -137,7 +139,8 @@ def test_concurrent_repairs_replace_the_blob_once(harness: StoreHarness) -> None
     name = harness.store.put_blob(data)
     engine = harness.store._transport._engine
     engine._writer.connection.execute("update chunks set bytes = zeroblob(1048576) where chunk = 1")
-    first, second = unpublished_upload(harness, 2), unpublished_upload(harness, 2)
+    first = unpublished_upload(harness, 2)
+    second = unpublished_upload(harness, 2)
     list(first)
     list(second)
 

@@ -44,7 +44,8 @@ def test_read_in_parts(harness: StoreHarness, length: int) -> None:
     harness.store.put_object("nouns", "k", TEXT.encode())
     harness.store.put_record("s", "k", TEXT)
     for ref in ("nouns/k", "s/k"):
-        text, first = "", 0
+        text = ""
+        first = 0
         while True:
             part = harness.store.read_noun(ref, first, length)
             assert part.length == len(part.text.encode()) <= max(length, 4)

@@ -286,7 +286,8 @@ def test_a_text_is_found_by_any_of_its_words(indexed_store: Tessera) -> None:
 
 def test_search_sees_only_whole_commits(harness: StoreHarness) -> None:
     """A search sees whole commits: of two records that change together always both or neither."""
-    stop, torn = threading.Event(), []
+    stop = threading.Event()
+    torn = []
 
     def search() -> None:
         while not stop.is_set():

@@ -21,7 +21,8 @@ MIB = 1 << 20
 
 def test_a_new_feed(harness: StoreHarness) -> None:
     """The first item makes the feed and has the cursor 1; the log names feed and cursor, not the payload."""
-    keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
+    keyed = harness.key(scopes=["store"])
+    key_id = harness.key_id()
     published = keyed.publish_feed("findings", {"what": "secret-thing"})
 
     assert published == Published("findings", 1, harness.now())
@@ -53,7 +54,8 @@ def test_cursor_follows_a_feed_without_gaps(harness: StoreHarness) -> None:
         harness.store.publish_feed("b", -n)
         harness.world.pass_seconds(1)
     harness.reopened()
-    seen, after = [], 0
+    seen = []
+    after = 0
     while (page := harness.store.poll_feed("a", after, limit=3)).items:
         seen += [(item.cursor, item.payload) for item in page.items]
         after = page.next
@@ -72,7 +74,8 @@ def test_pages_of_large_items_are_bounded(harness: StoreHarness) -> None:
     """A page holds about 4 MiB of items and at least one; following it misses none."""
     for n in range(9):
         harness.store.publish_feed("f", f"{n}" * (MIB - 2))
-    sizes, after = [], 0
+    sizes = []
+    after = 0
     while (page := harness.store.poll_feed("f", after, limit=10_000)).items:
         sizes.append(len(page.items))
         after = page.next
@@ -81,7 +84,8 @@ def test_pages_of_large_items_are_bounded(harness: StoreHarness) -> None:
 
 def test_reader_misses_nothing_during_concurrent_publishes(harness: StoreHarness) -> None:
     """A reader that follows its cursor misses nothing while 8 threads publish."""
-    number, seen = 30, []
+    number = 30
+    seen = []
 
     def publish(worker: int) -> None:
         for n in range(number):
@@ -136,7 +140,8 @@ def test_waiting_for_an_item(harness: StoreHarness) -> None:
     assert harness.store.poll_feed("f", wait_seconds=5).items[0].payload == 1
     assert harness.world.elapsed_us == 5 * SECOND_US
 
-    keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
+    keyed = harness.key(scopes=["store"])
+    key_id = harness.key_id()
     sleep = harness.store._transport._runtime.sleep
 
     def revokes(seconds: float) -> None:

@@ -24,7 +24,8 @@ def keys_of(harness: StoreHarness, prefix: str = "", **page: Any) -> list[str]:
 
 def test_a_new_record(harness: StoreHarness) -> None:
     """A record's first version is 1, and its event does not contain the value."""
-    keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
+    keyed = harness.key(scopes=["store"])
+    key_id = harness.key_id()
     version = keyed.put_record("facts", "capital", {"of": "France", "is": "secret-Paris"})
 
     value = {"is": "secret-Paris", "of": "France"}
@@ -77,12 +78,15 @@ def test_pages_of_large_values_are_bounded(harness: StoreHarness) -> None:
         harness.store.put_record("s", f"k{n}", big)
         harness.store.put_record("t", "k", big, n or None)
 
-    page, keys, pages = harness.store.list_records("s"), [], 1
+    page = harness.store.list_records("s")
+    keys = []
+    pages = 1
     while True:
         keys += [record.key for record in page.records]
         if page.next is None:
             break
-        page, pages = harness.store.list_records("s", after=page.next), pages + 1
+        page = harness.store.list_records("s", after=page.next)
+        pages = pages + 1
     assert (keys, pages) == ([f"k{n}" for n in range(9)], 3)
     history = harness.store.record_history("t", "k")
     assert ([version.version for version in history.versions], history.next) == ([1, 2, 3, 4], 4)
@@ -121,7 +125,8 @@ def test_a_prefix_is_literal(harness: StoreHarness, prefix: str) -> None:
 
     expected = sorted(key for key in KEYS if key.startswith(prefix))
     assert keys_of(harness, prefix) == expected
-    page, found = harness.store.list_records("s", prefix, 2), []
+    page = harness.store.list_records("s", prefix, 2)
+    found = []
     found += [record.key for record in page.records]
     while page.next:
         page = harness.store.list_records("s", prefix, 2, after=page.next)

@@ -22,7 +22,8 @@ VERBS = ("erase_records", "erase_objects", "erase_blob", "remove_queue", "purge"
 
 
 def test_permissions_and_bad_requests(harness: StoreHarness, store: Tessera) -> None:
-    user, narrow = harness.key(scopes=["store"]), harness.key(scopes=["admin"], queues=["other"])
+    user = harness.key(scopes=["store"])
+    narrow = harness.key(scopes=["admin"], queues=["other"])
     refused(harness, "scope_denied", user.erase_records, "s", "k")
     refused(harness, "forbidden", narrow.erase_records, "s", "k")
     refused(harness, "invalid_request", store.erase_records, "not valid")

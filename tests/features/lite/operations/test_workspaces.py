@@ -116,7 +116,8 @@ def test_task_references_must_be_in_its_workspace(harness: StoreHarness) -> None
     store = harness.store
     set_up_workspace(store)
     set_up_workspace(store, "ws_b", "letters")
-    other, plain = put(store, "ws_b", "letters"), harness.enqueue("q")
+    other = put(store, "ws_b", "letters")
+    plain = harness.enqueue("q")
     for wrong in (
         {"workspace_id": "ws_none"},
         {"queue_id": "none"},

@@ -107,7 +107,8 @@ def test_a_higher_priority_passes_a_reservation(scene: Scene) -> None:
 )
 def test_a_reservation_ends_with_its_reason(scene: Scene, how: str) -> None:
     """The next claim gets the task that waited behind it."""
-    store, wide = scene.store, scene.id("wide")
+    store = scene.store
+    wide = scene.id("wide")
     blocked_behind_wide(scene, cancel_after_seconds=30)
     match how:
         case "cancel":
@@ -205,7 +206,8 @@ class RandomRun:
     PATHS = ("p", "p/x", "p/y", "p/x/1", "p/x/2", "r", "r/z")
 
     def __init__(self, scene: Scene, seed: int) -> None:
-        self.scene, self.random = scene, random.Random(seed)
+        self.scene = scene
+        self.random = random.Random(seed)
         self.ready: dict[str, Task] = {}
         self.leased: dict[str, Task] = {}
         self.paused: set[str] = set()
@@ -275,7 +277,8 @@ class RandomRun:
         if not self.leased:
             return
         task = self.leased.pop(self.random.choice(sorted(self.leased)))
-        store, lease = self.scene.store, self.scene.leases[task.name]
+        store = self.scene.store
+        lease = self.scene.leases[task.name]
         match self.random.randrange(6):
             case 0:
                 store.release(lease.task_id, lease.fencing_token)
@@ -330,7 +333,8 @@ def test_a_lock_covers_every_spelling_of_its_path(scene, held, wanted, mode):
 
 @on_every_engine
 def test_a_schedule_needs_no_lock_to_keep_its_tasks_apart(scene):
-    store, name = scene.store, scene.queue
+    store = scene.store
+    name = scene.queue
     store.define_schedule(name, task={"queue": name, "kind": "k", "brief": {}}, every_seconds=3_600)
     ids = [store.run_schedule(name) for _ in range(120)]
     store.cancel_tasks(ids[1::2], "no need")

@@ -55,10 +55,8 @@ def at_a_limit(scene: Scene, number: int) -> Callable[[], object]:
 
 def at_a_shared_limit(scene: Scene, number: int) -> Callable[[], object]:
     """Tasks of many repositories and one account, which a lease in another queue fills."""
-    account, other = (
-        f"account:{scene.queue}",
-        Scene(scene.engine, scene.store, scene.world, f"{scene.queue}.2"),
-    )
+    account = f"account:{scene.queue}"
+    other = Scene(scene.engine, scene.store, scene.world, f"{scene.queue}.2")
     scene.store.define_shared_limit(account, at_once=1)
     other.put("holder", uses=[account])
     assert other.claim() == ["holder"]

@@ -93,7 +93,8 @@ def test_rate_limit(scene: Scene, account: str) -> None:
 @on_every_engine
 def test_pauses(scene: Scene, account: str) -> None:
     """A worker's pause crosses queues only if the resource is declared, and ends from any of them."""
-    store, other = scene.store, beside(scene)
+    store = scene.store
+    other = beside(scene)
     fill(scene, 1, account)
     fill(other, 3, account)
     assert scene.claim() == ["t0"]
@@ -128,7 +129,8 @@ def test_queues_take_turns(scene: Scene, account: str) -> None:
     queues = [scene, beside(scene, "b"), beside(scene, "c")]
     for queue in queues:
         fill(queue, 9, account)
-    order, last = [], scene
+    order = []
+    last = scene
     for _ in range(6):
         found = [(queue, name) for queue in (last, *queues) for name in queue.claim()]
         ((last, name),) = found
@@ -170,7 +172,9 @@ def test_a_busy_queue_gets_its_turn(scene: Scene, account: str) -> None:
 def test_turns_on_two_resources_do_not_block_each_other(scene: Scene, account: str) -> None:
     """Each queue is first to wait for one of two resources, and then needs both."""
     scene.store.define_shared_limit(f"{account}*", at_once=1)
-    both, other, holder = [f"{account}.1", f"{account}.2"], beside(scene), beside(scene, "holder")
+    both = [f"{account}.1", f"{account}.2"]
+    other = beside(scene)
+    holder = beside(scene, "holder")
     fill(holder, 1, *both)
     assert holder.claim() == ["t0"]
     for queue, name in zip((scene, other), both, strict=True):
@@ -185,7 +189,8 @@ def test_turns_on_two_resources_do_not_block_each_other(scene: Scene, account: s
 @on_every_engine
 def test_claims_in_one_transaction(scene: Scene, account: str) -> None:
     """Neither a claim from several queues nor claims that share a commit exceed the limit."""
-    store, other = scene.store, beside(scene)
+    store = scene.store
+    other = beside(scene)
     store.define_shared_limit(account, at_once=3)
     fill(scene, 9, account)
     fill(other, 9, account)

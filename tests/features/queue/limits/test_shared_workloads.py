@@ -30,7 +30,9 @@ class Workload:
     PER_MINUTE = 4  # of the resource `z`
 
     def __init__(self, store: tessera.Tessera, world: World, seed: int) -> None:
-        self.store, self.world, self.random = store, world, Random(seed)
+        self.store = store
+        self.world = world
+        self.random = Random(seed)
         self.scenes = [Scene("", store, world, name) for name in QUEUES]
         self.ready: dict[str, dict[str, Any]] = {}
         self.leased: dict[str, tuple[dict[str, Any], int, float]] = {}  # task, fencing token, expiry
@@ -58,7 +60,8 @@ class Workload:
     def claim(self) -> None:
         """Claim, and claim again after each other queue's turn while a task could start."""
         queues = self.random.sample(QUEUES, self.random.choice([1, 1, 2]))
-        kinds, limit = self.random.choice([["k"], ["l"], ["k", "l"]]), self.random.choice([1, 1, 3])
+        kinds = self.random.choice([["k"], ["l"], ["k", "l"]])
+        limit = self.random.choice([1, 1, 3])
         for _ in range(2 * len(QUEUES)):
             leases = self.store.claim_batch(queues, "w", limit, kinds)
             for lease in leases:
@@ -98,7 +101,8 @@ class Workload:
             return
         name = self.random.choice("xyz")
         self.store.release(task_id, token, pause_seconds=20, resource=name)
-        self.ready[task_id], self.pauses[task["queue"], name] = task, self.now + 20
+        self.ready[task_id] = task
+        self.pauses[task["queue"], name] = self.now + 20
 
     def wait(self) -> None:
         """Advance the clock, rarely far enough for leases to expire, or end a pause."""
@@ -135,7 +139,8 @@ def test_a_random_workload_on_postgres(dsn: str, world: World) -> None:
 
 def race(nodes: list[tessera.Tessera], tasks: int) -> None:
     """Work through three queues on all nodes concurrently, and check the event log against the limits."""
-    store, rng = nodes[0], Random(0)
+    store = nodes[0]
+    rng = Random(0)
     for queue in QUEUES:
         store.define_queue(queue)
     store.define_shared_limit("account:*", at_once=2)
@@ -144,7 +149,8 @@ def race(nodes: list[tessera.Tessera], tasks: int) -> None:
     groups = dict(zip(store.enqueue_batch(specs), uses, strict=True))
 
     def work(worker: int) -> None:
-        node, rng = nodes[worker % len(nodes)], Random(worker)
+        node = nodes[worker % len(nodes)]
+        rng = Random(worker)
         while sum(counts.done for counts in node.counts().queues.values()) < tasks:
             leases = node.claim_batch(rng.sample(QUEUES, rng.choice([1, 2, 3])), "w", rng.choice([1, 3]))
             while leases:

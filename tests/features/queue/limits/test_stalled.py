@@ -46,7 +46,8 @@ def on_the_overview(scene: Scene) -> list[str]:
 
 def is_stalled(scene: Scene) -> bool:
     """Return True if the queue is reported as stalled. Every report must agree."""
-    engine, queue = scene.store._transport._engine, scene.queue
+    engine = scene.store._transport._engine
+    queue = scene.queue
     alerts = engine.read(detect, RULES, DetectorState(place=0), True).changes
     reports = {
         "health": scene.store.health().queues[queue].stalled,

@@ -29,7 +29,8 @@ def takes_turns(order, tenants):
 
 @on_every_engine
 def test_only_a_queue_that_asks_departs_from_oldest_first(scene):
-    store, queue = scene.store, scene.queue
+    store = scene.store
+    queue = scene.queue
     add(store, queue, "aab")
     assert served(store, queue) == "aab"
 
@@ -44,7 +45,8 @@ def test_only_a_queue_that_asks_departs_from_oldest_first(scene):
 
 
 def test_priority_comes_before_turns(scene):
-    store, queue = scene.store, scene.queue
+    store = scene.store
+    queue = scene.queue
     store.define_queue(queue, turns_by="tenant")
     add(store, queue, "b")
     add(store, queue, "aaa", priority=1)
@@ -53,7 +55,8 @@ def test_priority_comes_before_turns(scene):
 
 @pytest.mark.parametrize("own", [{}, {"uses": []}, {"uses": ["provider"]}])
 def test_children_share_the_turn_of_their_tenant(scene, own):
-    store, queue = scene.store, scene.queue
+    store = scene.store
+    queue = scene.queue
     store.define_queue(queue, turns_by="tenant")
     store.define_shared_limit("provider", at_once=1)
     add(store, queue, "a")
@@ -66,7 +69,9 @@ def test_children_share_the_turn_of_their_tenant(scene, own):
 
 
 def test_moved_tasks_follow_the_setting_of_their_new_queue(scene):
-    store, plain, fair = scene.store, scene.queue, f"{scene.queue}-fair"
+    store = scene.store
+    plain = scene.queue
+    fair = f"{scene.queue}-fair"
     store.define_queue(fair, turns_by="tenant")
     store.edit_tasks(add(store, plain, "aaab"), queue=fair)
     assert takes_turns(served(store, fair), "ab")
@@ -75,7 +80,8 @@ def test_moved_tasks_follow_the_setting_of_their_new_queue(scene):
 
 
 def test_requeued_tasks_take_turns(scene):
-    store, queue = scene.store, scene.queue
+    store = scene.store
+    queue = scene.queue
     task_ids = add(store, queue, "aaab")
     for task_id in task_ids:
         lease = store.claim(queue, "w")
@@ -86,7 +92,8 @@ def test_requeued_tasks_take_turns(scene):
 
 
 def test_a_tenant_is_not_a_resource_that_users_see_or_pause(scene):
-    store, queue = scene.store, scene.queue
+    store = scene.store
+    queue = scene.queue
     store.define_queue(queue, turns_by="tenant")
     add(store, queue, "ab")
     lease = store.claim(queue, "w")

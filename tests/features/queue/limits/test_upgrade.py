@@ -47,7 +47,8 @@ def test_stored_tasks_follow_the_new_rules(
         "update limit_states set inside = 0",
     ]
     for uses in (["src/api"], ODD):
-        old, new = as_released(uses), resources.encode(uses, [])
+        old = as_released(uses)
+        new = resources.encode(uses, [])
         undo += [
             f"update {table} set uses = '{old}' where uses = '{new}'" for table in ("tasks", "task_groups")
         ]

@@ -18,7 +18,9 @@ class Family:
     """A parent of the kind `parent`, leased with an ordinary key. Each child's name is also its kind."""
 
     def __init__(self, store: Tessera, world: World, queue: str) -> None:
-        self.store, self.world, self.queue = store, world, queue
+        self.store = store
+        self.world = world
+        self.queue = queue
         store.define_queue(queue, **SETTINGS, max_attempts=2)
         self.worker = store.as_key(store.issue_key(queues=[queue]).key)
         store.enqueue(queue=queue, kind="parent", brief={"n": 1}, title="Trip")

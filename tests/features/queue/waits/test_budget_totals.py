@@ -44,7 +44,8 @@ def is_blocked(url):
 @pytest.mark.parametrize("through", ["record_steps", "record_costs", "update_job"])
 def test_a_charge_counts_while_its_budget_is_created(url, family, scope, through):
     """The charge arrives after the recorded costs have been added up, and before the row is stored."""
-    store, charges = family.store, []
+    store = family.store
+    charges = []
     store.define_budget(family.queue, usd=100)
     paying = lease_for(family, "a")
     asking = lease_for(family, "a") if scope == "label" else paying

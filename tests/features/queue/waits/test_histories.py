@@ -18,11 +18,14 @@ class History:
     """Random operations on the queue `q`, and the groups for which each suspended task waits."""
 
     def __init__(self, store: Tessera, world: World, seed: int) -> None:
-        self.store, self.world, self.random = store, world, Random(seed)
+        self.store = store
+        self.world = world
+        self.random = Random(seed)
         self.suspended: dict[str, tuple[list[str], bool]] = {}
 
     def act(self, step: int) -> None:
-        store, random = self.store, self.random
+        store = self.store
+        random = self.random
         tasks = store.tasks("q", limit=1_000).tasks
         leased = [task for task in tasks if task.state == "leased"]
         some = [task.task_id for task in random.sample(tasks, min(3, len(tasks)))]
@@ -52,9 +55,11 @@ class History:
             store.reap()
 
     def update(self, task: models.TaskView, step: int) -> None:
-        random, held = self.random, (task.task_id, task.fencing_token)
+        random = self.random
+        held = (task.task_id, task.fencing_token)
         groups = random.sample("ghi", random.randint(1, 2))
-        suspend, on_all = random.random() < 0.6, random.random() < 0.5
+        suspend = random.random() < 0.6
+        on_all = random.random() < 0.5
         children = [{"task_id": f"{step}{group}", "brief": {}, "group": group} for group in groups]
         self.store.record_steps(*held, [{"key": "format", "name": "format", "kind": "internal"}])
         self.store.update_waits(

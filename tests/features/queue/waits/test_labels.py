@@ -42,7 +42,8 @@ def found(store, labels, **filters) -> list[str]:
 
 def test_rejections(harness: StoreHarness) -> None:
     store = harness.store
-    worker, queue_admin = harness.key(), harness.key(scopes=["admin"], queues=["q"])
+    worker = harness.key()
+    queue_admin = harness.key(scopes=["admin"], queues=["q"])
     refused(harness, "scope_denied", worker.define_budget, "tenant", usd=1)
     refused(harness, "scope_denied", worker.budgets)
     refused(harness, "forbidden", queue_admin.define_budget, "tenant", usd=1)
@@ -65,7 +66,8 @@ def test_rejections(harness: StoreHarness) -> None:
 
 
 def test_every_derived_task_inherits_labels_and_each_run_is_listed_once(family: Family) -> None:
-    store, labels = family.store, {family.queue: "a"}
+    store = family.store
+    labels = {family.queue: "a"}
     family.lease = lease_for(family, "a")
     family.record("format")
     family.update(children=family.children(g="ab"), groups=["g"], suspend=True, needs_cleanup=True)
@@ -76,7 +78,8 @@ def test_every_derived_task_inherits_labels_and_each_run_is_listed_once(family: 
     undone = lease_for(family, "a").task_id
     store.cancel(undone, "by mistake")
     store.requeue_tasks([undone])
-    successor, rerun = store.task(undone, follow=True).task_id, store.rerun(family.id)
+    successor = store.task(undone, follow=True).task_id
+    rerun = store.rerun(family.id)
     store.define_queue(other := f"{family.queue}-other")
     store.edit_tasks([rerun], queue=other)
     assert found(store, labels, runs=True) == [rerun, successor, family.id]
@@ -87,7 +90,9 @@ def test_every_derived_task_inherits_labels_and_each_run_is_listed_once(family: 
 
 
 def test_the_rarest_label_drives_a_search_of_ten_thousand_children(family: Family) -> None:
-    store, lease, both = family.store, lease_for(family, "a"), {family.queue: "a", "user": "ada"}
+    store = family.store
+    lease = lease_for(family, "a")
+    both = {family.queue: "a", "user": "ada"}
     children = [{"brief": {}, "labels": {"user": "bob" if n % 40 else "ada"}} for n in range(10_000)]
     wanted = family.worker.fan_out(lease.task_id, lease.fencing_token, children)[::40]
     store.enqueue_batch([dict(queue=family.queue, kind="run", brief={}, labels={"user": "ada"})] * 150)
@@ -147,7 +152,8 @@ def test_another_task_asks_if_the_asking_one_is_cancelled_and_its_clean_up_runs(
 
 
 def test_retention_refunds_nothing(family: Family) -> None:
-    store, key = family.store, family.queue
+    store = family.store
+    key = family.queue
     for value, usd in (("a", 6), ("ab", 1)):
         spend(family, usd, lease := lease_for(family, value))
         family.submit(lease)
@@ -190,7 +196,8 @@ def test_labels_and_budgets_survive_an_export(family: Family) -> None:
 
 
 def test_labels_and_budgets_survive_a_restore(store: tessera.Tessera, world: World, tmp_path: Path) -> None:
-    family, path = over_budget(store, world, "q"), str(tmp_path / "restored.db")
+    family = over_budget(store, world, "q")
+    path = str(tmp_path / "restored.db")
     store.backup(tmp_path / "backup.db")
     tessera.restore(tmp_path / "backup.db", path, runtime=world.runtime())
     with tessera.open(path, runtime=world.runtime()) as restored:

@@ -18,7 +18,9 @@ VERBS = ("update_waits", "group_results", "send_message", "task_messages")
 
 def test_rejections(harness: StoreHarness) -> None:
     harness.leased(task_id="t")
-    store, outsider, child = harness.store, harness.key(queues=["other"]), {"brief": {}, "group": "g"}
+    store = harness.store
+    outsider = harness.key(queues=["other"])
+    child = {"brief": {}, "group": "g"}
     refused(harness, "not_found", store.update_waits, "none", 1)
     refused(harness, "stale_lease", store.update_waits, "t", 2, suspend=True)
     refused(harness, "forbidden", outsider.update_waits, "t", 1)
@@ -33,7 +35,8 @@ def test_rejections(harness: StoreHarness) -> None:
 
 
 def test_rejected_messages(harness: StoreHarness) -> None:
-    store, lease = harness.store, harness.leased(task_id="t")
+    store = harness.store
+    lease = harness.leased(task_id="t")
     store.send_message("t", 1, key="k")
     refused(harness, "idempotency_conflict", store.send_message, "t", 2, key="k")
     refused(harness, "not_found", store.send_message, "none", 1)
@@ -95,7 +98,8 @@ def test_messages_and_budgets_continue_after_an_import_until_they_are_removed(fa
 def test_messages_and_budgets_continue_after_a_restore_until_they_are_removed(
     store: tessera.Tessera, world: World, tmp_path: Path
 ) -> None:
-    family, path = waiting_application(store, world, "q"), str(tmp_path / "restored.db")
+    family = waiting_application(store, world, "q")
+    path = str(tmp_path / "restored.db")
     store.backup(tmp_path / "backup.db")
     tessera.restore(tmp_path / "backup.db", path, runtime=world.runtime())
     with tessera.open(path, runtime=world.runtime()) as restored:
@@ -160,7 +164,8 @@ def test_waits_continue_after_an_import(family: Family) -> None:
 
 
 def test_retention_can_remove_the_clean_up_task_first(family: Family) -> None:
-    store, original = family.store, family.id
+    store = family.store
+    original = family.id
     family.record("format")
     family.update(children=family.children(g="a"), questions=asking("x"), suspend=True, needs_cleanup=True)
     dependent = store.enqueue(queue=family.queue, kind="k", brief={}, depends_on=[original])

@@ -22,8 +22,10 @@ def suspend(family, kind, **waits):
 
 def waiting(family):
     """Return the reasons of the waiting tasks, oldest first, after checking that every view agrees."""
-    store, queue = family.store, family.queue
-    rows, health = store.tasks(queue=queue).tasks, store.health().queues[queue]
+    store = family.store
+    queue = family.queue
+    rows = store.tasks(queue=queue).tasks
+    health = store.health().queues[queue]
     assert store.backlog(queue).suspended == health.suspended
     assert store.count_tasks(queue=queue, state="ready") == health.ready == store.backlog(queue).ready
     for state in ("ready", "waiting"):

@@ -14,7 +14,8 @@ def announce(store, lease):
 
 
 def test_only_the_lease_that_announced_a_move_prevents_cancellation(harness):
-    store, lease = harness.store, harness.leased(task_id="t", kind="land")
+    store = harness.store
+    lease = harness.leased(task_id="t", kind="land")
     announce(store, lease)
     refused(harness, "invalid_state", store.cancel, "t", "No.")
     assert "too late" in store.cancel_tasks(["t"], "No.").passed_over["t"]

@@ -170,7 +170,8 @@ def test_the_leases_of_a_parent_and_its_children_lapse_together(family: Family, 
 
 def test_questions_are_answered_in_any_order_and_state(family: Family) -> None:
     family.update(questions=asking(*"wxyz", schema={"type": "integer"}), suspend=True)
-    asked, view = family.open_questions(), family.view
+    asked = family.open_questions()
+    view = family.view
     assert (list(asked), view.wait_reason, view.park_reason, view.parks) == ([*"wxyz"], "input", "w", 1)
     with pytest.raises(Forbidden):
         family.worker.resume(family.id, 1)
@@ -235,7 +236,8 @@ def test_no_wake_up_is_lost_in_a_race(family: Family, url: str) -> None:
 
 
 def test_a_running_task_gets_a_delayed_clean_up_with_its_steps(family: Family) -> None:
-    store, original = family.store, family.id
+    store = family.store
+    original = family.id
     blob = family.worker.put_step_blob(original, 1, b"1")
     family.record("format", blobs=[blob], cost_usd=1)
     assert store.cancel(original, "changed plans").state == "cancelled"

@@ -61,7 +61,8 @@ def test_entries_that_cannot_be_imported_are_skipped(harness: StoreHarness) -> N
 def test_an_admin_key_sees_only_its_queues(harness: StoreHarness) -> None:
     """Export and import are limited to the queues and effect classes of the caller's API key."""
     harness.queue("other")
-    mine, theirs = harness.enqueue(), harness.enqueue("other")
+    mine = harness.enqueue()
+    theirs = harness.enqueue("other")
     store = harness.store
     key = store.as_key(store.issue_key(queues=["q"], scopes=["admin"], effect_classes=["read"]).key)
     assert [entry["task_id"] for entry in key.export_entries().entries] == [mine]

@@ -45,7 +45,8 @@ class GuardedRepository(Repository):
 
     def _synchronize(self) -> None:
         """React to the branches that have moved. A push by GitHub Actions starts no workflow."""
-        runs, jobs = len(self.workflow_runs), len(self.check_runs)
+        runs = len(self.workflow_runs)
+        jobs = len(self.check_runs)
         super()._synchronize()
         if self._user == ACTIONS_LOGIN:
             del self.workflow_runs[runs:], self.check_runs[jobs:]

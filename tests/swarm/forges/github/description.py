@@ -65,7 +65,8 @@ class Operation:
             return found
         if not request.content or not self._body:
             raise Violation(f"{self.id} {'needs a' if self._body else 'takes no'} body")
-        body, schema = msgspec.json.decode(request.content), _schema(self._body)
+        body = msgspec.json.decode(request.content)
+        schema = _schema(self._body)
         schema = schema["anyOf"][0] if schema.get("nullable") else schema
         if "properties" in schema:  # GitHub would silently ignore a misspelled field
             schema = {**schema, "additionalProperties": False}

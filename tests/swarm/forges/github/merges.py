@@ -55,7 +55,9 @@ class Merges(Rules, ABC):
             return 200, _result("enqueued", "Pull request is already in the merge queue.")
         if not item.is_open or item.draft:
             return 400, _result("failed", f"Pull request is {'a draft' if item.is_open else 'closed'}.")
-        number, user, uuid = item.fields["number"], self._user, str(next(self._ids))
+        number = item.fields["number"]
+        user = self._user
+        uuid = str(next(self._ids))
         options = dict(uuid=uuid, merge_method=merge_method, merge_action=merge_action)
         pending = _result("pending", "Merge request enqueued.", **options, expected_head_sha=sha or item.head)
         if number in self.merging:
@@ -80,7 +82,8 @@ class Merges(Rules, ABC):
             except Refusal as refusal:
                 self.merge_results[uuid] = _result("failed", refusal.fields["message"])
 
-        self.merge_results[uuid], self.merging[number] = pending, finish
+        self.merge_results[uuid] = pending
+        self.merging[number] = finish
         if not self.merges_slowly:
             self.finish_merges()
         return 202, pending
@@ -97,7 +100,8 @@ class Merges(Rules, ABC):
         """Run the job `test` on each queued pull request's merge group, and merge or remove it."""
         self._user = "github-merge-queue[bot]"
         for item in list(self.queue):
-            base, number = self.branches[item.base], item.fields["number"]
+            base = self.branches[item.base]
+            number = item.fields["number"]
             if group := self.storage.merged(base, item.head, "squash", f"Merge group {next(self._ids)}"):
                 branch = f"gh-readonly-queue/{item.base}/pr-{number}-{base}"
                 job = self.queue_job(self.queue_workflow(group, "ci", "merge_group", branch))
@@ -108,7 +112,8 @@ class Merges(Rules, ABC):
 
     def end_external_build(self, state: str, reason: str) -> None:
         """Remove the first queued pull request, after another CI service has reported on its merge group."""
-        self._user, item = "maintainer", self.queue[0]
+        self._user = "maintainer"
+        item = self.queue[0]
         group = self.storage.merged(self.branches[item.base], item.head, "squash", f"Group {next(self._ids)}")
         self.repos_create_commit_status(group, "test", state=state, description="built elsewhere")
         self._dequeue(item, reason, group)

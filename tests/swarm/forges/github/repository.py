@@ -16,7 +16,8 @@ from tests.swarm.forges.github.merges import Merges
 from tests.swarm.forges.github.state import Item, Refusal
 from tests.swarm.forges.team import ROLES, Json
 
-BODY_CHARS_MAX, TITLE_CHARS_MAX = 65_536, 256
+BODY_CHARS_MAX = 65_536
+TITLE_CHARS_MAX = 256
 COPILOT = "copilot-pull-request-reviewer[bot]"
 _REVIEW_STATES = {"APPROVE": "APPROVED", "REQUEST_CHANGES": "CHANGES_REQUESTED", "COMMENT": "COMMENTED"}
 # Method names that differ from the `operationId`, which would be unwieldy.
@@ -226,7 +227,8 @@ class Repository(Merges):
 
     def _pull(self, item: Item) -> Json:
         """Describe a pull request as in a list. While it is open, `merge_commit_sha` is a test merge."""
-        owner, base = self._account("maintainer"), self.branches[item.base]
+        owner = self._account("maintainer")
+        base = self.branches[item.base]
         ends = {
             end: dict(label=f"maintainer:{ref}", ref=ref, sha=sha, repo=self._summary(), user=owner)
             for end, ref, sha in (("head", item.branch, item.head), ("base", item.base, base))
@@ -264,7 +266,8 @@ class Repository(Merges):
     def pulls_get(self, item: Item) -> Json:
         """Describe a pull request. The first read after a push only starts the test merge."""
         ends = self.branches[item.base], item.head
-        mergeable, state = None, "unknown"
+        mergeable = None
+        state = "unknown"
         if item.is_open and ends in item.test_merges:
             mergeable = item.test_merges[ends] is not None
             state = (

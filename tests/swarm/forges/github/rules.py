@@ -48,7 +48,8 @@ class Rules(Ci):
 
     def _unmet_protection(self, item: Item) -> str | None:
         classic = self.protection if item.base == "main" else {}
-        reviews, checks = classic.get("required_pull_request_reviews"), classic.get("required_status_checks")
+        reviews = classic.get("required_pull_request_reviews")
+        checks = classic.get("required_status_checks")
         return (reviews and self._unmet_reviews(item, reviews)) or (
             checks and self._unmet_checks(item, checks["contexts"])
         )

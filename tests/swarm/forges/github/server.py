@@ -25,7 +25,8 @@ from tests.swarm.forges.serving import Server
 from tests.swarm.forges.team import ROLES, Json
 
 API_PATH = "/api/v3"
-HOURLY_LIMIT, ACTIONS_HOURLY_LIMIT = 5000, 1000
+HOURLY_LIMIT = 5000
+ACTIONS_HOURLY_LIMIT = 1000
 # Seconds -> requests that create content. Source: "Rate limits for the REST API" on docs.github.com.
 CONTENT_LIMITS = {60: 80, 3_600: 500}
 _PAGED_FIELDS = ("check_runs", "statuses", "workflow_runs", "jobs")
@@ -56,7 +57,8 @@ class GitHub:
         self._resets_at = 0
         self._created_at: list[float] = []
         self._blocked: tuple[float, int, bool] = (0, 403, True)
-        self._api, self._downloads = Server(self._respond), Server(self._download)
+        self._api = Server(self._respond)
+        self._downloads = Server(self._download)
         self.origin = self._api.origin
         self.repository = GuardedRepository(directory, self.origin, name, lambda: self.clock())
 
@@ -143,7 +145,8 @@ class GitHub:
     def _admit(self, user: str, headers: dict[str, str]) -> None:
         now = self.clock()
         if now >= self._resets_at:
-            self._resets_at, self.used = math.ceil(now) + 3600, Counter()
+            self._resets_at = math.ceil(now) + 3600
+            self.used = Counter()
         if not user:
             raise Refusal(401, "Bad credentials")
         until, status, retry_after = self._blocked
@@ -167,7 +170,8 @@ class GitHub:
         return ACTIONS_HOURLY_LIMIT if user == ACTIONS_LOGIN else self.hourly_limit
 
     def _limit_headers(self, user: str) -> dict[str, str]:
-        limit, used = self._limit(user), self.used[user]
+        limit = self._limit(user)
+        used = self.used[user]
         values = dict(limit=limit, remaining=max(limit - used, 0), used=used, reset=self._resets_at)
         headers = {f"x-ratelimit-{name}": str(value) for name, value in values.items()}
         return headers | {"x-ratelimit-resource": "core", "date": formatdate(self.clock(), usegmt=True)}
@@ -176,7 +180,8 @@ class GitHub:
         if isinstance(fields, dict):
             lists = fields.keys() & _PAGED_FIELDS
             return fields | {key: self._page(url, fields[key], arguments, headers) for key in lists}
-        size, page = min(arguments.get("per_page", 30), self.page_size_max), arguments.get("page", 1)
+        size = min(arguments.get("per_page", 30), self.page_size_max)
+        page = arguments.get("page", 1)
         last = math.ceil(len(fields) / size)
         pages = (dict(prev=page - 1, first=1) if page > 1 else {}) | (
             dict(next=page + 1, last=last) if page < last else {}

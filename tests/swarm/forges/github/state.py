@@ -54,7 +54,9 @@ class State:
     """The data of the repository `maintainer/NAME`, which is public."""
 
     def __init__(self, directory: Path, origin: str, name: str, clock: Callable[[], float]) -> None:
-        self.storage, self.origin, self.full_name = Storage(directory), origin, f"maintainer/{name}"
+        self.storage = Storage(directory)
+        self.origin = origin
+        self.full_name = f"maintainer/{name}"
         self.permissions = {"maintainer": "admin"}
         self.options: Json = dict.fromkeys(["has_issues", "allow_squash_merge", "allow_merge_commit"], True)
         self.options |= dict(allow_rebase_merge=True, delete_branch_on_merge=False, archived=False)
@@ -75,7 +77,9 @@ class State:
         self.workflow_runs: list[Json] = []
         self.unstarted: set[int] = set()  # the jobs that hit the spending limit
         self.logs: dict[int, str] = {}
-        self._clock, self._ids, self._user = clock, count(5_000_000_000), ""
+        self._clock = clock
+        self._ids = count(5_000_000_000)
+        self._user = ""
         self._pushed_at = self._now()
 
     def _now(self) -> str:

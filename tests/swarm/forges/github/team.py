@@ -145,7 +145,8 @@ class GitHubTeam(Team):
 
     def finish_ci(self, commit: str, *, passed: bool = True, log: str = "ok") -> None:
         """Finish a commit's queued jobs. If there are none, run its job again."""
-        repository, conclusion = self.server.repository, "success" if passed else "failure"
+        repository = self.server.repository
+        conclusion = "success" if passed else "failure"
         with self.server.lock:
             jobs = [
                 job for job in repository.check_runs if (job["head_sha"], job["status"]) == (commit, "queued")

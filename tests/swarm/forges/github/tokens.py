@@ -13,7 +13,8 @@ from tests.swarm.forges.github.description import Operation
 
 Kind = Literal["classic", "fine-grained", "app", "actions"]
 
-APP_LOGIN, ACTIONS_LOGIN = "tessera-app[bot]", "github-actions[bot]"
+APP_LOGIN = "tessera-app[bot]"
+ACTIONS_LOGIN = "github-actions[bot]"
 _PREFIXES = {"classic": "ghp_", "fine-grained": "github_pat_", "app": "ghs_", "actions": "ghs_"}
 _LOGINS = {"app": APP_LOGIN, "actions": ACTIONS_LOGIN}
 _USUAL = ("contents=write", "issues=write", "pull_requests=write", "actions=read", "statuses=read")

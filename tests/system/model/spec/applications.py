@@ -115,7 +115,8 @@ def start_step(model: Model, task_id: str, fencing_token: int, budget_usd: float
 
 def _ask_for_budget(model: Model, task: Task) -> int:
     """Ask for more if the budget is spent and no question is open. Return how long the task would wait."""
-    budget, owner = task.budget, task
+    budget = task.budget
+    owner = task
     if budget is None or budget.spent < budget.allowed:
         return 0
     while owner.parent and (parent := model.current(owner.parent)).budget is budget and not parent.ended:

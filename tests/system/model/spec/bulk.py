@@ -99,7 +99,8 @@ def _edit(model: Model, task: Task, values: dict[str, Any]) -> bool:
     new = vars(task) | values
     if task.state not in ("ready", "waiting"):
         return False
-    start, end = new["not_before"], new["cancel_at"]
+    start = new["not_before"]
+    end = new["cancel_at"]
     if start and end and end <= start and (start, end) != (task.not_before, task.cancel_at):
         return False
     if new["queue"] != task.queue:
@@ -108,7 +109,8 @@ def _edit(model: Model, task: Task, values: dict[str, Any]) -> bool:
         task.former_queues.add(task.queue)
         model.reach("a task with resources moves to another queue", task.uses or task.alone)
     vars(task).update(values)
-    task.claimable_at, task.wanted_at = None, 0
+    task.claimable_at = None
+    task.wanted_at = 0
     task.damaged &= "brief" not in values
     return True
 
@@ -132,7 +134,8 @@ def undo_change(model: Model, change_id: str) -> Fields:
 
 def _undo_edit(model: Model, task: Task, change_id: str) -> bool:
     index = [edit.change_id for edit in task.edits].index(change_id)
-    edit, later = task.edits[index], task.edits[index + 1 :]
+    edit = task.edits[index]
+    later = task.edits[index + 1 :]
     listed = task.task_id in (model.observed.result or {}).get("restored", ())
     if edit.undone:  # a second undo changes nothing, but may list the task
         return listed

@@ -33,7 +33,8 @@ class Request:
 
 @operation
 def claim(model: Model, **arguments: Any) -> Fields:
-    request, result = Request(**arguments), model.observed.result or {}
+    request = Request(**arguments)
+    result = model.observed.result or {}
     leases = _claim(model, request, 1, [result] if "task_id" in result else [])
     return leases[0] if leases else _empty(model, request)
 
@@ -47,7 +48,8 @@ def claim_batch(model: Model, limit: int, **arguments: Any) -> Fields:
 
 def chained_claim(model: Model, limit: int, **arguments: Any) -> dict[str, Any]:
     """Check the claim of a `submit_and_claim`, which the store may decline with a retry time of 0."""
-    request, result = Request(**arguments), model.observed.result
+    request = Request(**arguments)
+    result = model.observed.result
     if not (result["leases"] or result["retry_after_seconds"]):
         return {}
     if _leased_under_key(model, request) and not any(e["type"] == "claimed" for e in model.observed.events):

@@ -257,7 +257,9 @@ class Task:
 
     def wake(self) -> None:
         if self.state == "ready":
-            self.not_before, self.claimable_at, self.wanted_at = None, None, 0
+            self.not_before = None
+            self.claimable_at = None
+            self.wanted_at = 0
 
     def charge(self, usd: float) -> None:
         if self.budget:

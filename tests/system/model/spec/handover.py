@@ -10,7 +10,8 @@ from tests.system.model.spec.applications import allow_more
 from tests.system.model.spec.entities import Note, Question, Refused, Task, wire_time
 from tests.system.model.spec.state import Model, operation
 
-NOTES_SHOWN, QUESTIONS_SHOWN = 10, 20
+NOTES_SHOWN = 10
+QUESTIONS_SHOWN = 20
 
 
 @operation
@@ -43,7 +44,8 @@ def answer(model: Model, question_id: str, answer: Any) -> Fields:
     if question.text is None and answer != "allow":
         raise Refused("invalid_request")
     task = question.task
-    question.answer, question.answered_at = answer, model.now
+    question.answer = answer
+    question.answered_at = model.now
     allow_more(model, question)
     if task.parked and task.parks == question.park:
         if task.resume_at and task.resume_at <= model.now:

@@ -28,7 +28,8 @@ def heartbeat(
     if renew:
         task.token += 1
         task.lease = new_lease(model, task, lease.worker, lease.claim_key)
-        task.lease.claimed_at, task.lease.replaced_token = lease.claimed_at, fencing_token
+        task.lease.claimed_at = lease.claimed_at
+        task.lease.replaced_token = fencing_token
         for job in model.jobs.values():
             if job.task is task and job.token == fencing_token and job.status in ("queued", "in_progress"):
                 job.token = task.token
@@ -155,7 +156,10 @@ def park(
     task, _ = model.live_lease(task_id, fencing_token)
     model.log("parked", task)
     model.stop_jobs(task)
-    task.state, task.wait_reason, task.lease, task.park_reason = "waiting", "input", None, reason
+    task.state = "waiting"
+    task.wait_reason = "input"
+    task.lease = None
+    task.park_reason = reason
     task.parks += 1
     task.resume_at = None if resume_within is None else after(model.now, resume_within)
     model.questions.append(Question(model.observed.question_id, task, reason, fencing_token, task.parks))

@@ -11,7 +11,8 @@ from tests.system.model.spec.entities import SECOND, Limit, Task, after, wire_ti
 from tests.system.model.spec.state import Model, Scope, operation
 
 # A waiting lock reserves its resources certainly (60 s) or possibly (90 s) after a claim that could take it.
-RESERVED_CERTAINLY, RESERVED_POSSIBLY = 60 * SECOND, 90 * SECOND
+RESERVED_CERTAINLY = 60 * SECOND
+RESERVED_POSSIBLY = 90 * SECOND
 
 
 @operation

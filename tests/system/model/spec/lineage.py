@@ -98,7 +98,8 @@ def _requeue(model: Model, sources: list[Task], restarted: list[Task]) -> dict[T
         task.dependencies = _follow_failed(model, source.dependencies)
         from_scratch = source in restarted
         if not from_scratch:
-            task.inputs, task.parks = list(source.inputs), len(source.inputs)
+            task.inputs = list(source.inputs)
+            task.parks = len(source.inputs)
             task.checkpoint = source.checkpoint
             task.steps = {key: step | {"inherited": True} for key, step in source.steps.items()}
             task.step_blobs = dict(source.step_blobs)
@@ -164,7 +165,8 @@ def _successor(model: Model, source: Task, task_id: str) -> Task:
     task = model.create(
         "requeued", task_id, requeued_from=source, **{name: getattr(source, name) for name in copied}
     )
-    task.scheduled, task.budget = source.scheduled, source.budget
+    task.scheduled = source.scheduled
+    task.budget = source.budget
     task.messages, source.messages = source.messages, []
     task.suspended_in = None if source.suspended_in is None else -1
     if source.state == "cancelled":

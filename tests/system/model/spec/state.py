@@ -119,7 +119,8 @@ class Model:
 
     def current(self, task: Task) -> Task:
         """Return the newest task of the lineage. Cancelled reruns of a task that is done do not count."""
-        lineage, standing = self.lineage(task), self.newest_not_cancelled(task)
+        lineage = self.lineage(task)
+        standing = self.newest_not_cancelled(task)
         return standing if standing and standing.state == "done" else lineage[-1]
 
     def newest_not_cancelled(self, task: Task) -> Task | None:
@@ -168,12 +169,15 @@ class Model:
         return task
 
     def adopt(self, parent: Task, child: Task) -> None:
-        child.parent, child.depth = parent, parent.depth + 1
+        child.parent = parent
+        child.depth = parent.depth + 1
         parent.all_children.append(child)
 
     def make_ready(self, task: Task, start: int | None = None) -> None:
         """End the task's lease or park. It is ready from `start` on, unless it must wait for other tasks."""
-        task.lease, task.resume_at, task.wanted_at = None, None, 0
+        task.lease = None
+        task.resume_at = None
+        task.wanted_at = 0
         task.not_before = start if start and start > self.now else None
         task.claimable_at = task.not_before or self.now
         task.wait_reason = (
@@ -182,7 +186,8 @@ class Model:
         task.state = "waiting" if task.wait_reason else "ready"
 
     def end(self, task: Task, state: str) -> None:
-        task.state, task.ended_at = state, self.now
+        task.state = state
+        task.ended_at = self.now
         task.wait_reason = task.lease = task.resume_at = None
 
     def unblock(self) -> None:
@@ -245,7 +250,8 @@ class Model:
     def stop_jobs(self, task: Task) -> None:
         for job in self.jobs.values():
             if job.task is task and job.status in ("queued", "in_progress"):
-                job.status, job.reported_at = "cancel_requested", self.now
+                job.status = "cancel_requested"
+                job.reported_at = self.now
 
     def expire(self, tasks: Iterable[Task]) -> int:
         """Process the leases, delays, parks and deadlines that are due, and return how many there were."""

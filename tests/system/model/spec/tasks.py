@@ -64,7 +64,8 @@ def enqueue_batch(model: Model, tasks: list[dict[str, Any]]) -> list[str]:
 
 def add_task(model: Model, spec: dict[str, Any], generated_id: str) -> Task:
     """Enqueue a task, or return the one that already has its id or unique key."""
-    queue, task_id = spec["queue"], spec.get("task_id")
+    queue = spec["queue"]
+    task_id = spec.get("task_id")
     model.queue(queue)
     if known := model.tasks.get(task_id) or model.removed.get(task_id):
         if queue != known.queue and queue not in known.former_queues:
@@ -127,6 +128,7 @@ def resume(model: Model, task_id: str, input: Any, park: int | None = None) -> F
         raise Refused("invalid_state")
     for question in model.questions:
         if question.task is task and question.park == task.parks:
-            question.answer, question.answered_at = input, model.now
+            question.answer = input
+            question.answered_at = model.now
     model.resume(task, input, "resumed")
     return task_view(task, model.now)

@@ -23,10 +23,12 @@ def imported(model: Model) -> None:
     )
     _end_leases(model)
     for task in tasks:
-        task.claimable_at, task.unused_blobs = None, {}
+        task.claimable_at = None
+        task.unused_blobs = {}
         if task.awaited:  # it runs again to check
             model.reach("an export has a task that waits for a message or for budget", not task.ended)
-            task.not_before, task.suspended_for = None, set()
+            task.not_before = None
+            task.suspended_for = set()
         if task.state == "ready" and task.not_before and task.not_before <= model.now:
             task.not_before = None
     # An export lists these with their tasks, and the notes on queues last.
@@ -41,7 +43,10 @@ def imported(model: Model) -> None:
     model.starts = []
     for limit in model.limits.values():
         limit.first_start = 0
-    model.retention, model.changes, model.last_claims, model.reaped_at = {}, {}, {}, None
+    model.retention = {}
+    model.changes = {}
+    model.last_claims = {}
+    model.reaped_at = None
 
 
 def restored(model: Model, epoch: int, highest_token: int) -> None:

@@ -63,7 +63,8 @@ def add_chunk(tx: Transaction, runtime: Runtime, request: Chunk) -> str:
         if known is None or known.chunks != request.number:
             raise stored_blobs.upload_expired()
     upload = runtime.new_id("u_") if known is None else known.upload
-    size, expires_at = len(request.bytes), tx.now + UPLOAD_SECONDS * SECOND_US
+    size = len(request.bytes)
+    expires_at = tx.now + UPLOAD_SECONDS * SECOND_US
     runtime.reach("stage_chunk.read")
 
     if known is None:

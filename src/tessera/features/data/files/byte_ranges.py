@@ -26,7 +26,8 @@ def parse_range(header: str | None, size: int) -> tuple[int, int] | None:
     match = None if header is None else _RANGE.fullmatch(header)
     if match is None:
         return None
-    if (suffix := match["suffix"]) is not None:
+    suffix = match["suffix"]
+    if suffix is not None:
         length = min(_number(suffix), size)
         if _number(suffix) == 0:
             raise _unsatisfiable(size)

@@ -93,7 +93,8 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
     Raises `VersionConflict` if the object's current version is not the request's `expected_version`.
     """
     grants.require_store_scope(caller)
-    put, staged = request.object, request.staged
+    put = request.object
+    staged = request.staged
     bucket = require_bucket(tx, put.bucket)
     head, number = check_version(tx, bucket, put.key, put.expected_version)
     publication = stored_blobs.prepare(tx, staged)

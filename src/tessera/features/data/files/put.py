@@ -90,7 +90,8 @@ class Upload:
 
     def stage(self, sha256: str | None) -> Operation[str]:
         """Read the whole request body, store it in fixed-size chunks, and return its hash."""
-        buffer, received = bytearray(), 0
+        buffer = bytearray()
+        received = 0
         while piece := (yield TakeBytes()):
             received += len(piece)
             if received > BLOB_BYTES_MAX:

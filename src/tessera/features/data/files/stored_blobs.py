@@ -133,7 +133,8 @@ def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_al
     Pass `stands_alone=False` for the content of a file in a bucket. The blob may then be deleted once no file
     uses it.
     """
-    staged, blob = prepared.staged, prepared.known
+    staged = prepared.staged
+    blob = prepared.known
     if blob is None:
         tx.write(
             "add_blob",
@@ -186,14 +187,18 @@ def _intact(tx: Transaction, blob: BlobRow, first: int, length: int, kept: list[
 
     Also appends `length` bytes of the blob, starting at offset `first`, to `kept`.
     """
-    digest, offset, number = hashlib.sha256(), 0, 0
+    digest = hashlib.sha256()
+    offset = 0
+    number = 0
     while offset < blob.size:
         chunk: ChunkRow | None = tx.one("chunk", upload=blob.upload, chunk=number)
         if chunk is None or not chunk.bytes:
             return False
         digest.update(chunk.bytes)
-        begin, end = max(first - offset, 0), min(first + length - offset, len(chunk.bytes))
+        begin = max(first - offset, 0)
+        end = min(first + length - offset, len(chunk.bytes))
         if begin < end:
             kept.append(chunk.bytes[begin:end])
-        offset, number = offset + len(chunk.bytes), number + 1
+        offset = offset + len(chunk.bytes)
+        number = number + 1
     return offset == blob.size and digest.hexdigest() == blob.sha256

@@ -33,8 +33,10 @@ from tessera.features.data.recall.rows import NounKeys, NounRow, SliceRow, Unind
 from tessera.features.data.records.rows import RecordRow
 from tessera.storage.port import Transaction
 
-IN_STORE, IN_BUCKET = 0, 1
-STEP, DEAD_END = 0, 1
+IN_STORE = 0
+IN_BUCKET = 1
+STEP = 0
+DEAD_END = 1
 
 
 def index_record(tx: Transaction, row: RecordRow, brief: str = "", together: int = 1) -> None:
@@ -173,7 +175,8 @@ def _index_value(
         value = msgspec.json.decode(document)
         extracted = plain_text.of_value(value, key, bytes_max)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # the stored value is damaged
-        value, extracted = None, plain_text.of_bytes(document, True, "text/plain", key)
+        value = None
+        extracted = plain_text.of_bytes(document, True, "text/plain", key)
     sha256 = hashlib.sha256(document).hexdigest()
     _index_noun(
         tx, NounRow(IN_STORE, store, key, version, len(document), sha256, extracted.title, extracted.text)

@@ -95,7 +95,8 @@ def line(text: str) -> str:
 
 def _decoded(data: bytes, whole: bool, content_type: str) -> str:
     """Decode bytes as text, tolerating occasional errors. Return an empty string for binary content."""
-    if (charset := _declared_charset(content_type)) is not None:
+    charset = _declared_charset(content_type)
+    if charset is not None:
         return _unless_binary(data.decode(charset, errors="replace"))
     encoding = encoding_of(data)
     # without a byte order mark, zero bytes mean binary
@@ -179,7 +180,8 @@ def _assemble(
     title: str, lines: Iterable[str], key: str, bytes_max: int = NOUN_TEXT_BYTES_MAX
 ) -> ExtractedText:
     """Clean up a title and lines of text, and truncate them to their size limits."""
-    kept, room = [], bytes_max
+    kept = []
+    room = bytes_max
     for raw in lines:
         cleaned = cut(line(raw[:room]), room)
         if cleaned:

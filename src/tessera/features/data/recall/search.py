@@ -86,11 +86,14 @@ def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) ->
     if bucket is not None:
         params = dict(bucket=bucket.bucket, key=request.key)
         row: ObjectRow = tx.one("object_version", **params, version=version)
-        sha256, content_type, statement = row.sha256, row.content_type, "object_lasts"
+        sha256 = row.sha256
+        content_type = row.content_type
+        statement = "object_lasts"
     else:
         params = dict(store=request.place, key=request.key)
         value: SliceRow = tx.one("record_slice", **params, version=version, first=0, length=RECORD_BYTES_MAX)
-        sha256, content_type = hashlib.sha256(value.bytes).hexdigest(), "application/json"
+        sha256 = hashlib.sha256(value.bytes).hexdigest()
+        content_type = "application/json"
         statement = "record_lasts"
     recent = tx.all(statement, **params, limit=VERSIONS_SHOWN_MAX)
     home = IN_STORE if bucket is None else IN_BUCKET
@@ -120,7 +123,8 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
     length = request.length + _UTF8_BYTES_MAX  # read extra bytes to complete the last character
     if bucket is not None:
         row = buckets.require_version(tx, bucket, request.key, request.version)
-        version, size = row.version, row.size
+        version = row.version
+        size = row.size
         blob = stored_blobs.require_blob(tx, row.sha256)
         data = b"".join(stored_blobs.read_verified(tx, blob, request.first, length))
     else:
@@ -128,7 +132,9 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
         value: SliceRow | None = tx.one("record_slice", **params, version=request.version or head)
         if value is None:
             raise NotFound("the record version does not exist")
-        version, size, data = value.version, value.size, value.bytes
+        version = value.version
+        size = value.size
+        data = value.bytes
     text = text_slices.decode_slice(data, request.length, request.first)
     text_bytes = len(text.encode())
     end = request.first + text_bytes
@@ -150,7 +156,8 @@ def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: Mat
     input and error. A dead task is omitted if it was requeued and then succeeded.
     """
     grants.require_store_scope(caller)
-    query, terms = index_words.folded(request.query), index_words.loosened(index_words.phrases(request.query))
+    query = index_words.folded(request.query)
+    terms = index_words.loosened(index_words.phrases(request.query))
     if not terms:
         return Recalled(matches=[], warnings=[])
     exact: list[ReflexRow] = tx.all("step_for", text=query, limit=request.limit)

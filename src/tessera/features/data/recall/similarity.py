@@ -77,8 +77,10 @@ def _score(query: str, line: str) -> float:
         return 1.0
     from rapidfuzz import fuzz  # imported lazily: most programs never need it
 
-    query, line = _tokenize(query), _tokenize(line)
-    share, whole = fuzz.token_set_ratio(query, line), fuzz.token_sort_ratio(query, line)
+    query = _tokenize(query)
+    line = _tokenize(line)
+    share = fuzz.token_set_ratio(query, line)
+    whole = fuzz.token_sort_ratio(query, line)
     return round(min((share + whole) / 200, _NOT_EXACT_MAX), 4)
 
 

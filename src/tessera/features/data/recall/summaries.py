@@ -60,12 +60,14 @@ def _best_line(lines: Sequence[str], terms: Sequence[Phrase]) -> tuple[int, int]
 
     Ties go to the earliest line. The index is `len(lines)` if no line matches.
     """
-    place, most = len(lines), 0
+    place = len(lines)
+    most = 0
     for number, line in enumerate(lines):
         normalized = folded(line)
         matches = sum(phrase.within(normalized) for phrase in terms)
         if matches > most:
-            place, most = number, matches
+            place = number
+            most = matches
             if matches == len(terms):
                 break
     return place, most

@@ -43,7 +43,8 @@ Won = dict[tuple[str, int], tuple[Row, Row]]
 HEAD = bytes.fromhex("aced0005757200025b42acf317f8060854e0020000787000000030")
 TAIL = bytes.fromhex("7571007e000000000030")
 LATE_NS = 180 * 10**9  # a claim that takes longer to reach the log cannot win
-COMMITMENT, NUMBER = r"[0-9a-f]{64}", None
+COMMITMENT = r"[0-9a-f]{64}"
+NUMBER = None
 FIELDS = {  # the exact fields of a claim message, in order, with their formats
     "type": r"lite_claim_v1",
     "version": NUMBER,
@@ -101,7 +102,8 @@ def nanoseconds(stamp: str) -> int:
 def running_hash(previous: bytes, row: Row, message: bytes) -> bytes:
     """Compute the hash that links the log entry `row` to the `previous` entry's hash."""
     seconds, nanos = divmod(nanoseconds(row["consensus_timestamp"]), 10**9)
-    payer, topic = entity(row["payer_account_id"]), entity(row["topic_id"])
+    payer = entity(row["payer_account_id"])
+    topic = entity(row["topic_id"])
     numbers = struct.pack(">8qiq", 3, *payer, *topic, seconds, nanos, row["sequence_number"])
     content = hashlib.sha384(message).digest()
     return hashlib.sha384(HEAD + previous + b"\x77\x4c" + numbers + TAIL + content).digest()
@@ -110,7 +112,8 @@ def running_hash(previous: bytes, row: Row, message: bytes) -> bytes:
 def checked(rows: list[Row]) -> Found:
     """Verify the log's hash chain, and return each entry with its decoded message."""
     found: Found = []
-    previous, last_ns = bytes(48), 0
+    previous = bytes(48)
+    last_ns = 0
     for number, row in enumerate(rows, 1):
         if row["sequence_number"] != number:
             raise Failed(f"row {number}: missing; the next row in the file is {row['sequence_number']}")
@@ -126,7 +129,8 @@ def checked(rows: list[Row]) -> Found:
             raise Failed(f"row {number}: its running hash is wrong, so the log was altered or corrupted")
         if consensus_ns <= last_ns:
             raise Failed(f"row {number}: its timestamp is not later than the previous row's")
-        previous, last_ns = digest, consensus_ns
+        previous = digest
+        last_ns = consensus_ns
         found.append((row, message))
     return found
 
@@ -180,7 +184,8 @@ def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
 
     `claim` comes from the `--claims` file. Raises `Failed` if the two disagree.
     """
-    name, proof = f"claim {claim['claim_id']}", claim["proof"]
+    name = f"claim {claim['claim_id']}"
+    proof = claim["proof"]
     if proof is None:
         if claim["state"] in ("claimed", "missed"):
             raise Failed(
@@ -314,7 +319,8 @@ def main(args: argparse.Namespace) -> Iterator[str]:
 
 def winner(row: Row, logged: Row, claim: Row | None) -> str:
     """Format the report line for a claim that won its task."""
-    name, token = f"row {row['sequence_number']}: {logged['claim_id']}", logged["fencing_token"]
+    name = f"row {row['sequence_number']}: {logged['claim_id']}"
+    token = logged["fencing_token"]
     if claim is None:
         return f"{name} won task {logged['task']} under token {token}"
     if claim["proof"] is None and claim["state"] != "void":

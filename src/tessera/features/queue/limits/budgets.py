@@ -109,19 +109,23 @@ class Shortage:
         def needs_lock(budget: BudgetRow) -> bool:
             return waits or (asks and not tx.one("task_of_open_question", question_id=budget.question_id))
 
-        self._task, self.wait_seconds = task, 0.0
+        self._task = task
+        self.wait_seconds = 0.0
         self._new: list[BudgetRow] = []
         self._obsolete: list[BudgetRow] = []  # they have a question, but are no longer spent
-        owner, budget = task, next((each for each in _read(tx, task, "budget_named") if each.is_spent), None)
+        owner = task
+        budget = next((each for each in _read(tx, task, "budget_named") if each.is_spent), None)
         if budget and needs_lock(budget):
             owner = _owner(tx, task, budget)
             budget = tx.one("budget_to_change", budget=budget.budget)
         if with_labels and task.labels and not (budget and budget.is_spent) and not _is_cleanup(tx, task):
             labels = LabelBudgets(tx, label_text.pairs(task.labels))
-            owner, budget = task, self._check_labels(labels)
+            owner = task
+            budget = self._check_labels(labels)
             if (budget and needs_lock(budget)) or self._new or self._obsolete:
                 budget = self._check_labels(LabelBudgets(tx, labels.budgeted(), "label_budgets_to_change"))
-        self.is_spent, self._owner = budget is not None and budget.is_spent, owner
+        self.is_spent = budget is not None and budget.is_spent
+        self._owner = owner
         self._unasked: BudgetRow | None = None
         if budget and self.is_spent and needs_lock(budget):
             asked = tx.one("task_of_open_question", question_id=budget.question_id)
@@ -154,10 +158,13 @@ class Shortage:
             tx.save("save_budget", replace(row, question_id=None))
             withdrawal = SimpleNamespace(question_id=row.question_id, now=tx.now, **_WITHDRAWAL)
             tx.save_any("answer_question", [withdrawal])
-        task, owner, budget = self._task, self._owner, self._unasked
+        task = self._task
+        owner = self._owner
+        budget = self._unasked
         if budget is None:
             return
-        question_id, text = runtime.new_id("q_"), _question(budget, owner.task_id)
+        question_id = runtime.new_id("q_")
+        text = _question(budget, owner.task_id)
         subject = {"scope": budget.scope} | ({"label": budget.name} if budget.name else {})
         values = stored_questions.question_values(
             owner, task.key_id, text, _ANSWER_SCHEMA, None, "budget", subject
@@ -222,7 +229,8 @@ def _owner(tx: Transaction, task: TaskRow, budget: BudgetRow) -> TaskRow:
 
 
 def _question(budget: BudgetRow, task_id: str) -> str:
-    spent, more = [], []
+    spent = []
+    more = []
     if budget.lacks_usd:
         spent.append(f"{_dollars(budget.spent_usd)} of {_dollars(budget.allowed_usd)}")
         more.append(_dollars(budget.usd))

@@ -157,7 +157,8 @@ class Capacity:
         """
         if group.head is None:
             return None
-        if (hold := self._in_use(group.uses)) is not None:
+        hold = self._in_use(group.uses)
+        if hold is not None:
             return hold
         rank, mark, name = self._first_request(group.uses)
         return self._hold(name, mark, NEVER_US, rank) if rank < group.head else None
@@ -183,7 +184,8 @@ class Capacity:
         """
         latest = 0
         for mark, target in targets:
-            if (usage := (tried or self.usages).get(target) or self.usages.get(target)) is not None:
+            usage = (tried or self.usages).get(target) or self.usages.get(target)
+            if usage is not None:
                 latest = max(latest, usage.opens_at(mark, self._tx.now))
         return latest
 

@@ -75,9 +75,11 @@ def budgets(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBudge
         rows = tx.all("label_budget_names", after=request.after or "", limit=request.limit + 1)
         page, after = page_of(rows, request.limit, "value")
         names = [row.value for row in page]
-    found, used = LabelBudgets(tx, names), []
+    found = LabelBudgets(tx, names)
+    used = []
     for name in (each for each in names if "=" in each and _may_read(tx, caller, each)):
-        budget, (label, value) = found.current(name), name.split("=", 1)
+        budget = found.current(name)
+        (label, value) = name.split("=", 1)
         used.append(LabelBudget(**asdict(budget.to_model()), label=label, value=value, period=budget.period))
     return Budgets([shown(found.rules[name]) for name in names if name in found.rules], used, after)
 
@@ -86,7 +88,8 @@ class LabelBudgets:
     """The rules and the stored budgets of some labels, which are given as `KEY=VALUE`."""
 
     def __init__(self, tx: Transaction, labels: Sequence[str], statement: str = "label_budgets") -> None:
-        self._tx, self.labels = tx, labels
+        self._tx = tx
+        self.labels = labels
         rows: list[BudgetRow] = tx.all(statement, names=json_text(labels))
         self.stored = {row.budget: row.at(rfc3339(tx.now)) for row in rows}
         names = rule_names(labels)

@@ -54,7 +54,8 @@ class Permits:
         in_line: bool,
         passes_late: bool,
     ) -> None:
-        self._task, self._permit = task, permit
+        self._task = task
+        self._permit = permit
         used = [limits[name] for name in dict.fromkeys(uses)]
         held = {row.value for row in tx.all("resources_of_permit", permit=permit)}
         if repeated := [each for each in used if each.rule and (each.name in held or permit in each.granted)]:
@@ -83,7 +84,9 @@ class Permits:
 
     def _apply(self, gate: _Gate) -> None:
         """Let the later steps of this transaction see the decision, and note whose turn has come."""
-        limit, starts, leaves = gate.limit, self.wait_seconds is None, gate in self._left
+        limit = gate.limit
+        starts = self.wait_seconds is None
+        leaves = gate in self._left
         for place in self._saved:
             if place.resource == limit.name:
                 limit.move(self._task, place)
@@ -145,7 +148,8 @@ class _Gate:
     stored: Place | None = None
 
     def __init__(self, limit: StepLimit) -> None:
-        self.limit, self.ahead = limit, 0
+        self.limit = limit
+        self.ahead = 0
         self.free, self.opens_at = limit.room()
         self.others: list[Place] = []
 

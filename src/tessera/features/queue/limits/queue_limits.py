@@ -59,7 +59,8 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     grants.require_admin(caller)
     _check_single_target(request.kind, request.resource)
     queue = _queue(tx, caller, request.queue)
-    kind, resource = request.kind or "", request.resource or ""
+    kind = request.kind or ""
+    resource = request.resource or ""
     removes = request.at_once is request.per_minute is None
     known = any(
         row.kind == kind and row.resource == resource for row in tx.all("limits_page", queue=queue.queue)
@@ -125,7 +126,8 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
     pauses = planned(tx, queue, [target], request.seconds, request.reason, may_shorten=caller.admin)
     shared = SharedResources(tx)
     shared.read(filter(None, [request.resource]))
-    until, queues = pauses[0].paused_until, {other.queue: other for other in pauses[0].sharing}
+    until = pauses[0].paused_until
+    queues = {other.queue: other for other in pauses[0].sharing}
     by_queue = {queue: pauses}
     for usage in shared.usages.values():
         for row in usage.rows.values():

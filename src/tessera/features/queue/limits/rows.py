@@ -168,7 +168,8 @@ class BudgetRow(Row, frozen=True):
 
     def at(self, time: str) -> BudgetRow:
         """Return a named budget as of a timestamp. In a later period, nothing is spent or granted."""
-        if (period := time[: len(self.period)]) <= self.period:
+        period = time[: len(self.period)]
+        if period <= self.period:
             return self
         return replace(self, period=period, allowed_usd=0, allowed_tokens=0, spent_usd=0, spent_tokens=0)
 

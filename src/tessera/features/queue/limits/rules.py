@@ -69,7 +69,8 @@ def _rules(text: str) -> tuple[Mapping[Target, Rule], Sequence[Rule]]:
 @lru_cache(maxsize=65_536)
 def _rule(text: str, kind: str, resource: str) -> Rule:
     exact, wildcards = _rules(text)
-    if (found := exact.get((kind, resource))) is not None:
+    found = exact.get((kind, resource))
+    if found is not None:
         return found
     return next(
         (rule for rule in wildcards if resource and resource.startswith(rule.resource[:-1])), UNLIMITED

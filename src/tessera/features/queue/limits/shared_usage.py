@@ -71,7 +71,8 @@ class SharedUsage:
         """Replace one queue's counters with the newer `row`, and adjust the total for all queues."""
         # On PostgreSQL, another transaction can end a lease after the counters were loaded. With the stale
         # total, we could mark tasks as waiting for that lease to end, and nothing would ever unblock them.
-        if (old := self.rows.get(row.queue)) is not None:
+        old = self.rows.get(row.queue)
+        if old is not None:
             self.leased += row.leased + row.alone - old.leased - old.alone
             self.rows[row.queue] = row
 
@@ -127,7 +128,8 @@ class SharedUsage:
         When a slot becomes free for a waiting queue, the queue has `SHARED_TURN_SECONDS` to start a task.
         After that deadline, it is dropped from the list.
         """
-        free, ends_at = self._free_slots(now), now + SHARED_TURN_SECONDS * SECOND_US
+        free = self._free_slots(now)
+        ends_at = now + SHARED_TURN_SECONDS * SECOND_US
         return [
             structs.replace(turn, ends_at=(turn.ends_at or ends_at) if place < free else 0)
             for place, turn in enumerate(self.turns)

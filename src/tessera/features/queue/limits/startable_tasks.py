@@ -93,7 +93,9 @@ def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | N
 
 def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
     assert task.uses is not None
-    rules, now, held = Rules(tx, queue.queue), tx.now, None
+    rules = Rules(tx, queue.queue)
+    now = tx.now
+    held = None
     usages = {
         row.resource: Usage(row, rules.of("", row.resource), row.leased, now)
         for row in _STATES.decode(task.states or "[]")
@@ -243,7 +245,8 @@ class StartableTasks:
 
         Return False if they block it, and None if another transaction has locked its resources.
         """
-        uses, capacity = task.uses or "[]", self._capacity
+        uses = task.uses or "[]"
+        capacity = self._capacity
         names = capacity.read([GroupRow(0, task.lane, task.priority, uses, 0, reservations.rank(task))])
         if any(("", name) not in capacity.usages for name in names):
             return None
@@ -273,7 +276,8 @@ class StartableTasks:
 
     def passed_over(self) -> bool:
         """Return True if this search missed tasks because another transaction had locked their rows."""
-        seen, skip = json_text(sorted(self._groups)), self._capacity.skip()
+        seen = json_text(sorted(self._groups))
+        skip = self._capacity.skip()
         return any(
             self._tx.one("groups_passed_over", lanes=lanes, seen=seen, skip=skip).value
             for lanes in self._scanned_lanes
@@ -285,7 +289,8 @@ class StartableTasks:
         Later claims skip the blocked tasks. Tasks that were waiting for a resource are unblocked if the
         resource has spare capacity.
         """
-        tx, capacity = self._tx, self._capacity
+        tx = self._tx
+        capacity = self._capacity
         waits = list(self._shared_waits())
         for reopening in (*self._next_held(), *self._next_watched()):
             reopening.write(tx)
@@ -313,9 +318,11 @@ class StartableTasks:
         A group is a set of tasks that need the same resources. Groups that just had a task claimed are also
         moved to the back of the round-robin order.
         """
-        marks, lined_up = [], []
+        marks = []
+        lined_up = []
         for number, group in sorted(self._groups.items()):
-            hold, held = self._capacity.hold(group), None
+            hold = self._capacity.hold(group)
+            held = None
             if hold is not None:
                 self._capacity.usages["", hold.resource].recheck_at(hold.until)
                 if hold.key == hold.resource:
@@ -349,7 +356,9 @@ class StartableTasks:
         Queues do not notify each other, so every claim has to check. Only tasks that match `filters` are
         considered.
         """
-        tx, capacity, queue = self._tx, self._capacity, self._queue.queue
+        tx = self._tx
+        capacity = self._capacity
+        queue = self._queue.queue
         if capacity.opens_at([(TOGETHER, QUEUE)]):
             return
         flagged = tx.all("resources_with_more", queue=queue, above=-PRIORITY_MAX - 1)
@@ -384,7 +393,8 @@ class StartableTasks:
         """
         if not self._shared.usages:
             return
-        usages, now = self._capacity.usages, self._tx.now
+        usages = self._capacity.usages
+        now = self._tx.now
         for group in self._groups.values():
             if group.head is not None and (hold := self._capacity.hold(group)) is not None:
                 marked = resources.marked(group.uses)
@@ -401,7 +411,8 @@ class StartableTasks:
         Tasks that need the same resources form a group. Read up to `needed` tasks from each of the first
         `depth` groups. The tasks that need no resources are read separately.
         """
-        tx, queue = self._tx, self._queue.queue
+        tx = self._tx
+        queue = self._queue.queue
         if self._capacity.opens_at([(TOGETHER, QUEUE)]):
             return Scan([], depth, whole=True)
         lanes, are_all = self._lanes(filters)
@@ -438,7 +449,8 @@ class StartableTasks:
         A group is a set of tasks that need the same resources. `lanes` filters on the groups' `lane` column,
         and is a JSON array of ids.
         """
-        capacity, limit = self._capacity, wanted
+        capacity = self._capacity
+        limit = wanted
         while True:
             groups: list[GroupRow] = self._tx.all(
                 "next_groups", lanes=lanes, skip=capacity.skip(), limit=limit
@@ -458,7 +470,8 @@ class StartableTasks:
 
         Return `groups` without those that need a row that another transaction has already locked.
         """
-        usages, queue = self._capacity.usages, self._queue.queue
+        usages = self._capacity.usages
+        queue = self._queue.queue
         names = self._capacity.read(groups)
         unread = {name for name in names if ("", name) not in usages}
         busy = {
@@ -529,7 +542,8 @@ class StartableTasks:
         A lane is a subdivision of a queue, by task kind and allowed side effects. A lane is chosen if it
         matches `filters` and its kind is neither paused nor at its limit.
         """
-        lanes, blocked = self._matching(*filters), self._capacity.blocked_kinds()
+        lanes = self._matching(*filters)
+        blocked = self._capacity.blocked_kinds()
         if not blocked:
             return lanes, filters == (None, None)
         without = self._matching(json_text(blocked), None)
@@ -594,7 +608,8 @@ class StartableTasks:
         The storage engine then unblocks a batch of such tasks and retries the claim. Tasks with a priority of
         `above` or lower are ignored.
         """
-        tx, capacity = self._tx, self._capacity
+        tx = self._tx
+        capacity = self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):
             return
         rows = tx.all("resources_with_more", queue=self._queue.queue, above=above)
@@ -625,7 +640,8 @@ def _merged(ungrouped: list[TaskRow], grouped: list[TaskRow]) -> list[TaskRow]:
     """Merge two ordered task lists by priority, then by age."""
     if not grouped or not ungrouped:
         return ungrouped or grouped
-    left, right = deque(ungrouped), deque(grouped)
+    left = deque(ungrouped)
+    right = deque(grouped)
     merged = []
     while left and right:
         first = (-left[0].priority, left[0].created_at) < (-right[0].priority, right[0].created_at)

@@ -43,7 +43,8 @@ class StepLimit:
     """
 
     def __init__(self, tx: Transaction, name: str, wanted: int) -> None:
-        self._tx, self.name = tx, name
+        self._tx = tx
+        self.name = name
         self.rule = SharedRules(tx).of(name)
         rows = tx.all("contended_usage", **usage_params(name, self.rule, wanted, tx.now)) if self.rule else []
         self._usage: PermitUsage | None = rows[0] if rows else None  # None if all `wanted` steps may start
@@ -111,7 +112,8 @@ class StepLimits:
     """The limits of the steps in one transaction. Each is read on first use."""
 
     def __init__(self, tx: Transaction, uses: Iterable[Sequence[str]]) -> None:
-        self._tx, self._demand = tx, demand(uses)
+        self._tx = tx
+        self._demand = demand(uses)
         self._limits: dict[str, StepLimit] = {}
 
     def __getitem__(self, name: str) -> StepLimit:

@@ -27,7 +27,10 @@ class Usage:
         self.row = row
         self.limit = limit
         self.shared = shared  # the resource's usage in all queues, if it has a shared limit
-        self.leased, self.alone, self.inside, self.due = leased, row.alone, row.inside, row.due
+        self.leased = leased
+        self.alone = row.alone
+        self.inside = row.inside
+        self.due = row.due
         self.more = row.more
         self.starts: Starts = recent_starts(row.started, now) if self._counts_starts() else []
 
@@ -151,7 +154,8 @@ def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow, shared: SharedUs
 
     For a concurrency limit on a whole queue or a task kind, this runs a query to count the leases.
     """
-    limit, leased = rules.of(row.kind, row.resource), row.leased
+    limit = rules.of(row.kind, row.resource)
+    leased = row.leased
     if not row.resource and limit.at_once is not None:
         leased = tx.one("leased_of_kind", queue=row.queue, kind=row.kind).value
     return Usage(row, limit, leased, tx.now, shared)

@@ -26,7 +26,8 @@ def held_back(tx: Transaction, queue: QueueRow) -> int:
     """
     if not queue.limited:
         return 0
-    capacity, bound = Capacity(tx, queue), HELD_BACK_COUNTED_MAX
+    capacity = Capacity(tx, queue)
+    bound = HELD_BACK_COUNTED_MAX
     free, blocked = split_lanes(tx, queue, capacity)
     lanes = json_text([lane.lane for lane in free])
     groups: list[WaitingGroup] = [

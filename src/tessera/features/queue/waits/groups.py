@@ -67,7 +67,9 @@ class GroupChanges:
             origin: (row.task_id, group_of[task_id], origin) for task_id, (origin, row) in existing.items()
         }
         self._joined = [*joined.values(), *((task_id, group, None) for task_id, group in new.items())]
-        self._serial, self.created, self.cancelled = parent.serial, len(new), len(stopped)
+        self._serial = parent.serial
+        self.created = len(new)
+        self.cancelled = len(stopped)
         ends = [
             (row.name, row.updated_at if row.state in ENDED else tx.now if row.child in stopped else None)
             for row in members.values()

@@ -60,9 +60,11 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
             "received some"
         )
     awaited = suspensions.mailboxes_of(suspensions.of_tasks(tx, [task.serial]).get(task.serial))
-    if (schema := awaited.get(request.mailbox)) and not counts.unread_here:
+    schema = awaited.get(request.mailbox)
+    if schema and not counts.unread_here:
         input_schema.validate_input(value, schema, "value")
-    key, number = request.key or runtime.new_id("m_"), counts.last + 1
+    key = request.key or runtime.new_id("m_")
+    number = counts.last + 1
     runtime.reach("send_message.read")
 
     place = dict(serial=task.serial, number=number, mailbox=request.mailbox, key=key)

@@ -48,8 +48,12 @@ def add_points(first: Point, second: Point) -> Point:
     """Return the sum of two points on the Ed25519 curve."""
     a = (first[1] - first[0]) * (second[1] - second[0]) % PRIME
     b = (first[1] + first[0]) * (second[1] + second[0]) % PRIME
-    c, d = 2 * first[3] * second[3] * CURVE % PRIME, 2 * first[2] * second[2] % PRIME
-    e, f, g, h = b - a, d - c, d + c, b + a
+    c = 2 * first[3] * second[3] * CURVE % PRIME
+    d = 2 * first[2] * second[2] % PRIME
+    e = b - a
+    f = d - c
+    g = d + c
+    h = b + a
     return e * f % PRIME, g * h % PRIME, f * g % PRIME, e * h % PRIME
 
 
@@ -59,13 +63,15 @@ def multiply(number: int, point: Point) -> Point:
     while number:
         if number & 1:
             result = add_points(result, point)
-        point, number = add_points(point, point), number >> 1
+        point = add_points(point, point)
+        number = number >> 1
     return result
 
 
 def decode_point(text: bytes) -> Point:
     """Decode a point on the Ed25519 curve from 32 bytes. Raise `ValueError` if they are invalid."""
-    sign, y = text[31] >> 7, int.from_bytes(text, "little") & (1 << 255) - 1
+    sign = text[31] >> 7
+    y = int.from_bytes(text, "little") & (1 << 255) - 1
     square = (y * y - 1) * pow(CURVE * y * y + 1, PRIME - 2, PRIME) % PRIME
     x = pow(square, (PRIME + 3) // 8, PRIME)
     if (x * x - square) % PRIME:
@@ -82,12 +88,14 @@ BASE = decode_point((4 * pow(5, PRIME - 2, PRIME) % PRIME).to_bytes(32, "little"
 def is_signed(public: bytes, message: bytes, signature: bytes) -> bool:
     """Return True if `signature` is a valid Ed25519 signature of `message`."""
     try:
-        key, commitment = decode_point(public), decode_point(signature[:32])
+        key = decode_point(public)
+        commitment = decode_point(signature[:32])
     except (ValueError, IndexError):
         return False
     number = int.from_bytes(signature[32:], "little")
     challenge = int.from_bytes(hashlib.sha512(signature[:32] + public + message).digest(), "little") % ORDER
-    left, right = multiply(number, BASE), add_points(commitment, multiply(challenge, key))
+    left = multiply(number, BASE)
+    right = add_points(commitment, multiply(challenge, key))
     same = (
         (left[0] * right[2] - right[0] * left[2]) % PRIME
         == 0
@@ -116,17 +124,21 @@ def verified_root(note: str, key: str) -> tuple[int, bytes]:
 
 def root_from_proof(entry: str, leaf: int, size: int, proof: list[str]) -> bytes | None:
     """Return the root computed from a leaf and its proof, or None if the proof has the wrong length."""
-    node, index, last = hashlib.sha256(b"\0" + entry.encode()).digest(), leaf, size - 1
+    node = hashlib.sha256(b"\0" + entry.encode()).digest()
+    index = leaf
+    last = size - 1
     for sibling in map(bytes.fromhex, proof):
         if last == 0:
             return None
         if index & 1 or index == last:
             node = hashlib.sha256(b"\1" + sibling + node).digest()
             while index and not index & 1:
-                index, last = index >> 1, last >> 1
+                index = index >> 1
+                last = last >> 1
         else:
             node = hashlib.sha256(b"\1" + node + sibling).digest()
-        index, last = index >> 1, last >> 1
+        index = index >> 1
+        last = last >> 1
     return node if last == 0 and 0 <= leaf < size else None
 
 
@@ -152,7 +164,8 @@ def main(args: argparse.Namespace) -> Iterator[str]:
     """Run the requested checks, and yield a line of output for each that passes."""
     proof = read_json(args.proof)
     try:
-        task, receipts = proof["task_id"], proof["receipts"]
+        task = proof["task_id"]
+        receipts = proof["receipts"]
         key = proof["public_key"] if args.key is None else args.key
         note = proof["signed_root"] if args.root is None else read_text(args.root)
         entries = [
@@ -221,7 +234,8 @@ def canonical(value: Any) -> str:
 def number(value: float) -> str:
     """Format a number as JavaScript does, with the fewest digits that round-trip."""
     sign, digits, exponent = Decimal(repr(value)).normalize().as_tuple()
-    text, minus = "".join(map(str, digits)), "-" if sign and value else ""
+    text = "".join(map(str, digits))
+    minus = "-" if sign and value else ""
     point = len(text) + int(exponent)  # digits before the decimal point
     if value == 0 or len(text) <= point <= 21:
         return minus + text + "0" * (point - len(text))

@@ -92,13 +92,16 @@ class File(Struct, frozen=True, omit_defaults=True):
         old = new = 0
         for text in self.patch.split("\n")[:-1]:
             if hunk := _HUNK.match(text):
-                old, new = int(hunk[1]), int(hunk[2])
+                old = int(hunk[1])
+                new = int(hunk[2])
                 yield Line("hunk", text)
                 continue
             kind = _KINDS.get(text[:1], "context")
-            in_old, in_new = kind in ("context", "removed"), kind in ("context", "added")
+            in_old = kind in ("context", "removed")
+            in_new = kind in ("context", "added")
             yield Line(kind, text[1:], old if in_old else None, new if in_new else None)
-            old, new = old + in_old, new + in_new
+            old = old + in_old
+            new = new + in_new
 
 
 class Diff(Struct, frozen=True):
@@ -135,9 +138,11 @@ class Diff(Struct, frozen=True):
 
     def limited(self, chars: int) -> Diff:
         """Return a diff of about `chars` characters. The largest files lose their hunks first."""
-        files, room = [], chars
+        files = []
+        room = chars
         for file in self.files:
-            if (room := room - len(file.path) - len(file.old_path or "")) < chars // 4:
+            room = room - len(file.path) - len(file.old_path or "")
+            if room < chars // 4:
                 break
             files.append(file)
         room = chars - sum(len(file.path) for file in files)
@@ -153,7 +158,8 @@ def parse(output: bytes) -> Diff:
     File names and modes are read from the `--raw` listing, where git does not quote names.
     """
     raw, _, patch = output.partition(b"\0\0")
-    fields, sections = iter(raw.split(b"\0") if raw else ()), iter(_SECTION.split(patch)[1:])
+    fields = iter(raw.split(b"\0") if raw else ())
+    sections = iter(_SECTION.split(patch)[1:])
     files = []
     for entry in fields:
         old_mode, new_mode, _, _, status = entry.decode().removeprefix(":").split()
@@ -184,7 +190,8 @@ def unpack(packed: str) -> Diff:
 
 
 def _file(file: File, sections: Sequence[bytes]) -> File:
-    hunks, is_binary = "", False
+    hunks = ""
+    is_binary = False
     for section in sections:
         header, marker, rest = f"\n{_text(section)}".partition("\n@@ ")
         hunks += marker[1:] + rest

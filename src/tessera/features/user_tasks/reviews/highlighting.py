@@ -33,7 +33,8 @@ def highlighted(file: File, *, syntax: bool = True) -> Iterator[tuple[Line, list
     """
     lexer = _lexer(file.path.rpartition(".")[2]) if syntax else None
     for _, run in groupby(file.lines(), lambda line: line.kind in ("added", "removed", "note")):
-        changed = _changed_words(block := list(run))
+        block = list(run)
+        changed = _changed_words(block)
         for line in block:
             is_code = line.number and len(line.text) <= LINE_CHARS_MAX
             tokens = lexer.get_tokens_unprocessed(f"{line.text}\n") if lexer and is_code else ()
@@ -52,11 +53,13 @@ def _changed_words(block: Sequence[Line]) -> dict[Line, set[int]]:
     from rapidfuzz.distance import Indel
 
     lines = [line for line in block if len(line.text) <= LINE_CHARS_MAX and len(block) <= BLOCK_LINES_MAX]
-    added, changed = {line: line.text for line in lines if line.kind == "added"}, {}
+    added = {line: line.text for line in lines if line.kind == "added"}
+    changed = {}
     for old in (line for line in lines if line.kind == "removed"):
         scorer = Indel.normalized_similarity
         if match := process.extractOne(old.text, added, scorer=scorer, score_cutoff=SIMILARITY_MIN):
-            before, after = _WORD.findall(old.text), _WORD.findall(added.pop(match[2]))
+            before = _WORD.findall(old.text)
+            after = _WORD.findall(added.pop(match[2]))
             edits = Indel.editops(before, after)
             changed[old] = _positions(before, {edit.src_pos for edit in edits if edit.tag == "delete"})
             changed[match[2]] = _positions(after, {edit.dest_pos for edit in edits if edit.tag == "insert"})

@@ -64,7 +64,8 @@ class Verdict(Struct, frozen=True):
             revised = changes.file(comment.file) if changes else None
             if revised and any(line.new == comment.line for line in revised.lines()):
                 continue
-            if (file := diff.file(comment.file)) is None:
+            file = diff.file(comment.file)
+            if file is None:
                 if len(diff.files) == diff.file_count:
                     raise InvalidRequest(
                         f"cannot comment on {comment.place}: the diff does not change that file"
@@ -153,9 +154,11 @@ class Review(Struct, frozen=True, omit_defaults=True):
 
 def without_diff(checkpoint: Any) -> Any:
     """Return a task's saved state (`checkpoint`) for display, without the compressed review diff."""
-    if (review := review_in(checkpoint)) is None:
+    review = review_in(checkpoint)
+    if review is None:
         return checkpoint
-    saved, cut = checkpoint[CHECKPOINT_KEY], {"packed_diff": "…"}
+    saved = checkpoint[CHECKPOINT_KEY]
+    cut = {"packed_diff": "…"}
     revision = {"revision": saved["revision"] | cut} if review.revision else {}
     return checkpoint | {CHECKPOINT_KEY: saved | cut | revision}
 

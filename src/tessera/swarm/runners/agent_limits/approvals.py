@@ -91,7 +91,9 @@ class Approvals:
         return bool(answer == ALLOW)
 
     def _ask_for_more(self, queue: str, day: str | None, limit: Subject, has_work: bool) -> None:
-        amount, unit, when = limit["exceeded"], limit["unit"], f"on {day} (UTC)" if day else "in total"
+        amount = limit["exceeded"]
+        unit = limit["unit"]
+        when = f"on {day} (UTC)" if day else "in total"
         self.is_allowed(
             f"budget:{queue}:{day or 'all'}:{amount}-{unit}",  # `check_budget` looks for this prefix
             f"May the agents of the queue {queue} use more than {amount} {unit} {when}?",

@@ -71,7 +71,8 @@ def _apply(line: Any, activity: Activity) -> None:
             for part in parts:
                 match part:
                     case {"type": "text", "text": str(text)}:
-                        activity.final_message, activity.error = text, ""
+                        activity.final_message = text
+                        activity.error = ""
                     case {"type": "tool_use", "name": str(name), "input": arguments}:
                         activity.record_tool_call(name, arguments)
 

@@ -34,7 +34,8 @@ _ALLOWED: Final = {
 def main(worktree: str, *allowed: str) -> None:
     """Approve the permission request on stdin if an `allowed` rule matches. Otherwise print nothing."""
     event = json.load(sys.stdin)
-    tool, arguments = event["tool_name"], event["tool_input"]
+    tool = event["tool_name"]
+    arguments = event["tool_input"]
     directory = {"cwd": event["cwd"]} if tool == "Bash" and "cwd" in event else {}
     call = ToolCall(_KINDS.get(tool, "other"), name=tool, raw_input=arguments | directory)
     rules = Rules(allowed, read_only=event.get("permission_mode") in READ_ONLY_MODES)

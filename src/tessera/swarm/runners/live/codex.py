@@ -54,7 +54,8 @@ class Codex:
             case {"type": "task_started"}:
                 self._status = "busy"
             case {"type": "task_complete"}:
-                self._status, activity.final_message = "idle", event.get("last_agent_message") or ""
+                self._status = "idle"
+                activity.final_message = event.get("last_agent_message") or ""
                 activity.error = (event.get("error") or {}).get("message", "")
             case {"type": "turn_aborted"}:  # Codex holds wakes until the user sends a message
                 self._status = "blocked"
@@ -85,7 +86,9 @@ def _add_events(event: Any, events: Events) -> None:
                 arguments = json.loads(arguments)
             events.add_call(event.get("call_id"), name, arguments)
         case {"type": "function_call_output" | "custom_tool_call_output", "output": output}:
-            text, code = text_of(output), None
+            text = text_of(output)
+            code = None
             if header := _COMMAND_HEADER.match(text):
-                text, code = text[header.end() :], _EXIT_CODE.search(header[0])
+                text = text[header.end() :]
+                code = _EXIT_CODE.search(header[0])
             events.add_result(event.get("call_id"), text, int(code[1]) if code else None)

@@ -60,9 +60,12 @@ class Events:
 
     def take(self) -> list[Event]:
         """Remove and return the oldest events, up to about `BATCH_CHARS_MAX` characters in total."""
-        count, room = 0, BATCH_CHARS_MAX
+        count = 0
+        room = BATCH_CHARS_MAX
         while count < len(self._found) and room > 0:
             event = self._found[count]
-            count, room = count + 1, room - len(event.text + event.label + event.end) - _EVENT_CHARS
-        batch, self._found = self._found[:count], self._found[count:]
+            count = count + 1
+            room = room - len(event.text + event.label + event.end) - _EVENT_CHARS
+        batch = self._found[:count]
+        self._found = self._found[count:]
         return batch

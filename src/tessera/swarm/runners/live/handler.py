@@ -109,7 +109,8 @@ class LiveHandler(TaskHandler):
 
         If the user must do something first, such as log in or commit those changes, notify them.
         """
-        session, now_us = self._session, self._settings.runtime.elapsed_us()
+        session = self._session
+        now_us = self._settings.runtime.elapsed_us()
         status = session.poll(search=True).status
         if status == "unknown":
             if now_us > (self._starting_since_us or 0) + RESPONSE_SECONDS * SECOND_US:
@@ -155,14 +156,16 @@ class LiveHandler(TaskHandler):
         budget: Budget,
     ) -> Report | Request | None:
         session = self._session
-        answer, earlier_commands = None, await asyncio.to_thread(session.commands)
+        answer = None
+        earlier_commands = await asyncio.to_thread(session.commands)
         try:
             if not await task.begin(prompt):
                 await _sleep(context, self._poll_seconds)
                 return None
             while not context.stopping:
                 await _sleep(context, POLL_SECONDS)
-                if (answer := await task.poll()) is not None:
+                answer = await task.poll()
+                if answer is not None:
                     saved.model = session.activity.model or saved.model
                     return answer
                 over_budget = request_for_more(budget, task.run)

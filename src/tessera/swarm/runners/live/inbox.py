@@ -48,7 +48,8 @@ class Inbox:
         if search or self._conversation is None:
             self._conversation = self._find_conversation()
         if self._conversation is None:
-            self._activity.status, self._activity.conversation = "unknown", ""
+            self._activity.status = "unknown"
+            self._activity.conversation = ""
         else:
             self._activity.conversation = self._conversation.session_id
             self._reader.read(self._conversation, screen, self._activity)

@@ -57,9 +57,11 @@ def _claude(options: LaunchOptions) -> Command:
     The hook approves the actions that the user has listed in `options.allow`.
     """
     if options.is_sandboxed:  # the user's `ask` rules apply in every mode, so the hook is still needed
-        python, mode = own_modules.command(claude_hook.__name__), options.mode or "bypassPermissions"
+        python = own_modules.command(claude_hook.__name__)
+        mode = options.mode or "bypassPermissions"
     else:
-        python, mode = [sys.executable, "-P", "-m", claude_hook.__name__], options.mode or "default"
+        python = [sys.executable, "-P", "-m", claude_hook.__name__]
+        mode = options.mode or "default"
     allowed = ["all"] if options.is_sandboxed and mode != "plan" else options.allow
     hook = [*python, str(options.worktree), *allowed]
     status_line = shlex.quote(str(options.output / STATUS_LINE))

@@ -58,10 +58,8 @@ class Opencode:
                         events.add_call(part.get("id"), name, state.get("input"))
                     if status in ("completed", "error") and self._is_new(part, "result"):
                         code = table(state, "metadata").get("exit")
-                        result, code = (
-                            state.get("output") or state.get("error"),
-                            code if isinstance(code, int) else None,
-                        )
+                        result = state.get("output") or state.get("error")
+                        code = code if isinstance(code, int) else None
                         events.add_result(part.get("id"), result, code, failed=status == "error")
 
     def _is_new(self, part: dict[str, Any], what: str) -> bool:

@@ -124,7 +124,8 @@ class RelayClient:
                     f"the sandboxed agent's helper process took more than {RESPONSE_SECONDS:g} seconds to"
                     f" respond, or sent more than {RESPONSE_BYTES_MAX // 2**20} MiB"
                 )
-            if not (data := connection.recv(2**16)):
+            data = connection.recv(2**16)
+            if not data:
                 raise OSError("the process that passes messages to and from the agent has exited")
             line += data
         return line

@@ -72,7 +72,8 @@ class LiveSession:
 
     def __init__(self, settings: Settings) -> None:
         """Register the session. Raise `InvalidRequest` if another session has the same name."""
-        spec, repository = settings.spec, settings.repository
+        spec = settings.spec
+        repository = settings.repository
         assert spec.agents is not None
         self.program = spec.agents.runs
         check(self.program, settings.workspaces.sandbox)
@@ -165,7 +166,8 @@ class LiveSession:
             if search := search or now_us >= self._search_at_us:
                 self._search_at_us = now_us + SEARCH_SECONDS * SECOND_US
             try:
-                if (inbox := self._inbox) is not None:
+                inbox = self._inbox
+                if inbox is not None:
                     self.activity = inbox.poll(self.terminal, search)
                     self._pass_on_events()
                     return self.activity
@@ -178,11 +180,13 @@ class LiveSession:
 
     async def wake(self, text: str) -> str | None:
         """Send `text` to the agent as a prompt. Return the prompt's id, or None if delivery failed."""
-        if (inbox := self._inbox) is None or not self.activity.conversation:
+        inbox = self._inbox
+        if inbox is None or not self.activity.conversation:
             return None
         wake = f"m_{hashlib.sha256(self._settings.runtime.new_id('').encode()).hexdigest()[:16]}"
         message = f"{message_text.head(wake)}]\n{text}"
-        if (reason := await asyncio.to_thread(inbox.deliver, wake, message)) is None:
+        reason = await asyncio.to_thread(inbox.deliver, wake, message)
+        if reason is None:
             return wake
         self._settings.say(f"could not wake {self.name}: {reason}")
         return None
@@ -226,7 +230,8 @@ class LiveSession:
 
         In a sandbox, a helper process (`relay.py`) starts the program and reports its activity.
         """
-        settings, options = self._settings, self._options
+        settings = self._settings
+        options = self._options
         remove_tree(options.output)
         options.output.mkdir()
         granted = self._run.enter_context(
@@ -236,7 +241,8 @@ class LiveSession:
         launcher = settings.workspaces.launcher(self.worktree, granted.access + self.tools.access + access)
         (program, *arguments), program_env = COMMANDS[self.program](options)
         env = {**env, **granted.env, **program_env, **self.tools.environment(launcher, settings.store_env)}
-        argv, relay = [shutil.which(program) or program, *arguments], None
+        argv = [shutil.which(program) or program, *arguments]
+        relay = None
         if options.is_sandboxed:
             self.worktree.mirror.use_during([strays.owner()])
             relay = self._run.enter_context(closing(RelayClient(self.scratch / "inbox", settings.runtime)))
@@ -245,7 +251,8 @@ class LiveSession:
         self._inbox = relay or Inbox(self.program, options.output, self.terminal.pid)
 
     def _register(self) -> None:
-        worker, socket = self._settings.spec.name, str(self.terminal.socket)
+        worker = self._settings.spec.name
+        socket = str(self.terminal.socket)
         entry = listing.Entry(self.name, worker, strays.owner(), socket, self.waits_for)
         listing.write(self._settings.repository.root, entry)
 

@@ -44,13 +44,15 @@ class LiveTask:
     def __init__(
         self, session: LiveSession, context: Context, settings: Settings, ending: Ending, saved: Checkpoint
     ) -> None:
-        self._ending, self._saved = ending, saved
+        self._ending = ending
+        self._saved = saved
         self._mailbox = Mailbox(context, saved)
         self._session = session
         self._context = context
         self._settings = settings
         self._job = ModelJob(context)
-        self._tokens_before, self._usd_before = Counter(session.activity.tokens), session.activity.usd or 0
+        self._tokens_before = Counter(session.activity.tokens)
+        self._usd_before = session.activity.usd or 0
         self._prompt = ""
         self._prompted_conversation = session.conversation
         self._wake: str | None = None
@@ -77,7 +79,8 @@ class LiveTask:
     async def begin(self, prompt: str) -> bool:
         """Send the task's `prompt` to the agent. Return False if it could not be delivered."""
         self._context.shows_life(lambda: self._is_waiting_for_user)
-        self._prompt, self._session.on_event = prompt, self._record
+        self._prompt = prompt
+        self._session.on_event = self._record
         return await self._send(self._prompt)
 
     async def poll(self) -> Report | None:
@@ -103,7 +106,8 @@ class LiveTask:
 
         If the agent finished the task, or is idle after an error, the program stays open for the next task.
         """
-        activity, self._session.on_event = self._session.activity, None
+        activity = self._session.activity
+        self._session.on_event = None
         if self._wake is None:
             return
         if not (is_finished or (activity.error and activity.status == "idle")):
@@ -143,7 +147,8 @@ class LiveTask:
             text = f"Read all of {file}, and follow its instructions."
         wake = await session.wake(text)
         if wake is not None:
-            self._wake, self._prompted_conversation = wake, session.conversation
+            self._wake = wake
+            self._prompted_conversation = session.conversation
         return wake is not None
 
     def _record(self, event: Event) -> None:
@@ -173,7 +178,9 @@ class LiveTask:
                 f" {terminal.last_lines(SCREEN_LINES)}"
             )
         activity = self._session.poll()
-        status, tool, error = activity.status, activity.last_tool, activity.error
+        status = activity.status
+        tool = activity.last_tool
+        error = activity.error
         if status == "unknown" and self._open_question is not None:  # a new conversation is not an answer
             return None
         has_wake = self._wake in activity.wakes
@@ -220,7 +227,8 @@ class LiveTask:
         elif isinstance(step, str):
             self._undelivered_answers.append(step)
         elif asked := self._ending.open_question():
-            self._open_question, self._is_waiting_for_user = asked.question_id, True
+            self._open_question = asked.question_id
+            self._is_waiting_for_user = True
             self._saved.seen.append(asked.question_id)
         else:
             self._ask(step.reason)
@@ -229,7 +237,8 @@ class LiveTask:
     def _ask(self, text: str) -> None:
         """Ask the user the question `text`. Do nothing if the task is already waiting for the user."""
         if not self._is_waiting_for_user:
-            name, self._is_waiting_for_user = self._session.name, True
+            name = self._session.name
+            self._is_waiting_for_user = True
             question = f"{name}: {self._recorder.redact(text)[-QUESTION_CHARS_MAX:]}" + SESSION_ENDING.format(
                 name
             )

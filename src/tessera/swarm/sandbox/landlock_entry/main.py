@@ -12,7 +12,11 @@ import sys
 from .. import entry
 from . import kernel, reaper
 
-LIST, READ, WRITE, DEVICE, SHARED = "list", "read", "write", "device", "shared"
+LIST = "list"
+READ = "read"
+WRITE = "write"
+DEVICE = "device"
+SHARED = "shared"
 
 _ALL = (kernel.RESOLVE_UNIX << 1) - 1
 _FOR_FILES = (

@@ -38,7 +38,8 @@ def fork() -> None:
     """
     group = os.getpgrp()
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _FOR_COMMAND)
-    (lifeline, held), (reports, report) = os.pipe(), os.pipe()
+    (lifeline, held) = os.pipe()
+    (reports, report) = os.pipe()
     if reaper := os.fork():
         os.close(report)
         _exit_like_command(reaper, reports)
@@ -110,7 +111,8 @@ def _reap(command: int, report: int) -> bool:
 
     If the process `command` has exited, write its exit code to the pipe `report`.
     """
-    code, has_children = None, True
+    code = None
+    has_children = True
     try:
         while (exited := os.waitpid(-1, os.WNOHANG))[0]:
             if exited[0] == command:

@@ -19,13 +19,26 @@ _MACHINES = {
     "x86_64": (0xC000003E, 317, {2: 0, 257: 1}),
     "aarch64": (0xC00000B7, 277, {56: 1}),
 }
-_LOAD, _AND, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x54, 0x15, 0x06  # BPF instructions
-_NUMBER_OFFSET, _ARCH_OFFSET, _ARGUMENTS_OFFSET = 0, 4, 16  # in struct seccomp_data
-_ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
+# BPF instructions.
+_LOAD = 0x20
+_AND = 0x54
+_JUMP_IF_EQUAL = 0x15
+_RETURN = 0x06
+# Offsets in struct seccomp_data.
+_NUMBER_OFFSET = 0
+_ARCH_OFFSET = 4
+_ARGUMENTS_OFFSET = 16
+_ALLOW = 0x7FFF0000
+_NOTIFY = 0x7FC00000
 _SET_MODE_FILTER = 1
-_NEW_LISTENER, _SPEC_ALLOW = 1 << 3, 1 << 2  # without the second, older kernels slow the process down
-_RECEIVE, _SEND, _ADD_DESCRIPTOR = 0xC0502100, 0xC0182101, 0x40182103  # ioctl requests
-_CONTINUE, _ADD_AND_SEND = 1, 2
+_NEW_LISTENER = 1 << 3
+_SPEC_ALLOW = 1 << 2  # without this, older kernels slow the process down
+# Requests for ioctl.
+_RECEIVE = 0xC0502100
+_SEND = 0xC0182101
+_ADD_DESCRIPTOR = 0x40182103
+_CONTINUE = 1
+_ADD_AND_SEND = 2
 _NOTIFICATION = struct.Struct("=QI4xi12x6Q")  # id, thread, system call, arguments
 _DIRECTORY = b"/dev/pts/"
 
@@ -36,7 +49,8 @@ def listen() -> int | None:
     The filter applies to this process and its descendants. Return the file descriptor to pass to `serve`, or
     None if this system does not support the filter.
     """
-    if (machine := _MACHINES.get(os.uname().machine)) is None:
+    machine = _MACHINES.get(os.uname().machine)
+    if machine is None:
         return None
     arch, seccomp, calls = machine
     program = [(_LOAD, 0, 0, _ARCH_OFFSET), (_JUMP_IF_EQUAL, 1, 0, arch), (_RETURN, 0, 0, _ALLOW)]

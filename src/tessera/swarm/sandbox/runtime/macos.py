@@ -68,7 +68,8 @@ class MacRuntime(Backend):
 
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
         """Return a command that runs `argv` under a Seatbelt profile for the policy."""
-        grants, is_open = dict(policy.grants()), policy.hosts is None
+        grants = dict(policy.grants())
+        is_open = policy.hosts is None
         if shutil.which("mktemp", path=env.get("PATH", "")) == "/usr/bin/mktemp":
             wrappers = self._wrappers(policy)
             grants[wrappers] = Mode.READ
@@ -86,7 +87,8 @@ class MacRuntime(Backend):
         addresses = ["*:*"]
         if policy.hosts is not None:
             variables, ports = self._proxies.route(policy.directory, policy.hosts)
-            env, addresses = {**env, **variables}, [f"localhost:{port}" for port in ports]
+            env = {**env, **variables}
+            addresses = [f"localhost:{port}" for port in ports]
         protocol = "ip" if is_open else "tcp"
         outbound = (f'(allow network-outbound (remote {protocol} "{address}"))' for address in addresses)
         profile = "\n".join([profile, *_RULES, *outbound])

@@ -57,7 +57,9 @@ def problem(backend: Backend) -> str | None:
 
 
 def _probe(backend: Backend, root: Path) -> str | None:
-    work, readable, is_open = root / "work", root / "readable", backend.settings.network == "open"
+    work = root / "work"
+    readable = root / "readable"
+    is_open = backend.settings.network == "open"
     for file in (work / "file", root / "hidden", readable / "file", readable / "secret"):
         file.parent.mkdir(exist_ok=True)
         file.touch()

@@ -147,7 +147,8 @@ def test_a_release_never_shortens_a_pause(harness: StoreHarness) -> None:
 
 def test_a_pause(harness: StoreHarness) -> None:
     """A rate-limited worker pauses its task's resources, and nothing using them starts during the pause."""
-    store, worker = harness.store, harness.key()
+    store = harness.store
+    worker = harness.key()
     harness.queue("q", lease_seconds=3_600, heartbeat_seconds=600)
     put(harness, "a0", "a1", uses=["account:a"])
     put(harness, "b0", uses=["account:b"])
@@ -223,7 +224,8 @@ class Chance:
     LIMITS = {"account:a": 1, "account:b": 2}
 
     def __init__(self, store: Any, pass_seconds: Any, seed: int) -> None:
-        self.store, self.pass_seconds = store, pass_seconds
+        self.store = store
+        self.pass_seconds = pass_seconds
         self.random = random.Random(seed)
         self.uses: dict[str, tuple[str, list[str], list[str]]] = {}  # kind, uses, alone
         self.leases: dict[str, int] = {}
@@ -363,7 +365,8 @@ def test_the_log_and_the_list(harness: StoreHarness) -> None:
 
 def test_rejections(harness: StoreHarness) -> None:
     """Only admins can define limits. A worker can pause what its key covers for up to an hour."""
-    store, key = harness.store, harness.key()
+    store = harness.store
+    key = harness.key()
     harness.queue("other")
     elsewhere = harness.key(queues=["other"], scopes=["admin"])
     refused(harness, "invalid_request", store.define_limit, "q", kind="k", resource="r")
@@ -394,7 +397,8 @@ def test_rejections(harness: StoreHarness) -> None:
 
 def test_a_key_learns_nothing_about_other_queues(harness: StoreHarness) -> None:
     """It sees the shared limits and pauses that block its own tasks, and cannot end another queue's pause."""
-    store, admin = harness.store, harness.key(queues=["q"], scopes=["admin"])
+    store = harness.store
+    admin = harness.key(queues=["q"], scopes=["admin"])
     harness.queue("other")
     mine = store.define_shared_limit("account:*", at_once=5)
     seq = harness.seq()

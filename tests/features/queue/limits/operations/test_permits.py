@@ -53,7 +53,8 @@ def test_rejections(harness, lease):
 
 
 def test_both_operations_together_charge_a_key_once(harness, lease):
-    store, (a, b) = harness.store, ({"key": key, "cost_usd": 1} for key in "ab")
+    store = harness.store
+    (a, b) = ({"key": key, "cost_usd": 1} for key in "ab")
     store.record_costs("t", 1, [a])
     store.record_steps("t", 1, [each | {"name": "ask"} for each in (a, b)])
     store.record_costs("t", 1, [b])

@@ -54,7 +54,8 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
     default it is detected, and the plan may have `doubts`. Raise `InvalidRequest` if `text` cannot be parsed.
     """
     document = parse(text, file)
-    name, _, heading = (chosen := format or detection.format_of(document)).partition(":")
+    chosen = format or detection.format_of(document)
+    name, _, heading = chosen.partition(":")
     part = document.below(heading) if heading else document
     if heading and not (part.sections[1:] or part.entries or part.tables):
         raise InvalidRequest(f"{file}: there is no list or section below a heading {heading!r}")

@@ -34,7 +34,8 @@ def read_directory(files: list[tuple[str, str]]) -> Plan:
 
     A file that is not a task is skipped, with a note in the plan's `remarks`.
     """
-    tasks, remarks = [], []
+    tasks = []
+    remarks = []
     for name, text in sorted(files, key=lambda file: _natural(file[0])):
         lines = split_lines(text)
         if (

@@ -133,7 +133,8 @@ def _place_summaries(document: Document, found: dict[Entry, Item]) -> dict[Item,
     If the phase has a checklist, that has the tasks, unless the summary is ticked.
     """
     named = [each for each in document.sections if phases.is_phase(each.title) and not each.is_title]
-    summaries, placed = sections.tracking_boxes(document, named), {}
+    summaries = sections.tracking_boxes(document, named)
+    placed = {}
     is_tracked = headings.has_tracker(document)
     for section in named:
         boxes = [

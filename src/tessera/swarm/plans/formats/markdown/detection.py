@@ -31,7 +31,8 @@ def format_of(document: Document) -> str:
         (each for each in (backlog, todos, elements, spec_kit, kiro) if each.matches(document)), None
     ):
         return str(certain.NAME)
-    listed, found = list_format(document), series.find(document)
+    listed = list_format(document)
+    found = series.find(document)
     if found and _are_tasks(document, found[0], listed):
         return sections.NAME
     if listed and _lists_work(document, listed):
@@ -52,7 +53,8 @@ def _are_tasks(document: Document, best: Series, listed: str | None) -> bool:
     """Return True if numbered sections are the tasks, and False if the file's checklist or table is."""
     grouping = sum(any(map(series.is_work, series.boxes_in(document, unit))) for unit in best.units)
     trackers = sections.tracking_boxes(document, best.sections + best.units)
-    is_list, is_weak = headings.is_list(document), best.is_weak
+    is_list = headings.is_list(document)
+    is_weak = best.is_weak
     if (
         is_weak
         and grouping

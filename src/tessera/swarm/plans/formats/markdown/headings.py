@@ -57,7 +57,8 @@ _LIST: Final = re.compile(r"\b(?:to ?dos?|road ?map|backlog|fix plan)\b")
 @lru_cache(maxsize=256)
 def role_of(title: str) -> Role | None:
     """Return the purpose that a heading or label states, or None. "Phase 4: Testing" states none."""
-    if (number := numbering.parts(title)).label:
+    number = numbering.parts(title)
+    if number.label:
         return None
     name = words(number.rest, asides=False)
     return next((role for role, pattern in _PATTERNS.items() if re.fullmatch(pattern, name)), None)

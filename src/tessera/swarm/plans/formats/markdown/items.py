@@ -75,13 +75,15 @@ def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Ite
     lines: dict[Entry, list[int]] = {}
     for entry in document.entries:
         if entry in chosen:
-            owners[entry], lines[entry] = entry, list(entry.lines)
+            owners[entry] = entry
+            lines[entry] = list(entry.lines)
         elif owner := owners.get(entry.parent):
             owners[entry] = owner
             lines[owner] += [*entry.lines, *([entry.line] if entry.line != owner.line else [])]
     items: dict[Entry, Item] = {}
     for entry, own in lines.items():
-        title, body = entry.text, document.text(list(set(own)), entry.indent)
+        title = entry.text
+        body = document.text(list(set(own)), entry.indent)
         if not title or entry.line in document.code:
             title, _, body = f"{title}\n{body}".strip().partition("\n")
         headings = (*entry.section.path, entry.label) if entry.label else entry.section.path

@@ -50,7 +50,8 @@ def read(document: Document) -> Plan:
     for index in range(document.start, len(document.lines)):
         text = document.lines[index].strip()
         if index in sections and _is_heading(document, sections[index]):
-            section, last = sections[index], None
+            section = sections[index]
+            last = None
         elif index in document.comments or not marks.words(text) or _COMMENT.match(text):
             continue
         elif last and index in bullets:
@@ -61,7 +62,9 @@ def read(document: Document) -> Plan:
             if _LABEL.fullmatch(text):
                 last.skipped = LABEL
             if box := boxes.get(index):
-                last.title, last.box, last.skipped = box.text, box.box, marks.of_box(box.mark or "")
+                last.title = box.text
+                last.box = box.box
+                last.skipped = marks.of_box(box.mark or "")
             found[Entry(index, 0, "", text, section)] = last
     for item, lines in details.items():
         item.body = document.text(lines)

@@ -100,7 +100,8 @@ class _Builder:
     def _heading(self, line: int, level: int, title: str) -> None:
         parent = self.section
         while parent.parent and parent.level >= level:
-            parent.end, parent = line, parent.parent
+            parent.end = line
+            parent = parent.parent
         self.section = Section(line, level, (*parent.path, title[:_HEADING_MAX]), parent, end=parent.end)
         parent.children.append(self.section)
         self.document.sections.append(self.section)
@@ -134,7 +135,8 @@ class _Builder:
         entry = Entry(line, indent, marker[1] or "", source[marker.end() :].strip(), self.section, parent)
         entry.label = self.label
         if box := _BOX.match(source, marker.end()):
-            entry.mark, entry.text = box[1].strip(), source[box.end() :].strip()
+            entry.mark = box[1].strip()
+            entry.text = source[box.end() :].strip()
             entry.box = box.start(1) if box[1] else None
             entry.is_optional = bool(box[2])
         self.document.entries.append(entry)
@@ -169,7 +171,8 @@ class _Builder:
 
     def _literal(self, span: range, token: Token) -> None:
         """Record a code block or HTML comment, and tell the user that checkboxes in it are ignored."""
-        document, is_code = self.document, token.type == "fence"
+        document = self.document
+        is_code = token.type == "fence"
         (document.code if is_code else document.comments).update(span)
         if is_code or self.open:
             self._keep(span)

@@ -37,7 +37,8 @@ def merge(document: Document, found: dict[Entry, Item]) -> None:
         is_detail = owner and owner is above and entry.marker[-1:] != owner.marker[-1:]
         is_plain = item.is_open and not (item in parents or item.given_key or item.after or item.alone)
         if above and is_plain and not found[above].is_group and (is_detail or _COMMIT.match(item.title)):
-            item.skipped, item.merged_into = "part of the item above", found[above]
+            item.skipped = "part of the item above"
+            item.merged_into = found[above]
             item.follows += [] if above is entry.parent else [found[above]]
             found[above].body += f"\n{entry.marker} {item.title}\n{item.body}".rstrip()
             found[above].step_boxes += [(item.place.line, item.box)] if item.box else []

@@ -59,11 +59,14 @@ def doubts(document: Document, plan: Plan) -> Iterator[Doubt]:
 
 
 def _not_a_list(document: Document, listed: str | None) -> Doubt:
-    line, cause = 0, "this looks like a document, not a list of tasks"
+    line = 0
+    cause = "this looks like a document, not a list of tasks"
     if checklist.matches(document):
-        line, cause = document.boxes[0].line, "the only checkboxes are criteria for finished work"
+        line = document.boxes[0].line
+        cause = "the only checkboxes are criteria for finished work"
     elif listed == bullets.NAME and document.entries and not headings.is_design(document):
-        line, cause = document.entries[0].line, "the bullets could be tasks, or details of their headings"
+        line = document.entries[0].line
+        cause = "the bullets could be tasks, or details of their headings"
     others = (listed or (bullets.NAME if document.entries else lines.NAME), sections.NAME)
     return Doubt(document.place(line), cause, others)
 
@@ -132,7 +135,8 @@ def _odd_items(document: Document, plan: Plan) -> Iterator[Doubt]:
 
 def _signs_in_line(document: Document, item: Item, first: Item) -> dict[str, object]:
     """Map what else a line could be to the evidence for that, least specific first."""
-    line, title = document.lines[item.place.line - 1], item.title
+    line = document.lines[item.place.line - 1]
+    title = item.title
     above = "" if item is first else document.lines[item.place.line - 2]
     below = next(filter(None, document.lines[item.place.line : item.place.line + 3]), "")
     is_in_sentence = (
@@ -206,7 +210,8 @@ def _missing_order(document: Document, plan: Plan) -> Iterator[Doubt]:
 
 def _are_steps(document: Document, group: tuple[Item, ...]) -> bool:
     """Return True for two of three signs: a heading names a change, an item prepares it, one tests it."""
-    titles, heading = [item.title for item in group], "".join(group[0].headings[-1:])
+    titles = [item.title for item in group]
+    heading = "".join(group[0].headings[-1:])
     verb = series.VERB.match(heading)
     signs = (verb, any(map(_PREPARES.search, titles[:2])), any(map(_VERIFIES.search, titles[1:][-2:])))
     # A subheading such as "Add a cache" is enough, unlike "Build system".

@@ -76,10 +76,12 @@ class Index:
         """
         while (gap := self._separator.match(text, start)) and (found := _RANGE.match(text, gap.end())):
             start = found.end()
-            first, last = found[1].removeprefix("#"), (found[2] or found[1]).removeprefix("#")
+            first = found[1].removeprefix("#")
+            last = (found[2] or found[1]).removeprefix("#")
             if last.isdigit() and first.startswith("T"):  # T002-004
                 last = first[: -len(last)] + last
-            low, high = self._positions.get(first), self._positions.get(last)
+            low = self._positions.get(first)
+            high = self._positions.get(last)
             if low is None or high is None or not 0 <= high - low < _RANGE_MAX:
                 yield found[0]
             elif first.startswith("T"):  # these ids are not always in order
@@ -112,10 +114,8 @@ def link(document: Document, items: Sequence[Item]) -> None:
             named = _named(text, phrase, index)
             item.after += (other for other in named if isinstance(other, Item) and other is not item)
             unknown = [other for other in named if isinstance(other, str)]
-            is_in_title, is_field = (
-                phrase.start() < len(item.title),
-                bool({":", "\uff1a"} & set(phrase["gap"])),
-            )
+            is_in_title = phrase.start() < len(item.title)
+            is_field = bool({":", "\uff1a"} & set(phrase["gap"]))
             if is_in_title and all(name[0].isalpha() and index.is_missing(name) for name in unknown):
                 item.after += unknown  # the plan is refused, with this line
             elif any(map(index.is_missing, unknown)) or (unknown and is_field and phrase["verb"]):

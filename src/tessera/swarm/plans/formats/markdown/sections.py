@@ -28,7 +28,8 @@ def read(document: Document) -> Plan:
     made: dict[Entry, Item] = {}
     for section in units:
         item = items.of_section(document, section, list(range(section.line + 1, section.end)), is_group=False)
-        own, outside = _deciding(series.boxes_in(document, section)), trackers.get(section, [])
+        own = _deciding(series.boxes_in(document, section))
+        outside = trackers.get(section, [])
         above = (state_of(each) for each in section.lineage)
         item.skipped = (
             next(filter(None, above), None) or _ticked(own) or _ticked(outside) or rows.get(section)
@@ -66,7 +67,8 @@ def stated(document: Document, section: Section) -> str | None:
     )
     state = marks.of_status(re.sub(r"^\W+(?=\w)", "", status))  # "✅ Approved" is not done
     if section.level and not section.is_title:
-        title, box = settings.stripped(section.title), _BOX.match(section.title)
+        title = settings.stripped(section.title)
+        box = _BOX.match(section.title)
         is_ticked = box[1] != " " if box else "✅" in title and vocabulary.split_tag(title)[1] is None
         tagged = marks.of_text(title) or marks.of_text(numbering.parts(section.title).rest)
         return DONE if is_ticked else tagged or marks.of_heading(title) or state

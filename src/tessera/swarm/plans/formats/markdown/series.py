@@ -73,7 +73,8 @@ def find(document: Document) -> list[Series]:
     found: list[Series] = []
     current: dict[object, tuple[Series, set[str]]] = {}
     for section in finder.ranked(document.sections[0]):
-        rank, number = finder.ranks[section], numbering.parts(section.title)
+        rank = finder.ranks[section]
+        number = numbering.parts(section.title)
         key = number.label if rank >= Rank.PHASE else rank
         is_repeated = key in current and rank >= Rank.PHASE and number.value in current[key][1]
         if key not in current or (is_repeated and section.parent is not current[key][0].sections[-1].parent):
@@ -137,7 +138,8 @@ class _Finder:
     def _rank_children(self, parent: Section, role: Role | None) -> None:
         runs: dict[str, list[Section]] = defaultdict(list)
         for child in parent.children:
-            if (number := numbering.parts(child.title)).value:
+            number = numbering.parts(child.title)
+            if number.value:
                 runs[number.label].append(child)
         for run in runs.values():
             self.ranks |= dict.fromkeys(run, self._rank(run, role))

@@ -111,7 +111,8 @@ def _order_phases(phases: dict[Item, list[Item]]) -> dict[str, Item]:
             continue
         if story is None:
             phase.follows += since or shared
-            shared, since = [phase], []
+            shared = [phase]
+            since = []
         else:
             phase.follows += [*shared, *([stories[story]] if story in stories else [])]
             since.append(phase)
@@ -142,7 +143,8 @@ def _read_dependency_notes(document: Document, found: dict[Entry, Item], stories
 def _story_order(text: str, stories: dict[str, Item]) -> list[tuple[Item, Item]]:
     """Parse text such as "US2 depends on US1" into (dependent, prerequisite) pairs of user stories."""
     pairs: list[tuple[str, str]] = []
-    if (subject := _STORY.search(text)) and "→" not in text[: subject.start()]:
+    subject = _STORY.search(text)
+    if subject and "→" not in text[: subject.start()]:
         for clause in _WAITS.finditer(text, subject.end()):
             if not re.search(r"\b(?:no|not|may|n't)\b[^.;]{0,12}$", text[: clause.start()], re.I):
                 pairs += ((subject[1], other) for other in _STORY.findall(_HEDGE.split(clause[1])[0]))

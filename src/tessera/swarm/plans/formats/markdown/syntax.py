@@ -37,14 +37,21 @@ def with_nested_fences(lines: list[str]) -> list[str]:
     With fences of equal length, Markdown closes the outer block at the inner block's closing fence, and
     misreads what follows. An inner block is recognized by the language name on its opening fence.
     """
-    result, depth, start, is_nested = list(lines), 0, 0, False
+    result = list(lines)
+    depth = 0
+    start = 0
+    is_nested = False
     for index, line in enumerate(lines):
-        if not (fence := _FENCE.fullmatch(line)):
+        fence = _FENCE.fullmatch(line)
+        if not fence:
             continue
         if not depth:
-            depth, start, is_nested = 1, index, False
+            depth = 1
+            start = index
+            is_nested = False
         elif fence[1]:
-            depth, is_nested = depth + 1, True
+            depth = depth + 1
+            is_nested = True
         else:
             depth -= 1
             if not depth and is_nested:
@@ -82,7 +89,8 @@ def _quote(state: StateBlock, start: int, end: int, silent: bool) -> bool:
     """
     if not _starts_with(state, start, ">"):
         return False
-    stop, lazy = start + 1, 0
+    stop = start + 1
+    lazy = 0
     while not silent and stop < end and lazy < _LAZY_LINES_MAX and not state.isEmpty(stop):
         lazy += not _starts_with(state, stop, ">") or state.sCount[stop] < state.blkIndent
         stop += 1
@@ -91,7 +99,8 @@ def _quote(state: StateBlock, start: int, end: int, silent: bool) -> bool:
 
 def _without_tilde_underlines(lines: list[str]) -> list[str]:
     """Replace a `~~~~` underline below a title with dashes, so that it does not open a code block."""
-    result, is_in_code = list(lines), False
+    result = list(lines)
+    is_in_code = False
     for index, line in enumerate(lines):
         if not line.startswith("~~~"):
             continue

@@ -63,7 +63,8 @@ def read(document: Document) -> Plan:
         parent: Item | None = None
         for line, cells in table.rows:
             values = {role: cells[column] for role, column in roles.items()}
-            if (status := values.get("status", "")) in legend and not marks.is_known(status):
+            status = values.get("status", "")
+            if status in legend and not marks.is_known(status):
                 values["status"] = legend[status] if marks.is_known(legend[status]) else status
             title = _SPACE.sub(" ", values["title"]).strip()
             arrow = _PART.match(title)
@@ -107,7 +108,8 @@ def states(document: Document) -> list[tuple[str, str | None]]:
 def report_ignored(document: Document) -> None:
     """Tell the user about tables that look like task lists but are ignored in favour of checkboxes."""
     for table in document.tables:
-        if (roles := _roles(table)) and _has_status(roles):
+        roles = _roles(table)
+        if roles and _has_status(roles):
             text = f"This table is ignored, because the file has checkboxes. To read it, use --format {NAME}."
             is_open = any(
                 _item(document, table, line, {role: cells[at] for role, at in roles.items()}).is_open
@@ -186,7 +188,8 @@ def _names_tasks(table: Table, roles: dict[str, int]) -> bool:
 
 
 def _item(document: Document, table: Table, line: int, values: dict[str, str]) -> Item:
-    title, status = values["title"], values.get("status", "")
+    title = values["title"]
+    status = values.get("status", "")
     box = _BOX.match(title) or _BOX.match(status)
     item = Item(
         document.place(line),

@@ -32,7 +32,8 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
     structured data that is malformed or matches none of `FORMATS`.
     """
     if format not in _CSV and (documents := records.parse(text, file, is_required=bool(format))) is not None:
-        if not (format := format or _json_format(documents)):
+        format = format or _json_format(documents)
+        if not format:
             raise unknown.json_error(documents, file, FORMATS)
         return cast(Plan, _JSON[format].read(documents, file))
     for name, module in _CSV.items():

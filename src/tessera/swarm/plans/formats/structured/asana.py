@@ -36,7 +36,8 @@ def read(rows: Iterable[Row]) -> Plan:
     names = {row.text(TITLE) for row in tasks}
     earlier: dict[str, Item] = {}
     for row in tasks:
-        name, parent_name = row.text(TITLE), row.text("parent_task", "parent")
+        name = row.text(TITLE)
+        parent_name = row.text("parent_task", "parent")
         parent = earlier.get(parent_name)
         item = earlier[name] = Item(
             row.place,

@@ -58,14 +58,14 @@ def _entry(builder: Builder, issue: Record) -> Entry:
         skipped=_skipped(builder, issue),
         record=dict(issue),
     )
-    parent, after = issue.text("parent"), []
+    parent = issue.text("parent")
+    after = []
     for link in issue.values_of("dependencies"):
-        kind, other = "", str(link)
+        kind = ""
+        other = str(link)
         if isinstance(link, Record):
-            kind, other = (
-                link.text("type", "dependency_type").replace("_", "-"),
-                link.text("depends_on_id", "id"),
-            )
+            kind = link.text("type", "dependency_type").replace("_", "-")
+            other = link.text("depends_on_id", "id")
         if kind in _BLOCKING:
             after.append(other)
         elif kind in ("parent-child", "parent"):

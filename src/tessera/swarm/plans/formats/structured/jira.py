@@ -47,7 +47,8 @@ def read(rows: Iterable[Row]) -> Plan:
     """Build a plan from the rows of a Jira export, keeping the issues' parents and dependencies."""
     builder = Builder(NAME, is_excerpt=True)
     for row in rows:
-        key, number = row.text("issue_key", "work_item_key", "key"), row.text("issue_id", "work_item_id")
+        key = row.text("issue_key", "work_item_key", "key")
+        number = row.text("issue_id", "work_item_id")
         criteria = row.text("custom_field_(acceptance_criteria)", "acceptance_criteria")
         item = Item(
             row.place,
@@ -75,8 +76,10 @@ def read(rows: Iterable[Row]) -> Plan:
 
 
 def _skipped(builder: Builder, row: Row) -> str | None:
-    status, resolution = row.text("status"), row.text("resolution")
-    state, category = vocabulary.state_of(status), vocabulary.state_of(row.text("status_category"))
+    status = row.text("status")
+    resolution = row.text("resolution")
+    state = vocabulary.state_of(status)
+    category = vocabulary.state_of(row.text("status_category"))
     is_resolved = resolution.lower() not in ("", "unresolved") or bool(row.text("resolved"))
     if category == DONE or (is_resolved and category is None and state != vocabulary.OPEN):
         return DROPPED if DROPPED in (state, vocabulary.state_of(resolution)) else DONE

@@ -82,7 +82,8 @@ def _rank(builder: Builder, story: Record) -> tuple[float, int]:
 
 
 def _skipped(builder: Builder, story: Record) -> str | None:
-    passes, status = story.text("passes").lower(), story.text("status")
+    passes = story.text("passes").lower()
+    status = story.text("status")
     if passes == "true":
         return DONE
     if passes == "false" and vocabulary.state_of(status) == DONE:

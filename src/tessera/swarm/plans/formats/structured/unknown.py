@@ -96,9 +96,8 @@ def _error(file: str, kind: str, formats: Sequence[str], hint: str) -> InvalidRe
 
 def _kind(text: str, lines: list[str]) -> str | None:
     head = "\n".join(line.rstrip("\r\n") for line in lines)
-    if (tag := _XML.match(head)) and (
-        not tag["root"] or (text.rstrip().endswith(f"</{tag['root']}>") and not _ITEM.search(text))
-    ):
+    tag = _XML.match(head)
+    if tag and (not tag["root"] or (text.rstrip().endswith(f"</{tag['root']}>") and not _ITEM.search(text))):
         return "XML"
     if _is_csv(lines):
         return "CSV"
