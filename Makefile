@@ -1,7 +1,8 @@
 # Development commands. Run `make` to list them. Each command installs what it needs into .venv.
 #
 #   make/tools.mk        installs Python packages and the programs that the tests use
-#   make/tests.mk        the parts of `make test`, and the conformance suite
+#   make/runner/         runs the groups of `make test`, `make test-slow` and `make quick`
+#   make/tests.mk        the runner's options, and the conformance suite
 #   make/soak.mk         the same tests with more seeds and larger sizes
 #   make/benchmarks.mk   the measurements in docs/performance.md
 .DEFAULT_GOAL := help
@@ -19,19 +20,19 @@ help:  ## list the commands
 demo: .venv/base  ## watch scripted agents work on a scratch repository: about a minute once installed
 	$(BIN)/tessera demo
 
-quick: lint  ## lint, types and the fast tests; needs no Node, Chromium or PostgreSQL
-	$(PYTEST) $(QUICK) -m 'not slow and not external' --numprocesses 2 --dist loadfile
+quick: .venv/dev  ## lint, types, the fast tests, and the tests of the packages that you changed
+	@$(RUNNER) quick
 
-test: user-namespaces  ## what CI runs: all checks, and every test that is not marked `slow`
-	$(MAKE) --no-print-directory --jobs 8 .venv/dev $(PROGRAMS)
-	$(MAKE) --no-print-directory --jobs 8 check wheels test-packages test-frameworks test-backends test-newest-python
+test: test-environment  ## what CI runs: all checks, and every test that is not marked `slow`; takes STOP=1 and ONLY=GROUP,GROUP
+	@$(RUNNER) test
 
-test-slow: user-namespaces test-tools  ## the tests that are marked `slow`
-	$(PYTEST) tests -m slow $(IN_PARALLEL) --ignore tests/frameworks
-	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=pgbouncer
-	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=asgi
+test-slow: test-environment  ## the tests that are marked `slow`
+	@$(RUNNER) test-slow
 
-check: lint test-conventions  ## lint, check the types for macOS too, and test the docs and source conventions
+check: .venv/dev  ## lint, check the types for macOS too, and test the docs and source conventions
+	@$(RUNNER) test --only lint,macos-types,conventions
+
+macos-types: .venv/dev
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 
 wheels: .venv/wheels  ## check that installing on macOS and Windows needs no compiler
@@ -78,4 +79,4 @@ release: .venv/dev pgbouncer test-upgrade test-slow  ## run the slow tests, buil
 	$(BIN)/python -m pytest release -p no:schemathesis --numprocesses $(PROCESSES) --exitfirst
 	rm -rf dist && mv build/release dist && ls dist/*
 
-.PHONY: help demo quick test test-slow test-upgrade check wheels lint format clean generate site pictures release
+.PHONY: help demo quick test test-slow test-upgrade check macos-types wheels lint format clean generate site pictures release

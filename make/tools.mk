@@ -27,7 +27,7 @@ test-tools: $(PROGRAMS) agent-programs browser typescript cloudflare forges .ven
 user-namespaces:
 	@unshare --map-root-user --net --pid --fork --mount-proc true || { \
 		echo 'The tests of the sandbox need Linux with unprivileged user namespaces.'; \
-		echo 'To enable them, see "What you need" in CONTRIBUTING.md. `make quick` runs without them.'; exit 1; } >&2
+		echo 'To enable them, see "What you need" in CONTRIBUTING.md.'; exit 1; } >&2
 
 browser: .venv/dev .venv/axe/$(AXE_VERSION) chromium
 

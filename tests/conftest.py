@@ -71,10 +71,11 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests that need PostgreSQL or D1 as `external`."""
+    """Mark the tests that need PostgreSQL, D1 or Node as `external`."""
     for item in items:
-        arguments = item.callspec.params if hasattr(item, "callspec") else {}
-        if "postgres" in item.fixturenames or arguments.get("engine") in ("postgres", "d1"):
+        arguments = item.callspec.params.values() if hasattr(item, "callspec") else ()
+        words = {argument for argument in arguments if isinstance(argument, str)}
+        if "postgres" in item.fixturenames or words & {"postgres", "d1", "node"}:
             item.add_marker("external")
 
 

@@ -122,6 +122,7 @@ def test_permanent_errors_are_not_waited_for(app, tmp_path) -> None:
         app.work()
 
 
+@pytest.mark.external
 def test_a_worker_waits_for_postgres_but_not_for_a_rejection(caplog) -> None:
     async def main():
         worker = tessera.Worker("q", server.dsn)

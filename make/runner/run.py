@@ -1,0 +1,75 @@
+"""Run groups concurrently, until they have ended or the run is stopped."""
+
+from __future__ import annotations
+
+import signal
+import time
+from pathlib import Path
+
+from make.runner.groups import Group
+from make.runner.job import Job
+from make.runner.report import Report
+
+POLL_SECONDS = 0.25
+CLEANUP_SECONDS_MAX = 20
+
+
+class Run:
+    """One run of a make target's groups."""
+
+    def __init__(self, target: str, groups: list[Group]) -> None:
+        self._waiting = list(groups)
+        self._jobs: list[Job] = []
+        self._signals: list[int] = []
+        self._logs = Path("build", "logs", target)
+        self._report = Report(target, groups)
+
+    def execute(self, concurrency: int, *, stop_early: bool) -> int:
+        """Run the groups, print the summary, and return the exit status."""
+        self._catch_signals()
+        self._logs.mkdir(parents=True, exist_ok=True)
+        self._report.print(f"Each group's log is in {self._logs}.")
+        try:
+            while (self._waiting or self._running()) and not self._signals:
+                while self._waiting and len(self._running()) < concurrency:
+                    self._jobs.append(Job(self._waiting.pop(0), self._logs))
+                self._poll()
+                if stop_early and any(job.state == "failed" for job in self._jobs):
+                    break
+        finally:
+            self._stop()
+        self._report.summary(self._jobs)
+        if self._signals:
+            return 128 + self._signals[0]
+        return 0 if all(job.state == "passed" for job in self._jobs) else 1
+
+    def _catch_signals(self) -> None:
+        numbers = [signal.SIGINT, signal.SIGTERM]
+        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # `nohup` ignores it
+            numbers.append(signal.SIGHUP)
+        for number in numbers:
+            signal.signal(number, lambda received, _: self._signals.append(received))
+
+    def _running(self) -> list[Job]:
+        return [job for job in self._jobs if job.status is None]
+
+    def _poll(self) -> None:
+        time.sleep(POLL_SECONDS)
+        for job in self._running():
+            for test, text in job.poll():
+                self._report.failure(job, test, text)
+            if job.status is not None:
+                job.kill()  # whatever it left behind
+                self._report.ended(job)
+        self._report.progress(self._jobs)
+
+    def _stop(self) -> None:
+        """Interrupt the running groups. Kill them if they take too long, or at a second Ctrl-C."""
+        for job in self._running():
+            job.interrupt()
+        deadline = time.monotonic() + CLEANUP_SECONDS_MAX
+        while self._running():
+            if self._signals.count(signal.SIGINT) > 1 or time.monotonic() > deadline:
+                for job in self._running():
+                    job.kill()
+            self._poll()
