@@ -16,7 +16,7 @@ from collections import Counter
 from functools import partial
 from pathlib import Path
 
-from tessera.core.redaction import Redactor
+from tessera.core.credentials.redaction import Redactor
 from tessera.swarm.gates.experiments import Experiments, Judgement
 from tessera.swarm.gates.findings import describe
 from tessera.swarm.gates.inspection import Inspection

@@ -27,7 +27,7 @@ import tessera
 from benchmarks import plain
 from benchmarks.queue import TASKS, disk, fill, loop, median
 from benchmarks.waiting import crowd, wake_ms
-from tessera.service import request_parsing, responses
+from tessera.service.http import request_parsing, responses
 from tessera.surface import SURFACE
 
 SECONDS = 2

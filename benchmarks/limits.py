@@ -22,10 +22,10 @@ from statistics import median
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.features.access.grants import OWNER
-from tessera.features.queue import briefs
 from tessera.features.queue.define_queue import define_queue
 from tessera.features.queue.limits.queue_limits import define_limit
 from tessera.features.queue.models import Claim, DefineLimit, DefineQueue, Lease
+from tessera.features.queue.state import briefs
 from tessera.features.schedules.claim import claim
 from tessera.library import Tessera
 from tessera.storage.sqlite.thread_engine import DirectEngine

@@ -17,7 +17,7 @@ from typing import Any
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tessera.features.queue import briefs
+from tessera.features.queue.state import briefs
 from tessera.features.upkeep import figures
 from tessera.storage.sqlite.writer import Writer
 

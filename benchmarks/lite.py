@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 
 from benchmarks.lite_claims import claiming
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.lite.claim_message import Commitments, claim_message
 from tessera.features.lite.message_chain import Chain
 from tessera.features.lite.models import TopicMessage

@@ -24,7 +24,7 @@ import tessera
 from benchmarks import plain, postgres_plain
 from benchmarks.queue import library, median, run_pairs
 from tessera.core.runtime import real_runtime
-from tessera.features.queue import briefs
+from tessera.features.queue.state import briefs
 from tessera.library import Tessera
 from tessera.storage.postgres.engine import PostgresLoopEngine
 from tessera.testing_postgres import Server, database

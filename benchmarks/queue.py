@@ -45,7 +45,7 @@ ADD = """insert into tasks (task_id, queue, lane, state, priority, created_at, u
 
 def fill(path: Path, tasks: int) -> None:
     """Create a store with one queue of ready tasks in three lanes."""
-    from tessera.features.queue import briefs
+    from tessera.features.queue.state import briefs
 
     with tessera.open(str(path)) as store:
         store.define_queue("q", lease_seconds=3_600, heartbeat_seconds=600)

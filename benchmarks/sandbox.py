@@ -17,7 +17,7 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.swarm import config
 from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tests.swarm.project import Project

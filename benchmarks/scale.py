@@ -15,9 +15,9 @@ from pathlib import Path
 
 from tessera.core.runtime import real_runtime
 from tessera.features.access.grants import OWNER
-from tessera.features.queue import briefs
 from tessera.features.queue.define_queue import define_queue
 from tessera.features.queue.models import Claim, DefineQueue
+from tessera.features.queue.state import briefs
 from tessera.features.schedules.claim import claim
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.storage.sqlite.writer import Job, Writer

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from make.programs import conda
 from release.build import ROOT, UV, git
-from tessera.core.file_lock import locked
+from tessera.core.system.file_lock import locked
 
 OLDEST, *_, NEWEST = re.findall(r"Python :: (3\.\d+)", git("show", "HEAD:pyproject.toml"))
 TUTORIAL = re.findall(r"--python (3\.\d+)", git("show", "HEAD:docs/tutorials/install.md"))[0]

@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, settings
 from psycopg.conninfo import conninfo_to_dict
 
 import tessera
-from tessera.service import open_files
+from tessera.service.servers import open_files
 from tessera.testing import World, temporary_store
 from tessera.testing_postgres import Server, database
 from tests.support import (

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 sys.meta_path.insert(0, MovedModules())
 if sys.platform == "win32":
-    from tessera.core.windows import PosixOnlyModules
+    from tessera.core.system.windows import PosixOnlyModules
 
     sys.meta_path.insert(0, PosixOnlyModules())
 

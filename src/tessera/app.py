@@ -15,13 +15,10 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from msgspec import structs
 
 from tessera import models
-from tessera.core import key_files, trace_context
+from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized, Unavailable
-from tessera.core.install_hints import HOW_TO_GET_POSTGRES
 from tessera.core.limits import SECOND_US
-from tessera.core.progress import ProgressCallback, ignore_progress
-from tessera.core.runtime import Runtime, real_runtime
-from tessera.core.store_urls import (
+from tessera.core.locations.store_urls import (
     TASK_SCHEME,
     Where,
     file_of,
@@ -31,14 +28,19 @@ from tessera.core.store_urls import (
     path_of,
     resolve_store_url,
 )
-from tessera.core.user_name import user_name
-from tessera.core.worktree_owner import is_agents_process
+from tessera.core.locations.worktree_owner import is_agents_process
+from tessera.core.network import trace_context
+from tessera.core.operations.progress import ProgressCallback, ignore_progress
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.system.install_hints import HOW_TO_GET_POSTGRES
+from tessera.core.system.user_name import user_name
 from tessera.features.access import sign_in_links
 from tessera.features.access.grants import OWNER, Caller
 from tessera.features.access.key_lookup import digest
 from tessera.features.access.keys import caller_for
 from tessera.features.lite.configured_log import lazy_log, open_local_log, open_log
-from tessera.features.queue import task_traces, waitable
+from tessera.features.queue.creating import task_traces
+from tessera.features.queue.reading import waitable
 from tessera.library import Tessera
 from tessera.storage.port import HasInbox, LoopCapable
 from tessera.surface import SURFACE
@@ -52,7 +54,7 @@ if TYPE_CHECKING:
     from tessera.features.lite.ordered_log import OrderedLog
     from tessera.library.upkeep import Keeper
     from tessera.service.asgi import AsgiApp
-    from tessera.service.prometheus import GaugeSource
+    from tessera.service.endpoints.prometheus import GaugeSource
     from tessera.service.running import ServiceParts
     from tessera.storage.port import AsyncEngine, Engine, Insertion, LoopWrites, Verb
     from tessera.storage.transfer_tables import Source, Target

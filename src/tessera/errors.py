@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING
 
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import (
     KINDS,
     REGISTRY,
@@ -25,7 +26,6 @@ from tessera.core.errors import (
     VersionConflict,
     from_problem,
 )
-from tessera.core.plain_json import InvalidValue
 
 if TYPE_CHECKING:
     from tessera.durable.errors import (

@@ -153,11 +153,11 @@ _ROWS: tuple[Row, ...] = (
         "queues resume", idempotent=True,
     ),
     Row(
-        "queue.queries.queues", "ListNames", "Queues", "/v1/queues", "any key", "queues list", method="GET",
-        tool="core",
+        "queue.reading.queries.queues", "ListNames", "Queues", "/v1/queues", "any key", "queues list",
+        method="GET", tool="core",
     ),
     Row(
-        "queue.queries.backlog", "AskBacklog", "Backlog", "/v1/queues/{name}/backlog", _QUEUE,
+        "queue.reading.queries.backlog", "AskBacklog", "Backlog", "/v1/queues/{name}/backlog", _QUEUE,
         "queues backlog", "GET",
     ),
     Row(
@@ -184,12 +184,12 @@ _ROWS: tuple[Row, ...] = (
         "key for the queue and the kind; admin for over an hour, or to end a pause", "limits pause",
     ),
     Row(
-        "queue.enqueue.enqueue", "TaskSpec", "Enqueued", "/v1/tasks",
+        "queue.creating.enqueue.enqueue", "TaskSpec", "Enqueued", "/v1/tasks",
         "key for the queue, the kind and each dependency's queue, holding the effect class (admin for "
         "write-repo and public)", "enqueue", status=201, tool="wide", idempotent_with="task_id",
     ),
     Row(
-        "queue.enqueue.enqueue_batch", "TaskBatch", "EnqueuedBatch", "/v1/tasks/batch",
+        "queue.creating.enqueue.enqueue_batch", "TaskBatch", "EnqueuedBatch", "/v1/tasks/batch",
         "the permissions to enqueue each task", "enqueue-batch", status=201, idempotent_with="tasks.task_id",
     ),
     Row(
@@ -207,29 +207,29 @@ _ROWS: tuple[Row, ...] = (
         many="schedules.claim.claims",
     ),
     Row(
-        "queue.heartbeat.heartbeat", "Heartbeat", "Lease", "/v1/tasks/heartbeat", _HOLDER, "heartbeat",
-        urgent=True, tool="core", idempotent=True,
+        "queue.leasing.heartbeat.heartbeat", "Heartbeat", "Lease", "/v1/tasks/heartbeat", _HOLDER,
+        "heartbeat", urgent=True, tool="core", idempotent=True,
     ),
     Row(
-        "queue.heartbeat.heartbeat_batch", "HeartbeatBatch", "Extended", "/v1/leases/heartbeat-batch",
+        "queue.leasing.heartbeat.heartbeat_batch", "HeartbeatBatch", "Extended", "/v1/leases/heartbeat-batch",
         _HOLDER, "heartbeat-batch", urgent=True, idempotent=True,
     ),
     Row(
-        "queue.reclaim.reclaim", "Reclaim", "Lease", "/v1/leases/reclaim",
+        "queue.leasing.reclaim.reclaim", "Reclaim", "Lease", "/v1/leases/reclaim",
         "the key that claimed; if that is revoked or expired, the permissions of `claim`", "work",
         urgent=True, idempotent=True,
     ),
     Row(
-        "queue.read_lease.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}", _HOLDER,
-        "read-lease", "GET",
+        "queue.leasing.read_lease.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}",
+        _HOLDER, "read-lease", "GET",
     ),
     Row(
-        "queue.submit.submit", "Submit", "Receipt", "/v1/tasks/submit", _HOLDER, "submit",
-        header=_IDEMPOTENCY, needs_header=True, tool="core", many="queue.submit.submits",
+        "queue.finishing.submit.submit", "Submit", "Receipt", "/v1/tasks/submit", _HOLDER, "submit",
+        header=_IDEMPOTENCY, needs_header=True, tool="core", many="queue.finishing.submit.submits",
         idempotent_with=_IDEMPOTENCY,
     ),
     Row(
-        "queue.submit.submit_batch", "SubmitBatch", "Submitted", "/v1/tasks/submit-batch", _HOLDER,
+        "queue.finishing.submit.submit_batch", "SubmitBatch", "Submitted", "/v1/tasks/submit-batch", _HOLDER,
         "submit-batch", idempotent_with="submits.idempotency_key",
     ),
     Row(
@@ -239,15 +239,15 @@ _ROWS: tuple[Row, ...] = (
         idempotent_with="submits.idempotency_key",
     ),
     Row(
-        "queue.split.split", "Split", "Children", "/v1/tasks/split",
+        "queue.creating.split.split", "Split", "Children", "/v1/tasks/split",
         "the key that claimed, holding each child's effect class", "split", tool="core",
     ),
     Row(
-        "queue.split.fan_out", "FanOut", "Children", "/v1/leases/fan-out",
+        "queue.creating.split.fan_out", "FanOut", "Children", "/v1/leases/fan-out",
         "the key that claimed, holding each child's effect class", "fan-out",
     ),
     Row(
-        "queue.child_results.child_results", "ListChildResults", "ChildResults",
+        "queue.reading.child_results.child_results", "ListChildResults", "ChildResults",
         "/v1/tasks/{task_id}/children", "key for the queue; unless it holds the task's lease, also for each "
         "child's queue", "tasks children", "GET",
     ),
@@ -260,17 +260,18 @@ _ROWS: tuple[Row, ...] = (
         "key for the queue; unless it holds the task's lease, also for each child's queue", "work",
         is_query=True, shows_steps=True,
     ),
-    Row("queue.park.park", "Park", "TaskView", "/v1/tasks/park", _HOLDER, "park", tool="core"),
+    Row("queue.parking.park.park", "Park", "TaskView", "/v1/tasks/park", _HOLDER, "park", tool="core"),
     Row(
-        "queue.resume.resume", "Resume", "TaskView", "/v1/tasks/resume",
+        "queue.parking.resume.resume", "Resume", "TaskView", "/v1/tasks/resume",
         "key for the queue and the effect class (admin for write-repo and public), except the key that "
         "parked the task (unless it is an admin key)", "resume", tool="core",
     ),
     Row(
-        "queue.release.release", "Release", "TaskView", "/v1/tasks/release", _HOLDER, "release", tool="wide",
+        "queue.leasing.release.release", "Release", "TaskView", "/v1/tasks/release", _HOLDER, "release",
+        tool="wide",
     ),
     Row(
-        "queue.cancel.cancel", "Cancel", "TaskView", "/v1/tasks/cancel",
+        "queue.finishing.cancel.cancel", "Cancel", "TaskView", "/v1/tasks/cancel",
         "key for the queue and the effect class", "cancel", tool="wide",
     ),
     Row(
@@ -430,15 +431,15 @@ _ROWS: tuple[Row, ...] = (
         _QUEUE, "steps", "GET", header="range", answer_body="bytes", shows_steps=True,
     ),
     Row(
-        "queue.model_jobs.register_job", "RegisterJob", "Job", "/v1/jobs", _HOLDER, "jobs register",
+        "queue.jobs.model_jobs.register_job", "RegisterJob", "Job", "/v1/jobs", _HOLDER, "jobs register",
         status=201, idempotent=True,
     ),
     Row(
-        "queue.model_jobs.update_job", "UpdateJob", "Job", "/v1/jobs/{job_id}", _HOLDER, "jobs update",
+        "queue.jobs.model_jobs.update_job", "UpdateJob", "Job", "/v1/jobs/{job_id}", _HOLDER, "jobs update",
         idempotent=True,
     ),
     Row(
-        "queue.model_jobs.jobs", "ListJobs", "Jobs", "/v1/jobs", _ANY, "jobs list",
+        "queue.jobs.model_jobs.jobs", "ListJobs", "Jobs", "/v1/jobs", _ANY, "jobs list",
         "GET",
     ),
     Row(
@@ -507,23 +508,23 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row("upkeep.reap.reap", "Nothing", "Reaped", "/v1/admin/reap", "admin", "reap", idempotent=True),
     Row(
-        "queue.queries.task", "AskTask", "TaskView", "/v1/tasks/{task_id}", _QUEUE, "tasks show", "GET",
-        tool="wide",
+        "queue.reading.queries.task", "AskTask", "TaskView", "/v1/tasks/{task_id}", _QUEUE, "tasks show",
+        "GET", tool="wide",
     ),
     Row(
-        "queue.queries.tasks", "ListTasks", "Tasks", "/v1/tasks", _ANY,
+        "queue.reading.queries.tasks", "ListTasks", "Tasks", "/v1/tasks", _ANY,
         "tasks list", "GET",
     ),
     Row(
-        "queue.queries.results", "TaskRef", "Results", "/v1/tasks/{task_id}/results", _QUEUE,
+        "queue.reading.queries.results", "TaskRef", "Results", "/v1/tasks/{task_id}/results", _QUEUE,
         "tasks results", "GET", tool="wide",
     ),
-    Row("queue.queries.counts", "AskCounts", "Counts", "/v1/counts", "any key", "counts", "GET"),
+    Row("queue.reading.queries.counts", "AskCounts", "Counts", "/v1/counts", "any key", "counts", "GET"),
     Row(
-        "queue.queries.health", "Nothing", "Health", "/v1/health", "nothing", "health", "GET",
+        "queue.reading.queries.health", "Nothing", "Health", "/v1/health", "nothing", "health", "GET",
         provisional=True,
     ),
-    Row("queue.queries.events", "ListEvents", "Events", "/v1/events", "admin", "events", "GET"),
+    Row("queue.reading.queries.events", "ListEvents", "Events", "/v1/events", "admin", "events", "GET"),
     Row("alerts.operations.alerts", "ListAlerts", "Alerts", "/v1/alerts", "admin", "alerts list", "GET"),
     Row(
         "alerts.operations.dismiss_alert", "AlertRef", "Alert", "/v1/alerts/{alert_id}/dismiss", "admin",

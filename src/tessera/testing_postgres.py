@@ -29,7 +29,7 @@ from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
 
 from tessera.core.runtime import real_runtime
-from tessera.core.temporary_directories import TemporaryDirectory, sweep
+from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
 
 START_SECONDS_MAX = 60
 _SCRATCH_PREFIX = "tessera-pg."  # name prefix of the clusters' directories

@@ -16,7 +16,7 @@ from click.testing import CliRunner, Result
 
 import tessera
 from tessera.cli.main import main
-from tessera.core.repository_store import default_location, record, repository_of
+from tessera.core.locations.repository_store import default_location, record, repository_of
 from tests.support.git_repositories import git, new_repository, new_submodule, new_worktree
 
 SHARED = ".git/tessera/tessera.db"

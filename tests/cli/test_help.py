@@ -110,7 +110,7 @@ def test_the_wake_service_loads_no_websockets_without_a_codex(tmp_path: Path) ->
     """Looking for a Codex server does not import websockets."""
     code = f"""
 import contextlib, pathlib, sys
-import tessera.wake.daemon
+import tessera.wake.server.daemon
 from tessera.wake.sessions.codex_server import NoServer, connected
 with contextlib.suppress(NoServer), connected(pathlib.Path({str(tmp_path)!r})):
     pass

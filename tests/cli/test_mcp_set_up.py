@@ -13,7 +13,7 @@ from tessera.bridge.loop import announced
 from tessera.bridge.rules import queue_rule
 from tessera.mcp import tool_server
 from tessera.wake.paths import state_directory
-from tessera.wake.presence import Member, Presence, Problem, Process, store_id, this_process
+from tessera.wake.reporting.presence import Member, Presence, Problem, Process, store_id, this_process
 from tests.cli.conftest import Cli
 from tests.system.agents.waiting import until
 

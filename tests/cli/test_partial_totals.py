@@ -2,7 +2,7 @@
 
 import pytest
 
-from tessera.swarm.runners.task_costs import spent_on, used_by
+from tessera.swarm.runners.costs.task_costs import spent_on, used_by
 
 
 @pytest.fixture(autouse=True)

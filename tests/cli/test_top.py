@@ -22,7 +22,7 @@ from tessera.cli.monitoring.dashboard import ROWS_MAX
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
 from tessera.swarm import blockers
-from tessera.wake.terminal_screen import Display
+from tessera.wake.terminals.terminal_screen import Display
 from tessera.worker import Context, Release, Worker
 from tests.cli.conftest import TIMEOUT_SECONDS
 from tests.service.running import serving

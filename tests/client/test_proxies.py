@@ -6,7 +6,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import InvalidRequest
-from tessera.core.proxies import proxy_for
+from tessera.core.network.proxies import proxy_for
 
 VARIABLES = ("http_proxy", "https_proxy", "all_proxy", "no_proxy")
 

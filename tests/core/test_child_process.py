@@ -11,8 +11,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tessera.core.child_process import ChildProcess
-from tessera.wake.processes import started
+from tessera.core.system.child_process import ChildProcess
+from tessera.wake.system.processes import started
 from tests.support.waiting import until
 
 
@@ -64,7 +64,7 @@ def test_stopping_kills_only_after_the_grace_period(
 
 def test_the_group_ends_when_its_owner_is_killed(tmp_path: Path) -> None:
     script = (
-        "from tessera.core.child_process import ChildProcess\n"
+        "from tessera.core.system.child_process import ChildProcess\n"
         "process = ChildProcess(['/bin/sh', '-c', 'read go < fifo; sleep 600 & echo $! > pid; wait'])\n"
         "open('fifo', 'w').close()\n"
         "process.wait()"

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.file_lock import locked, try_lock
+from tessera.core.system.file_lock import locked, try_lock
 
 HOLD = """
 import pathlib, sys
-from tessera.core.file_lock import locked
+from tessera.core.system.file_lock import locked
 with locked(pathlib.Path(sys.argv[1])):
     print("locked", flush=True)
     sys.stdin.read()

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.core.key_prefixes import beyond
 from tessera.core.names import KEY_PATTERN
+from tessera.core.operations.key_prefixes import beyond
 
 KEYS = st.from_regex(KEY_PATTERN, fullmatch=True)
 

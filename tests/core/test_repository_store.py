@@ -10,7 +10,13 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.repository_store import Repository, default_location, record, recorded, repository_of
+from tessera.core.locations.repository_store import (
+    Repository,
+    default_location,
+    record,
+    recorded,
+    repository_of,
+)
 from tests.support.git_repositories import git, new_repository, new_submodule, new_worktree
 
 

@@ -9,7 +9,7 @@ import pytest
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import EVENT_TYPES
 from tessera.core.states import ENDED, NEW, STATE_NUMBER, STATES, TASK, WAIT_REASONS
-from tessera.core.text_sizes import check_text_size
+from tessera.core.text.text_sizes import check_text_size
 
 
 @pytest.mark.parametrize(

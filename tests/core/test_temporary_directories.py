@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.temporary_directories import TemporaryDirectory, sweep
+from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
 from tessera.testing_postgres import Server
 
 HOLD = """
 import sys
-from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.testing_postgres import Server
 made = TemporaryDirectory("mine-"), Server()
 (made[0].path / "file").write_text("x")

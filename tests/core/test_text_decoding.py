@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from tessera.core.locations.store_urls import resolve_store_url
 from tessera.core.settings import from_environ
-from tessera.core.store_urls import resolve_store_url
-from tessera.core.text_decoding import NotText, decoded, read, setting
+from tessera.core.text.text_decoding import NotText, decoded, read, setting
 
 TEXT = '{"grün": "日本 🎄"}\r\n'
 

@@ -26,7 +26,7 @@ from numpy.typing import NDArray
 from pydantic import BaseModel, Field, RootModel
 
 from tessera.canonical import canonical
-from tessera.core.plain_json import plain_json
+from tessera.core.documents.plain_json import plain_json
 from tessera.durable import App, InvalidValue, register_codec
 from tessera.durable.costs.usage import Usage
 from tessera.durable.stored import custom

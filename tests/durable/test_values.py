@@ -22,7 +22,7 @@ import pydantic
 import pytest
 from pydantic import BaseModel, ConfigDict, Field, SecretStr, computed_field, field_validator
 
-from tessera.core.plain_json import plain_json
+from tessera.core.documents.plain_json import plain_json
 from tessera.durable.validation.hints import class_name
 from tessera.durable.validation.shape_builder import shape_of
 from tessera.durable.validation.values import (
@@ -34,7 +34,7 @@ from tessera.durable.validation.values import (
     round_trip,
     schema_of,
 )
-from tessera.features.queue.input_schema import validate_input, validate_schema
+from tessera.features.queue.parking.input_schema import validate_input, validate_schema
 
 T = TypeVar("T")
 UserId = NewType("UserId", int)

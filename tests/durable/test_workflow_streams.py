@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 import tessera
-from tessera.core.store_urls import is_d1
+from tessera.core.locations.store_urls import is_d1
 from tessera.durable import emit
 from tessera.errors import Unavailable
 from tessera.testing import World, temporary_store

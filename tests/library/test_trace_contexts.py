@@ -10,9 +10,9 @@ from opentelemetry import trace
 from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags
 
 import tessera
-from tessera.core import trace_context
+from tessera.core.network import trace_context
+from tessera.features.queue.creating.task_traces import of_tasks
 from tessera.features.queue.models import Claim, TaskBatch, TaskSpec
-from tessera.features.queue.task_traces import of_tasks
 from tessera.library import Tessera
 from tessera.models import Raw
 

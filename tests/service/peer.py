@@ -9,11 +9,11 @@ from functools import wraps
 from typing import Any
 
 from tessera.core.errors import TesseraError
-from tessera.service.application import Application
-from tessera.service.connection import Connection
-from tessera.service.exchange import ClientDisconnected, Exchange
-from tessera.service.request import Request
-from tessera.service.server import Server
+from tessera.service.http.application import Application
+from tessera.service.http.exchange import ClientDisconnected, Exchange
+from tessera.service.http.request import Request
+from tessera.service.servers.connection import Connection
+from tessera.service.servers.server import Server
 from tessera.testing import World
 
 

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
 
-from tessera.service.admission_limit import AdmissionLimit
-from tessera.service.fair_queue import FairQueue
+from tessera.service.claims.admission_limit import AdmissionLimit
+from tessera.service.claims.fair_queue import FairQueue
 from tessera.storage.engine_metrics import EngineMetrics
 
 HTTP_US = 200  # time to read a request, and again to send its response

@@ -12,7 +12,7 @@ import pytest
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import CONCURRENT_CLAIMS
 from tessera.core.runtime import real_runtime
-from tessera.service.admission import FULL, LATE, AdmissionQueue
+from tessera.service.claims.admission import FULL, LATE, AdmissionQueue
 from tessera.storage.engine_metrics import EngineMetrics
 
 

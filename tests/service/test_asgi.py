@@ -8,8 +8,8 @@ import pytest
 
 import tessera
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.service import asgi_exchange
-from tessera.service.asgi_scope import request_of
+from tessera.service.servers import asgi_exchange
+from tessera.service.servers.asgi_scope import request_of
 from tessera.service.service import Service
 from tests.service.peer import in_loop
 

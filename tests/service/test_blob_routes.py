@@ -10,7 +10,7 @@ import sqlite3
 import pytest
 
 from tessera.core.limits import BLOB_BYTES_MAX
-from tessera.service.request_parsing import Headers
+from tessera.service.http.request_parsing import Headers
 from tests.service.running import BackgroundCall, RunningService, read_reply
 
 DATA = random.Random(5).randbytes(3 << 20)  # in three chunks

@@ -18,11 +18,11 @@ from tessera.core.settings import Settings
 from tessera.features.access.grants import OWNER
 from tessera.features.lite.local_log import LOCAL
 from tessera.features.queue.models import ClaimBatch, Submit, SubmitAndClaim
-from tessera.service.exchange import ClientDisconnected
-from tessera.service.metrics import Metrics
-from tessera.service.notifier import Notifier
-from tessera.service.routes import Routes
-from tessera.service.waiting import LongPolling
+from tessera.service.claims.notifier import Notifier
+from tessera.service.claims.waiting import LongPolling
+from tessera.service.http.exchange import ClientDisconnected
+from tessera.service.http.routes import Routes
+from tessera.service.telemetry.metrics import Metrics
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
 from tests.service.running import RunningService, read_reply, serving
@@ -80,7 +80,7 @@ def test_a_busy_or_stopping_service_leases_nothing_new(path: str) -> None:
 
 def test_a_waiting_claim_gets_the_freed_slot(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The commit wakes the waiting claim, without the periodic retry."""
-    monkeypatch.setattr("tessera.service.waiting.WAITERS_TICK_SECONDS", 60)
+    monkeypatch.setattr("tessera.service.claims.waiting.WAITERS_TICK_SECONDS", 60)
     with tessera.open(path) as store:
         store.define_limit("q", at_once=1)
 
@@ -100,7 +100,7 @@ def test_a_waiting_claim_gets_the_freed_slot(path: str, monkeypatch: pytest.Monk
 
 def test_a_waiting_claim_gets_a_slot_of_another_queue(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The end of a lease on a shared resource wakes the claim, and the next task of its own queue waits."""
-    monkeypatch.setattr("tessera.service.waiting.WAITERS_TICK_SECONDS", 60)
+    monkeypatch.setattr("tessera.service.claims.waiting.WAITERS_TICK_SECONDS", 60)
     with tessera.open(path) as store:
         store.define_queue("other")
         store.define_shared_limit("account", at_once=1)

@@ -11,7 +11,7 @@ import pytest
 import tessera
 from tessera.features.access.grants import OWNER
 from tessera.features.queue.models import Claim
-from tessera.service.claim_withdrawal import OpenClaims, WithdrawnError
+from tessera.service.claims.claim_withdrawal import OpenClaims, WithdrawnError
 from tests.service.running import BackgroundCall, RunningService, serving
 from tests.support.long_runs import cases
 from tests.system.cloudflare.databases import Databases

@@ -13,7 +13,7 @@ from tessera.core.limits import (
     IDLE_SECONDS_MAX,
     WRITE_SECONDS_MAX,
 )
-from tessera.service.exchange import Exchange
+from tessera.service.http.exchange import Exchange
 from tests.service.peer import Peer, echo, in_loop
 
 GET = b"GET / HTTP/1.1\r\nhost: h\r\n\r\n"

@@ -13,7 +13,7 @@ from tests.service.running import RunningService, read_reply, serving
 BUSY_AFTERWARDS = """
 import pathlib, sys, time
 from tessera.cli.main import main
-from tessera.service.connection import Connection
+from tessera.service.servers.connection import Connection
 from tessera.storage.sqlite import loop_engine as loop
 
 loop.SPOT_SYNC_US_MAX = 10**9  # however slow the disk is
@@ -67,7 +67,7 @@ def test_the_service_lowers_the_gc_threshold(tmp_path: Path) -> None:
 SLOW_TURNS = """
 import asyncio, sys, time
 from tessera.cli.main import main
-from tessera.service.connection import Connection
+from tessera.service.servers.connection import Connection
 from tessera.service.lifecycle import _ServiceRunner
 
 turns, made, run = 0, Connection.connection_made, _ServiceRunner.run

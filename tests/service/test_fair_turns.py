@@ -7,7 +7,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.service.fair_queue import FairQueue
+from tessera.service.claims.fair_queue import FairQueue
 
 
 def drain(turns: FairQueue[str]) -> list[str]:

@@ -18,16 +18,16 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.core.settings import Settings
-from tessera.service.cors import Cors
-from tessera.service.edge_secret import Edge
+from tessera.service.callers.edge_secret import Edge
+from tessera.service.callers.key_cache import KeyCache
+from tessera.service.claims.notifier import Notifier
+from tessera.service.claims.waiting import LongPolling
 from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX, FastPath
-from tessera.service.key_cache import KeyCache
-from tessera.service.metrics import Metrics
-from tessera.service.notifier import Notifier
-from tessera.service.request_log import RequestLog
-from tessera.service.request_tracker import RequestTracker
-from tessera.service.routes import Routes
-from tessera.service.waiting import LongPolling
+from tessera.service.http.cors import Cors
+from tessera.service.http.routes import Routes
+from tessera.service.telemetry.metrics import Metrics
+from tessera.service.telemetry.request_log import RequestLog
+from tessera.service.telemetry.request_tracker import RequestTracker
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
 from tests.service.running import Reply, RunningService, read_reply

@@ -15,7 +15,7 @@ from random import Random
 import h11
 
 from tessera.core.limits import FEED_BYTES, PIPELINED_MAX
-from tessera.service.exchange import ClientDisconnected
+from tessera.service.http.exchange import ClientDisconnected
 from tests.service.peer import Peer
 from tests.support import long_runs
 

@@ -6,8 +6,8 @@ import pytest
 
 from tessera.core.errors import Forbidden
 from tessera.core.settings import from_environ
-from tessera.service.mcp import HostPolicy
-from tessera.service.request_parsing import Headers
+from tessera.service.http.request_parsing import Headers
+from tessera.service.mcp_endpoint.mcp import HostPolicy
 
 
 @pytest.mark.parametrize(

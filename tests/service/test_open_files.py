@@ -12,9 +12,9 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from tessera.service import open_files
-from tessera.service.open_files import WANTED_FILES, WARNING_INTERVAL_SECONDS, OpenFilesMonitor
-from tessera.service.server import Server
+from tessera.service.servers import open_files
+from tessera.service.servers.open_files import WANTED_FILES, WARNING_INTERVAL_SECONDS, OpenFilesMonitor
+from tessera.service.servers.server import Server
 from tessera.testing import World
 from tests.service.running import SERVE, read_reply, serving
 from tests.support.waiting import until

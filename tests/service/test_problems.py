@@ -10,7 +10,7 @@ from http import HTTPStatus
 
 import pytest
 
-from tessera.service.routes import Routes
+from tessera.service.http.routes import Routes
 from tessera.surface import SURFACE
 from tests.service.running import RunningService, read_reply
 

@@ -10,8 +10,8 @@ import pytest
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BODY_SECONDS_MAX, PIECE_SECONDS_MAX
-from tessera.service.request_bodies import BodyReader
-from tessera.service.request_parsing import Headers
+from tessera.service.http.request_bodies import BodyReader
+from tessera.service.http.request_parsing import Headers
 from tests.service.peer import Peer, in_loop
 from tests.service.running import HOST, read_reply, serving, with_limits
 from tests.service.test_hostile import head

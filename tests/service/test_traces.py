@@ -17,7 +17,7 @@ import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 import tessera
-from tessera.core.install_hints import HOW_TO_GET_OTEL
+from tessera.core.system.install_hints import HOW_TO_GET_OTEL
 from tests.service.running import ResponseReader, RunningService, serving
 
 TRACE = "0af7651916cd43dd8448eb211c80319c"
@@ -339,7 +339,7 @@ def test_opentelemetry_is_imported_only_if_tracing_is_on(tmp_path: Path) -> None
         service.queue("q")
         service.claim("q")
         loaded = service.log.read_text()
-    assert "tessera.service.tracing" in loaded
+    assert "tessera.service.telemetry.tracing" in loaded
     assert "opentelemetry" not in loaded
     program = (
         "import sys; sys.modules['opentelemetry'] = None\\n"

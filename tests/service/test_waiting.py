@@ -12,7 +12,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import CONCURRENT_CLAIMS, SECOND_US
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tests.service.running import FOREVER_SECONDS, BackgroundCall, RunningService, serving, with_limits
 from tests.support.waiting import until
 

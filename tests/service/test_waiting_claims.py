@@ -7,7 +7,7 @@ from typing import Any
 
 from tessera.features.access.grants import OWNER
 from tessera.features.queue.models import Claim, Empty
-from tessera.service.waiting_claims import WaitingClaims
+from tessera.service.claims.waiting_claims import WaitingClaims
 from tessera.storage.port import CommitSummary
 
 REQUEST = Claim(worker="w", queue="q", wait_seconds=20)

@@ -11,9 +11,9 @@ import pytest
 
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import OWNER
-from tessera.features.queue import queries
 from tessera.features.queue.define_queue import define_queue
 from tessera.features.queue.models import AskCounts, DefineQueue, TaskSpec
+from tessera.features.queue.reading import queries
 from tessera.models import Raw
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.testing import World

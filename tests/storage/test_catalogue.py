@@ -14,7 +14,7 @@ from tessera.storage import catalogue
 from tessera.storage.dialects import Dialect
 from tessera.storage.sqlite.writer import Writer
 from tessera.testing import World
-from tessera.wake.store import Store as WakeStore
+from tessera.wake.storage.store import Store as WakeStore
 from tests.support.raw_sql import open_sqlite
 
 HOT = (

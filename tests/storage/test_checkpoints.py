@@ -15,9 +15,9 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.features.access.grants import OWNER
-from tessera.features.queue import queries
-from tessera.features.queue.enqueue import enqueue
+from tessera.features.queue.creating.enqueue import enqueue
 from tessera.features.queue.models import AskCounts
+from tessera.features.queue.reading import queries
 from tessera.storage.sqlite import checkpoints, wal
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.loop_engine import LoopEngine

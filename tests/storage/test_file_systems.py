@@ -18,7 +18,7 @@ from tessera.storage import file_systems
 from tessera.testing import LoopThread
 from tessera.wake import doctor as wake_doctor
 from tessera.wake.client import Client
-from tessera.wake.store import Store
+from tessera.wake.storage.store import Store
 
 Mount = Callable[..., str]
 

@@ -16,10 +16,10 @@ from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import CLAIMS_PER_TURN_MAX
 from tessera.core.runtime import real_runtime
 from tessera.features.access.grants import OWNER
-from tessera.features.queue import queries
+from tessera.features.queue.creating.enqueue import enqueue
 from tessera.features.queue.define_queue import define_queue
-from tessera.features.queue.enqueue import enqueue
 from tessera.features.queue.models import AskCounts, Claim, DefineQueue, TaskSpec
+from tessera.features.queue.reading import queries
 from tessera.features.schedules.claim import claim
 from tessera.models import Raw
 from tessera.storage.port import CommitSummary

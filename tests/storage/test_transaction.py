@@ -11,10 +11,10 @@ import pytest
 import tessera
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.features.access.grants import OWNER
-from tessera.features.queue import queries
+from tessera.features.queue.creating.enqueue import enqueue
 from tessera.features.queue.define_queue import define_queue
-from tessera.features.queue.enqueue import enqueue
 from tessera.features.queue.models import AskCounts, DefineQueue, TaskSpec
+from tessera.features.queue.reading import queries
 from tessera.models import Raw
 from tessera.storage.port import LostRace, Overdue
 from tessera.storage.sqlite.thread_engine import DirectEngine

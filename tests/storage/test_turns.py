@@ -11,7 +11,7 @@ import pytest
 
 from tessera.core.errors import NotFound, StaleLease
 from tessera.features.access.grants import OWNER
-from tessera.features.queue.enqueue import enqueue
+from tessera.features.queue.creating.enqueue import enqueue
 from tessera.features.queue.models import Claim, Heartbeat, Submit
 from tessera.features.schedules.claim import claim
 from tessera.models import Raw

@@ -14,7 +14,7 @@ import msgspec
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.swarm import config, poller
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.lander import create_worker

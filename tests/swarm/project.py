@@ -17,7 +17,7 @@ from typing import Any
 import psutil
 
 import tessera
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.launching.programs import TESSERA
 from tests.swarm import user_state
 from tests.swarm.templates import Template
 

@@ -14,7 +14,7 @@ from tessera.core.runtime import real_runtime
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.lifecycle import tasks
-from tessera.swarm.runners.dependency_gate import Gate
+from tessera.swarm.runners.starting.dependency_gate import Gate
 from tessera.swarm.supervisor.drain import Drain
 from tessera.testing import World
 from tests.support.swarm_store import SampleSwarm

@@ -14,7 +14,7 @@ from tessera.swarm.blockers import NEEDS_ANSWER
 from tessera.swarm.config import Agents, Budget
 from tessera.swarm.runners import acp
 from tessera.swarm.runners.agent_limits import failure_streak
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.launching.programs import TESSERA
 from tests.swarm.in_process import draining, invoke
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until

@@ -18,9 +18,9 @@ from tessera.features.queue.models import Lease
 from tessera.swarm import config
 from tessera.swarm.config import Agents
 from tessera.swarm.permissions.rules import ANSWER_SCHEMA, Request
-from tessera.swarm.runners.approvals import Approvals
-from tessera.swarm.runners.programs import TESSERA
-from tessera.swarm.runners.tools import ToolSocket
+from tessera.swarm.runners.agent_tools.tools import ToolSocket
+from tessera.swarm.runners.launching.programs import TESSERA
+from tessera.swarm.runners.permissions.approvals import Approvals
 from tessera.worker import Context, Worker
 from tessera.worker.agent_runs import AgentRun, record_job
 from tests.swarm.in_process import invoke, worker_for

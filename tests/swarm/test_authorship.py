@@ -5,8 +5,8 @@ import pytest
 from tessera.features.user_tasks.names import RETURNED
 from tessera.library.user_tasks import steering
 from tessera.swarm.attestation.verification import verify
-from tessera.swarm.runners import authorship
-from tessera.swarm.runners.commit_message import without_ci_markers
+from tessera.swarm.runners.committing import authorship
+from tessera.swarm.runners.committing.commit_message import without_ci_markers
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import make_team  # noqa: F401 - a fixture
 

@@ -13,7 +13,7 @@ from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.lifecycle import tasks
-from tessera.swarm.runners import results
+from tessera.swarm.runners.committing import results
 from tessera.swarm.supervisor import report
 from tessera.swarm.supervisor.target_check import Target
 from tests.support.long_runs import cases

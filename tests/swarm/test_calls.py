@@ -11,7 +11,7 @@ import pytest
 import tessera
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.runtime import real_runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.durable.costs import prices
 from tessera.errors import InvalidState
 from tessera.features.user_tasks import cards
@@ -22,8 +22,8 @@ from tessera.library.user_tasks import steering
 from tessera.swarm.config import Landing
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import unlanded
-from tessera.swarm.runners.programs import TESSERA
-from tessera.swarm.runners.task_costs import ModelJob
+from tessera.swarm.runners.costs.task_costs import ModelJob
+from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.testing import World
 from tessera.worker.agent_runs import AgentRun
 from tests.features.user_tasks.test_board import read

@@ -10,13 +10,13 @@ import pytest
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.swarm import blockers
 from tessera.swarm.config import Agents, Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.work import Returned
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.launching.programs import TESSERA
 from tests.swarm.in_process import worker_for
 from tests.swarm.landings import LANDINGS, QUEUE, finish, land, outcome
 from tests.swarm.project import AGENT, Project

@@ -13,7 +13,7 @@ from tessera.core.runtime import real_runtime
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.processes.launcher import Launcher
-from tessera.swarm.runners.tools import ToolSocket
+from tessera.swarm.runners.agent_tools.tools import ToolSocket
 from tests.swarm.project import Project
 
 # Like husky with lint-staged: the hook is in a relative `core.hooksPath`, and keeps a backup in the stash.

@@ -11,7 +11,7 @@ from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.plans import JOIN_KIND
-from tessera.swarm.runners.dependency_gate import Gate
+from tessera.swarm.runners.starting.dependency_gate import Gate
 from tessera.swarm.supervisor import drain
 from tessera.testing import World
 from tessera.worker import Worker

@@ -9,7 +9,7 @@ import pytest
 from httpx import Response
 
 from tessera.core.runtime import real_runtime
-from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.processes.launcher import Launcher

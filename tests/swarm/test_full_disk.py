@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.launching.programs import TESSERA
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 

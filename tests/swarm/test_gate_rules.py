@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from tessera.core.redaction import Redactor
+from tessera.core.credentials.redaction import Redactor
 from tessera.swarm.gates import check_commands, check_settings, edits, removed_tests, unwanted_files
 from tessera.swarm.gates.findings import Change, Finding, Rule, describe
 

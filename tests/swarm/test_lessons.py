@@ -14,9 +14,9 @@ from tessera.core.errors import Forbidden
 from tessera.core.names import REFLEXES
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
-from tessera.swarm.runners import lessons
-from tessera.swarm.runners.programs import TESSERA
-from tessera.swarm.runners.tools import ToolSocket
+from tessera.swarm.runners.agent_tools.tools import ToolSocket
+from tessera.swarm.runners.launching.programs import TESSERA
+from tessera.swarm.runners.prompts import lessons
 from tessera.worker import Context, Worker
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import Project

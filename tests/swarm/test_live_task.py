@@ -9,11 +9,11 @@ from typing import Any
 from tessera.features.queue.models import Lease
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.ending import Ending
 from tessera.swarm.runners.live.activity import Activity
 from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.task import STABLE_POLLS, LiveTask
-from tessera.swarm.runners.reports import Report
+from tessera.swarm.runners.turns.ending import Ending
+from tessera.swarm.runners.turns.reports import Report
 from tessera.worker import Context, Worker
 from tests.swarm.project import Project
 

@@ -16,7 +16,7 @@ import pytest
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import real_runtime
-from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.swarm.runners.live import own_modules, relay_client, session
 from tessera.swarm.runners.live.relay import Poll
 from tessera.swarm.runners.live.relay_client import RelayClient, RelayError

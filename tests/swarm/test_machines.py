@@ -19,7 +19,7 @@ import pytest
 import tessera
 from tessera.core.errors import TesseraError
 from tessera.swarm.lifecycle import other_clones
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.testing import serving
 from tests.support.long_runs import LONG
 from tests.swarm.landings import RecordedCheck, SharedRemote

@@ -14,8 +14,8 @@ import pytest
 
 from tessera.core.runtime import real_runtime
 from tessera.swarm.processes import hidden_environments, strays
-from tessera.wake import processes
-from tessera.wake.processes import started
+from tessera.wake.system import processes
+from tessera.wake.system.processes import started
 from tests.support.platforms import simulating
 from tests.support.waiting import until
 from tests.swarm.project import Project
@@ -42,7 +42,7 @@ def sleeping(directory: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 
 def test_an_identity_is_the_same_in_another_time_zone() -> None:
-    code = f"from tessera.wake.processes import started; print(started({os.getpid()}), end='')"
+    code = f"from tessera.wake.system.processes import started; print(started({os.getpid()}), end='')"
     env = os.environ | simulating("darwin") | {"TZ": "NPT-5:45"}
 
     assert subprocess.check_output([sys.executable, "-c", code], env=env, text=True) == started(os.getpid())
@@ -98,7 +98,7 @@ def test_a_shell_job_is_unfinished_work_and_a_helper_is_not(tmp_path: Path) -> N
 import os, pathlib, subprocess
 from tessera.core.runtime import real_runtime
 from tessera.swarm.processes import strays
-from tessera.swarm.runners.background import Background
+from tessera.swarm.runners.turns.background import Background
 
 def start(script):
     env = os.environ | strays.marks(worktree)

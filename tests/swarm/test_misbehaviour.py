@@ -11,7 +11,7 @@ import pytest
 
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle.tasks import original_id
-from tessera.swarm.runners import ending
+from tessera.swarm.runners.turns import ending
 from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import Swarm
 

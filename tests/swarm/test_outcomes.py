@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tessera.swarm import gates
-from tessera.swarm.runners import ending, outages
+from tessera.swarm.runners.turns import ending, outages
 from tessera.swarm.sandbox.choice import HINT
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import AGENT, Project

@@ -14,9 +14,9 @@ import pytest
 import tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.swarm.config import Agents
-from tessera.swarm.runners import occupancy
+from tessera.swarm.runners.starting import occupancy
 from tessera.swarm.supervisor.queues import define_queues
 from tests.support.waiting import until
 from tests.swarm.in_process import draining

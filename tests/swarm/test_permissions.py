@@ -11,7 +11,7 @@ import pytest
 
 from tessera.swarm.permissions.rules import Request, Rules
 from tessera.swarm.permissions.tool_calls import ToolCall
-from tessera.swarm.runners.acp_sdk import acp
+from tessera.swarm.runners.acp_client.acp_sdk import acp
 from tessera.swarm.runners.live import claude_hook
 
 RULES = Rules(["execute make *", "execute python3 -m pytest *", "execute git commit *", "edit /srv/ok/*"])

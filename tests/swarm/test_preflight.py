@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.runtime import real_runtime
-from tessera.core.safe_text import last_lines
+from tessera.core.text.safe_text import last_lines
 from tessera.swarm import config
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository

@@ -10,8 +10,8 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.runners import program_state
-from tessera.swarm.runners.program_access import program_access, refresh_login
+from tessera.swarm.runners.launching import program_state
+from tessera.swarm.runners.launching.program_access import program_access, refresh_login
 from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Unfit

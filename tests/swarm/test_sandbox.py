@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.open_stores import open_stores
+from tessera.core.locations.open_stores import open_stores
 from tessera.swarm.sandbox.landlock_entry import kernel
 from tests.support.long_runs import LONG
 from tests.swarm.sandbox_probes import OUTLIVE, PROBES

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from tessera.swarm import config
-from tessera.swarm.runners import missing_access
+from tessera.swarm.runners.launching import missing_access
 from tessera.swarm.sandbox.bubblewrap import remedy
 from tests.swarm.test_sandbox_launcher import prepared, script
 

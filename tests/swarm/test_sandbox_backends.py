@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import real_runtime
+from tessera.core.system.child_process import ChildProcess
 from tessera.swarm import config
 from tessera.swarm.processes import strays
 from tessera.swarm.sandbox import policy, toolchains

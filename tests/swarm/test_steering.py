@@ -10,10 +10,12 @@ from contextlib import contextmanager
 import pytest
 
 from tessera.core.errors import InvalidState
-from tessera.core.user_name import user_name
+from tessera.core.system.user_name import user_name
 from tessera.library.user_tasks import steering
 from tessera.swarm.config import Agents
-from tessera.swarm.runners import mailbox, results, watchdog
+from tessera.swarm.runners.committing import results
+from tessera.swarm.runners.prompts import mailbox
+from tessera.swarm.runners.turns import watchdog
 from tests.support.long_runs import cases
 from tests.swarm.in_process import draining, invoke, worker_for
 from tests.swarm.project import AGENT

@@ -21,7 +21,7 @@ import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
-from tessera.core.supervised_process import Part
+from tessera.core.system.supervised_process import Part
 from tessera.service import lifecycle
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout

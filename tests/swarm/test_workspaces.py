@@ -16,8 +16,8 @@ import msgspec
 import pytest
 
 import tessera
-from tessera.core.child_process import ChildProcess
 from tessera.core.runtime import real_runtime
+from tessera.core.system.child_process import ChildProcess
 from tessera.swarm import blockers
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
@@ -25,7 +25,7 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import ports, strays
 from tessera.swarm.processes.launcher import OUTPUT_BYTES_MAX
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
-from tessera.wake.processes import started
+from tessera.wake.system.processes import started
 from tessera.worker import Stopped
 from tests.support.waiting import until
 from tests.swarm.project import Project

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tessera.core.locations.worktree_owner import git_directory_of_owner
 from tessera.core.runtime import real_runtime
-from tessera.core.worktree_owner import git_directory_of_owner
 from tessera.swarm import config
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.repository import Repository

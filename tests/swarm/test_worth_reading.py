@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from unittest import mock
 
-from tessera.core.redaction import Redactor
+from tessera.core.credentials.redaction import Redactor
 from tessera.features.user_tasks.stored import Excerpt
 from tessera.swarm.gates import excerpts
 from tessera.swarm.gates.excerpts import CHANGES, CONFIGURES, REMOVES, SKIPS

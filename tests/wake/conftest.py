@@ -20,10 +20,10 @@ import pytest
 
 from tessera.testing import World
 from tessera.wake.client import Client
-from tessera.wake.gita_registry import Registry
-from tessera.wake.keyboard import Ended, Keyboard
-from tessera.wake.service import Service
-from tessera.wake.terminal_screen import Display
+from tessera.wake.gita.gita_registry import Registry
+from tessera.wake.server.service import Service
+from tessera.wake.terminals.keyboard import Ended, Keyboard
+from tessera.wake.terminals.terminal_screen import Display
 from tests.support import preloaded
 
 HERE = Path(__file__).parent

@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
-from tessera.core import agent_files
+from tessera.core.documents import agent_files
 from tessera.core.errors import TesseraError
-from tessera.wake import ack_files, install_hooks
 from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.message_text import frame
+from tessera.wake.reporting import ack_files, install_hooks
 from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
 from tests.wake.test_tmux import attach, body_of
 

@@ -14,10 +14,10 @@ import pytest
 
 from tessera.wake import states
 from tessera.wake.message_text import frame
-from tessera.wake.run_terminal import ENDPOINT_VARIABLE
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session
 from tessera.wake.states import Result
+from tessera.wake.terminals.run_terminal import ENDPOINT_VARIABLE
 from tests.wake.codex_stand_in import Codex
 from tests.wake.conftest import Daemon
 

@@ -9,7 +9,7 @@ from pathlib import Path
 PROGRAM = """
 import sys
 sys.modules["avt"] = None
-import tessera.swarm.inner_terminal, tessera.wake.hooks, tessera.wake.sessions.codex_hook
+import tessera.swarm.inner_terminal, tessera.wake.reporting.hooks, tessera.wake.sessions.codex_hook
 from tessera.cli.main import main
 main()
 """

@@ -14,8 +14,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from tessera.testing import World
-from tessera.wake import deliveries, states
+from tessera.wake import states
 from tessera.wake.errors import AmbiguousEndpoint, IdempotencyConflict, InvalidState, Unavailable
+from tessera.wake.storage import deliveries
 from tests.support.long_runs import LONG
 from tests.wake.conftest import WakeHarness
 

@@ -18,9 +18,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.wake import states
-from tessera.wake.keyboard import REMEMBERED_MAX, Ended
 from tessera.wake.message_text import frame
-from tessera.wake.terminal_screen import Display
+from tessera.wake.terminals.keyboard import REMEMBERED_MAX, Ended
+from tessera.wake.terminals.terminal_screen import Display
 from tests.wake.conftest import HERE, Agent, Daemon, Log, until
 from tests.wake.test_tmux import body_of, until_deferred
 

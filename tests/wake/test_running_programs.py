@@ -17,9 +17,9 @@ import pytest
 from tessera.swarm import config
 from tessera.swarm.sandbox.landlock import Landlock
 from tessera.swarm.sandbox.policy import Mode, Policy
-from tessera.wake import foreground
-from tessera.wake.process_table import all_processes
 from tessera.wake.sessions import confinement, running_programs
+from tessera.wake.system import foreground
+from tessera.wake.system.process_table import all_processes
 from tests.wake.conftest import until
 from tests.wake.process_stand_ins import command
 

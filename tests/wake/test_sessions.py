@@ -13,9 +13,9 @@ import pytest
 
 from tessera.core.runtime import real_runtime
 from tessera.testing import World
-from tessera.wake import deliveries
 from tessera.wake.doctor import examine
 from tessera.wake.errors import AmbiguousEndpoint, Unavailable
+from tessera.wake.storage import deliveries
 from tests.wake import claude_session
 from tests.wake.conftest import HERE, Daemon, Tmux, WakeHarness, until
 from tests.wake.test_tmux import body_of

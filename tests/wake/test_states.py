@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.wake import deliveries, states, transitions
+from tessera.wake import states
 from tessera.wake.errors import EndpointLive, IdempotencyConflict, InvalidState, NotFound, Unavailable
+from tessera.wake.storage import deliveries, transitions
 from tests.wake.conftest import WakeHarness
 
 
@@ -174,7 +175,7 @@ def test_live_endpoint_name_requires_replace(wake_harness: WakeHarness) -> None:
 
 def test_expired_lease_costs_an_attempt(wake_harness: WakeHarness) -> None:
     """A writer that crashes after claiming costs one attempt, and its late report keeps the state."""
-    from tessera.wake import deliveries
+    from tessera.wake.storage import deliveries
 
     wake_harness.file_endpoint()
     sent = wake_harness.send()
@@ -193,7 +194,7 @@ def test_expired_lease_costs_an_attempt(wake_harness: WakeHarness) -> None:
 
 def test_acknowledgement_beats_the_writer(wake_harness: WakeHarness) -> None:
     """An acknowledgement during an attempt is final, whatever the writer reports afterwards."""
-    from tessera.wake import deliveries
+    from tessera.wake.storage import deliveries
 
     wake_harness.file_endpoint()
     sent = wake_harness.send()

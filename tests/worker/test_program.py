@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tessera.core.limits import ERROR_BYTES_MAX
-from tessera.core.safe_text import shortened, visible
+from tessera.core.text.safe_text import shortened, visible
 from tessera.worker.program import KEPT_BYTES, STDOUT_BYTES_MAX, Program, Verdict, judge
 
 

@@ -13,7 +13,7 @@ from tessera.core.runtime import Runtime
 from tessera.mcp.holder import Activity, Holder
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
-from tessera.wake.presence import Presence, Process, Route, RunningBridge
+from tessera.wake.reporting.presence import Presence, Process, Route, RunningBridge
 from tessera.wake.sessions.own_agent import Agent
 
 CLIENT_ID: Final = "tessera-mcp"

@@ -17,9 +17,9 @@ from msgspec import Struct
 
 from tessera.bridge.recipients import recipients, reports_busy
 from tessera.bridge.rules import SENDER, Rule
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import NotFound
 from tessera.core.loggers import get_logger
+from tessera.core.system.atomic_write import atomic_write
 from tessera.features.queue.models import Event
 from tessera.library import Tessera
 from tessera.wake.client import Client

@@ -26,7 +26,7 @@ from tessera.mcp.peer_tools import ReadMail, SendMail
 from tessera.messages import Mail
 from tessera.wake import delay_reasons
 from tessera.wake.errors import NoService, WakeError
-from tessera.wake.presence import Member, Problem, Process
+from tessera.wake.reporting.presence import Member, Problem, Process
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
 

@@ -17,10 +17,10 @@ from tessera.core.errors import NotFound, RateLimited, Unavailable
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.wake import bridge_problems
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
-from tessera.wake.presence import Presence, Route, RunningBridge, store_id, this_process
+from tessera.wake.reporting import bridge_problems
+from tessera.wake.reporting.presence import Presence, Route, RunningBridge, store_id, this_process
 
 log = get_logger("tessera.wake")
 POLL_SECONDS: Final = 1.0

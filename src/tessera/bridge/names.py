@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.wake.presence import Member, Presence
+from tessera.wake.reporting.presence import Member, Presence
 
 _PART_CHARS_MAX: Final = 40  # a segment of a mail address has at most 63
 

@@ -8,9 +8,9 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
+from tessera.core.documents.toml_documents import parse_toml
 from tessera.core.names import EVENT_TYPES
-from tessera.core.text_decoding import decoded
-from tessera.core.toml_documents import parse_toml
+from tessera.core.text.text_decoding import decoded
 from tessera.wake.errors import InvalidRequest
 from tessera.wake.limits import BODY_BYTES_MAX
 from tessera.wake.protocol import Name

@@ -4,7 +4,7 @@ import gc
 import sys
 
 if sys.platform == "win32":
-    from tessera.core.windows import USE_WSL
+    from tessera.core.system.windows import USE_WSL
 
     sys.exit(f"error: the `tessera` command {USE_WSL}")
 

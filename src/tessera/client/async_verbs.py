@@ -14,7 +14,7 @@ from tessera.core.canonical_json import ordered_json, request_json, strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, TesseraError
 from tessera.core.loggers import logger
 from tessera.core.names import DEFAULT_MAILBOX, OCTETS
-from tessera.core.progress import ProgressCallback, ignore_progress
+from tessera.core.operations.progress import ProgressCallback, ignore_progress
 from tessera.core.purposes import NoteKind, Purpose, Subject
 from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES, state_word

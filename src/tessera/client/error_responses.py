@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.core.errors import REGISTRY, InvalidRequest, RateLimited, TesseraError, Unavailable, from_problem
 
 LARGE_BODY_BYTES: Final = 32 << 10  # the size of a smaller request does not explain its failure

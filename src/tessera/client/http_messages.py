@@ -25,13 +25,14 @@ from tessera import models
 from tessera.client import error_responses
 from tessera.client.endpoint import Endpoint
 from tessera.client.retries import repeatable
-from tessera.core import key_files, retry_after, trace_context
+from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized, Unavailable
 from tessera.core.limits import BLOB_BYTES_MAX, SECOND_US
 from tessera.core.models import Model
 from tessera.core.names import OTHER_BRIEFS
+from tessera.core.network import retry_after, trace_context
 from tessera.core.runtime import Runtime
-from tessera.core.text_decoding import NotText, setting
+from tessera.core.text.text_decoding import NotText, setting
 from tessera.surface import SURFACE, Row
 
 KEY_VARIABLE: Final = "TESSERA_KEY"
@@ -164,7 +165,9 @@ class Wire:
         fields = _without_nulls(row, _decode_members(document))
         answer = fields.get(_ANSWERS.get(operation, ""))
         if answer and b'"decision"' in bytes(answer):
-            from tessera.features.queue import review_authors  # deferred: only a verdict on a review needs it
+            from tessera.features.queue.parking import (
+                review_authors,  # deferred: only a verdict on a review needs it
+            )
 
             review_authors.refuse_in_client(msgspec.json.decode(answer))
         waits = sum([_seconds(fields[name]) for name in _WAITS if name in fields])

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Raw, Struct
 
 from tessera.core.errors import Unavailable, from_problem
-from tessera.core.socket_paths import socket_address
+from tessera.core.system.socket_paths import socket_address
 from tessera.surface import SURFACE
 
 METHOD: Final = "tessera/operation"  # a JSON-RPC method with the parameters `name` and `request`

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Raw, Struct, structs
 
-from tessera.core import label_text, limits, names
+from tessera.core import limits, names
 from tessera.core.canonical_json import call_on_fresh_stack, canonical
 from tessera.core.errors import InvalidRequest
+from tessera.core.text import label_text
 
 Name = Annotated[str, Meta(pattern=names.NAME_PATTERN)]
 NameOrAll = Annotated[str, Meta(pattern=names.NAME_OR_ALL_PATTERN)]
@@ -88,7 +89,7 @@ def decode(document: bytes, model: type[AnyModel], elsewhere: Collection[str] = 
         raise InvalidRequest("the JSON is nested too deeply") from error
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         # imported lazily: most requests are valid
-        from tessera.core.decoding_errors import expected, lone_surrogate
+        from tessera.core.documents.decoding_errors import expected, lone_surrogate
 
         message = lone_surrogate(error, document) or _format_error(
             *expected(error, model, elsewhere=elsewhere)
@@ -115,7 +116,7 @@ def convert(fields: dict[str, Any], model: type[AnyModel]) -> AnyModel:
             fields = fields | {"labels": parse(text)}
         return _sanitize(msgspec.convert(fields, type=model, strict=False))
     except msgspec.MsgspecError as error:
-        from tessera.core.decoding_errors import expected
+        from tessera.core.documents.decoding_errors import expected
 
         raise InvalidRequest(_format_error(*expected(error, model, of_text=True))) from error
 

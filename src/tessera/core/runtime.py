@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from weakref import WeakSet
 
-from tessera.core.fork_detection import after_fork, notice_fork
+from tessera.core.system.fork_detection import after_fork, notice_fork
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,8 +13,8 @@ Example:
 
 from __future__ import annotations
 
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import TaskFailed
-from tessera.core.plain_json import InvalidValue
 from tessera.durable.app import App, Task
 from tessera.durable.coding_agents import Check, CodingAgent, Work
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, emit, record_cost

@@ -15,7 +15,7 @@ from types import FrameType
 from typing import Any, Concatenate, Final, Generic, ParamSpec, Protocol, TypeVar, Unpack, overload
 
 from tessera import models
-from tessera.core.store_urls import Where
+from tessera.core.locations.store_urls import Where
 from tessera.durable.base_app import BaseApp
 from tessera.durable.base_task import BaseTask
 from tessera.durable.context import SyncTaskContext, TaskContext

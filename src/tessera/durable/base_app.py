@@ -11,9 +11,9 @@ from pathlib import Path
 
 from tessera import models
 from tessera.core.limits import SECOND_US
+from tessera.core.locations.store_urls import Where
 from tessera.core.loggers import get_logger
-from tessera.core.store_urls import Where
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.durable.costs.pauses import Limit
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.declaring.signatures import Signature

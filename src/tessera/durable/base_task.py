@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self
 from msgspec.structs import replace
 
 from tessera import models
-from tessera.core import label_text, redaction
+from tessera.core.credentials import redaction
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import Forbidden, IdempotencyConflict, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
-from tessera.core.plain_json import InvalidValue
+from tessera.core.text import label_text
 from tessera.durable.base_app import BaseApp
 from tessera.durable.costs.usage import idempotency_key
 from tessera.durable.declaring import options
@@ -25,7 +26,7 @@ from tessera.durable.deploying.app_transaction import AppTransaction
 from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.stored import results
 from tessera.durable.validation import values
-from tessera.features.queue import titles
+from tessera.features.queue.state import titles
 from tessera.features.triage.full_pages import full_page
 from tessera.library import Tessera
 

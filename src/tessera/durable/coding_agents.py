@@ -17,7 +17,7 @@ import msgspec
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TaskFailed
 from tessera.core.names import SWARM_QUEUE
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.durable.context import TaskContext, current_context
 from tessera.durable.running.await_guard import GuardedCall
 from tessera.durable.running.interception import interceptor

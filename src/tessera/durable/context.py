@@ -14,10 +14,10 @@ from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, SupportsFloat
 import msgspec
 
 from tessera import models
+from tessera.core.documents.plain_json import plain_json
 from tessera.core.errors import InvalidRequest, TaskFailed
 from tessera.core.limits import DETAIL_CHARS_MAX, RESOURCES_PER_TASK_MAX
 from tessera.core.names import DEFAULT_MAILBOX, NAME_PATTERN, RESOURCE_PATTERN
-from tessera.core.plain_json import plain_json
 from tessera.durable.base_task import BaseTask, OneArgumentTask
 from tessera.durable.costs import usage
 from tessera.durable.costs.charges import warn_of_unpriced

@@ -15,13 +15,13 @@ from msgspec.structs import asdict
 from tessera import models
 from tessera.core import limits, old_markers
 from tessera.core.canonical_json import request_json
+from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.errors import TaskFailed, TesseraError, from_problem
 from tessera.core.loggers import logger
-from tessera.core.model_documents import encode_with_models
 from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES, state_word
-from tessera.features.queue import stored_results
+from tessera.features.queue.state import stored_results
 from tessera.library.applications import ApplicationMethods
 from tessera.library.blobs import BlobMethods
 from tessera.library.data_erasure import DataErasureMethods

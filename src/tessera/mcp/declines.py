@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.mcp.held_lease import HeldLease
 from tessera.mcp.tool_catalog import Execute, internal
 

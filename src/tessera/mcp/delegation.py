@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
-from tessera.core.safe_text import shortened
-from tessera.core.user_name import user_name
+from tessera.core.system.user_name import user_name
+from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import acceptance, calls, chains, stored
 from tessera.features.user_tasks.related_tasks import Lookups

@@ -13,7 +13,7 @@ from tessera.core.errors import RateLimited, StaleLease, TesseraError, Unavailab
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import Handover, Question
 from tessera.mcp import declines, lease_policy
 from tessera.mcp.held_lease import HeldLease

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core.atomic_write import atomic_write
+from tessera.core.system.atomic_write import atomic_write
 
 KEPT_SECONDS: Final = 7 * 86_400
 

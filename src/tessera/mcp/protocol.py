@@ -15,9 +15,9 @@ from typing import Any, Final, Literal
 import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType
 
-from tessera.core.decoding_errors import lone_surrogate
+from tessera.core.documents.decoding_errors import lone_surrogate
 from tessera.core.names import VERSION
-from tessera.core.text_decoding import strip_bom
+from tessera.core.text.text_decoding import strip_bom
 
 STATELESS: Final = ("2026-07-28",)
 HANDSHAKE: Final = ("2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05")  # newest first

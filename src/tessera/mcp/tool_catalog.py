@@ -19,8 +19,8 @@ from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.models import Model, decode
 from tessera.core.purposes import RESERVED_FIELDS
 from tessera.features.lite.models import ClaimAnswer
-from tessera.features.queue import waitable
 from tessera.features.queue.models import Claim, Empty, Lease
+from tessera.features.queue.reading import waitable
 from tessera.mcp import tool_results, tool_texts
 from tessera.mcp.protocol import Result
 from tessera.mcp.released_fields import as_released, hidden_fields

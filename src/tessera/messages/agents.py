@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core.text_decoding import decoded
+from tessera.core.text.text_decoding import decoded
 from tessera.messages import ledger_documents, naming
 from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged

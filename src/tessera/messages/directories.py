@@ -13,8 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from tessera.core.disk_sync import flush_drive
 from tessera.core.limits import MESSAGE_FILE_BYTES_MAX
+from tessera.core.system.disk_sync import flush_drive
 from tessera.messages.errors import LedgerDamaged
 
 TEMP_PREFIX: Final = ".message.tmp-"

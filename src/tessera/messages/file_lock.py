@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import Unavailable
-from tessera.core.file_lock import try_lock
 from tessera.core.limits import LEDGER_LOCK_SECONDS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.system.file_lock import try_lock
 from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
 

@@ -9,17 +9,17 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
-from tessera.core.asgi_servers import EXIT_POLL_SECONDS, is_server_exiting
 from tessera.core.errors import Unavailable
 from tessera.core.limits import STOP_SECONDS_MAX
 from tessera.core.loggers import get_logger
-from tessera.service import responses
-from tessera.service.asgi_exchange import AsgiExchange, Receive, Scope, Send
-from tessera.service.asgi_scope import redact_url, request_of
-from tessera.service.request import Request
+from tessera.core.network.asgi_servers import EXIT_POLL_SECONDS, is_server_exiting
+from tessera.service.http import responses
+from tessera.service.http.request import Request
 from tessera.service.running import ServiceParts, in_background, open_store, running_service
+from tessera.service.servers.asgi_exchange import AsgiExchange, Receive, Scope, Send
+from tessera.service.servers.asgi_scope import redact_url, request_of
 from tessera.service.service import Service
-from tessera.service.tracing import create_spans
+from tessera.service.telemetry.tracing import create_spans
 
 log = get_logger("tessera.service")
 

@@ -17,27 +17,28 @@ from typing import Any, Final
 from tessera.core.errors import TesseraError
 from tessera.core.models import Model
 from tessera.core.runtime import Runtime
+from tessera.features.queue.creating.task_traces import of_tasks
 from tessera.features.queue.models import Claim, ClaimBatch, Empty, SubmitAndClaim
-from tessera.features.queue.task_traces import of_tasks
-from tessera.service import responses, tracing
-from tessera.service.admission import Permit
-from tessera.service.chained_claims import Chained
-from tessera.service.claim_withdrawal import is_wait_or_withdrawal
-from tessera.service.edge_secret import Edge
-from tessera.service.exchange import Exchange, Pairs
-from tessera.service.key_cache import KeyCache, bearer_token
-from tessera.service.metrics import GONE, Metrics
-from tessera.service.preferences import as_preferred
-from tessera.service.request import Request
-from tessera.service.request_bodies import check_body_headers
-from tessera.service.request_parsing import (
+from tessera.service.callers.edge_secret import Edge
+from tessera.service.callers.key_cache import KeyCache, bearer_token
+from tessera.service.claims.admission import Permit
+from tessera.service.claims.chained_claims import Chained
+from tessera.service.claims.claim_withdrawal import is_wait_or_withdrawal
+from tessera.service.claims.waiting import LongPolling
+from tessera.service.http import responses
+from tessera.service.http.exchange import Exchange, Pairs
+from tessera.service.http.preferences import as_preferred
+from tessera.service.http.request import Request
+from tessera.service.http.request_bodies import check_body_headers
+from tessera.service.http.request_parsing import (
     Headers,
     check_no_key_in_body,
     params_from_body,
 )
-from tessera.service.request_tracker import RequestTracker
-from tessera.service.routes import BATCHES, RoutedOperation, Routes
-from tessera.service.waiting import LongPolling
+from tessera.service.http.routes import BATCHES, RoutedOperation, Routes
+from tessera.service.telemetry import tracing
+from tessera.service.telemetry.metrics import GONE, Metrics
+from tessera.service.telemetry.request_tracker import RequestTracker
 from tessera.storage.port import AsyncEngine
 
 FAST_PATH_BODY_BYTES_MAX: Final = 65_536

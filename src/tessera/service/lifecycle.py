@@ -17,21 +17,21 @@ from typing import Any, Final
 import uvloop
 from msgspec import Struct, field
 
-from tessera.core import service_address
 from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.locations import service_address
+from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.core.settings import Settings
-from tessera.core.worktree_owner import is_agents_process
 from tessera.features.access import sign_in_links
 from tessera.features.access.grants import OWNER
-from tessera.service import open_files
-from tessera.service.prometheus import LocalMetricsApp
-from tessera.service.request_log import set_up
+from tessera.service.endpoints.prometheus import LocalMetricsApp
 from tessera.service.running import ServiceParts, every, in_background, open_store, running_service
-from tessera.service.server import BACKLOG, Server
+from tessera.service.servers import open_files
+from tessera.service.servers.server import BACKLOG, Server
+from tessera.service.servers.tls import Certificate
 from tessera.service.service import Service
-from tessera.service.tls import Certificate
-from tessera.service.tracing import create_spans
+from tessera.service.telemetry.request_log import set_up
+from tessera.service.telemetry.tracing import create_spans
 from tessera.storage.port import AsyncEngine
 
 log = get_logger("tessera.service")

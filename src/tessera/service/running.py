@@ -12,18 +12,18 @@ from msgspec import Struct
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SAMPLE_SECONDS, SECOND_US, START_RETRY_SECONDS, START_SECONDS_MAX
+from tessera.core.locations.store_urls import is_d1
 from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
-from tessera.core.store_urls import is_d1
 from tessera.features.access.grants import OWNER
 from tessera.features.lite.ordered_log import OrderedLog
-from tessera.service.prometheus import GaugeSource
-from tessera.service.request_log import RequestLog
+from tessera.service.endpoints.prometheus import GaugeSource
 from tessera.service.rollup_timer import run_rollup_timer
 from tessera.service.service import Service
 from tessera.service.slot_timer import REST_SECONDS, REST_SECONDS_D1, run_slot_timer
+from tessera.service.telemetry.request_log import RequestLog
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, StoreStarting
 from tessera.surface import SURFACE

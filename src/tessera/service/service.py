@@ -23,44 +23,45 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lite.local_log import LOCAL
 from tessera.features.lite.ordered_log import OrderedLog
-from tessera.features.queue import waitable
+from tessera.features.queue.creating.task_traces import of_tasks
 from tessera.features.queue.models import Claim, SubmitAndClaim
-from tessera.features.queue.task_traces import of_tasks
-from tessera.service import responses, tracing
-from tessera.service.application import Application, FastHandler
-from tessera.service.blob_routes import BlobRoutes
-from tessera.service.body_limits import check_container_count
-from tessera.service.builtin_routes import METRICS, OPEN_PATHS, READYZ
-from tessera.service.cors import Cors
-from tessera.service.edge_secret import Edge
-from tessera.service.event_followers import EventStreams
-from tessera.service.event_stream import Followed
-from tessera.service.exchange import ClientDisconnected, Exchange, Pairs, WaitForDisconnect
+from tessera.features.queue.reading import waitable
+from tessera.service.callers.edge_secret import Edge
+from tessera.service.callers.key_cache import ANONYMOUS, KeyCache, bearer_token
+from tessera.service.claims.notifier import LOG, Notifier
+from tessera.service.claims.waiting import LongPolling
+from tessera.service.endpoints.blob_routes import BlobRoutes
+from tessera.service.endpoints.event_followers import EventStreams
+from tessera.service.endpoints.event_stream import Followed
+from tessera.service.endpoints.prometheus import GaugeSource, PrometheusExporter
+from tessera.service.endpoints.public_documents import DOCUMENT_PATHS, check_read_method, serve_document
+from tessera.service.endpoints.readiness import Readiness
 from tessera.service.fast_path import FastPath
-from tessera.service.key_cache import ANONYMOUS, KeyCache, bearer_token
-from tessera.service.mcp import ALLOW, PATHS, Mcp
-from tessera.service.mcp_calls import Calls
-from tessera.service.metrics import GONE, OK, Metrics
-from tessera.service.notifier import LOG, Notifier
-from tessera.service.pages.routes import Pages
-from tessera.service.preferences import as_preferred
-from tessera.service.prometheus import GaugeSource, PrometheusExporter
-from tessera.service.public_documents import DOCUMENT_PATHS, check_read_method, serve_document
-from tessera.service.readiness import Readiness
-from tessera.service.request import Request
-from tessera.service.request_bodies import BodyReader
-from tessera.service.request_log import RequestLog
-from tessera.service.request_parsing import (
+from tessera.service.http import responses
+from tessera.service.http.application import Application, FastHandler
+from tessera.service.http.body_limits import check_container_count
+from tessera.service.http.builtin_routes import METRICS, OPEN_PATHS, READYZ
+from tessera.service.http.cors import Cors
+from tessera.service.http.exchange import ClientDisconnected, Exchange, Pairs, WaitForDisconnect
+from tessera.service.http.preferences import as_preferred
+from tessera.service.http.request import Request
+from tessera.service.http.request_bodies import BodyReader
+from tessera.service.http.request_parsing import (
     check_no_key_in_body,
     check_no_key_in_query,
     params_from_body,
     params_from_url,
     query_fields,
 )
-from tessera.service.request_tracker import RequestTracker
-from tessera.service.responses import Response
-from tessera.service.routes import BATCHES, RoutedOperation, Routes
-from tessera.service.waiting import LongPolling
+from tessera.service.http.responses import Response
+from tessera.service.http.routes import BATCHES, RoutedOperation, Routes
+from tessera.service.mcp_endpoint.mcp import ALLOW, PATHS, Mcp
+from tessera.service.mcp_endpoint.mcp_calls import Calls
+from tessera.service.pages.routes import Pages
+from tessera.service.telemetry import tracing
+from tessera.service.telemetry.metrics import GONE, OK, Metrics
+from tessera.service.telemetry.request_log import RequestLog
+from tessera.service.telemetry.request_tracker import RequestTracker
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, CommitSummary
 from tessera.surface import SURFACE

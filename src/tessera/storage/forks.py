@@ -22,7 +22,7 @@ from typing import Protocol
 import apsw
 
 from tessera.core.errors import Unavailable
-from tessera.core.fork_detection import after_fork, notice_fork
+from tessera.core.system.fork_detection import after_fork, notice_fork
 from tessera.storage.store_files import identity
 
 USED_BY_PARENT = "a forked process cannot use its parent's store: open the store again in the child"

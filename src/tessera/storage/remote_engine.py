@@ -11,8 +11,8 @@ from functools import partial
 from typing import Any, Protocol
 
 from tessera.core.errors import Unavailable
-from tessera.core.fork_detection import notice_fork
 from tessera.core.limits import READERS_MAX
+from tessera.core.system.fork_detection import notice_fork
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.forks import TO_REOPEN, USED_BY_PARENT, keep_alive, register_fork_hooks
 from tessera.storage.jobs import Job, answer, resolve

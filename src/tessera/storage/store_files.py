@@ -10,9 +10,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core import disk_sync
 from tessera.core.errors import InvalidRequest, NotFound, Unavailable
 from tessera.core.runtime import Runtime
+from tessera.core.system import disk_sync
 
 fsync = disk_sync.fsync  # a module attribute, so that tests can replace it
 SIDECARS = ("-wal", "-shm", "-journal")  # suffixes of the files that SQLite keeps next to a database

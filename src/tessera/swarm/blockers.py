@@ -13,8 +13,8 @@ from typing import Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
-from tessera.core.paging import all_pages
-from tessera.core.timestamps import instant_us
+from tessera.core.operations.paging import all_pages
+from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import Question
 from tessera.features.user_tasks import problems
 from tessera.features.user_tasks.problems import Kind as Kind

@@ -13,12 +13,12 @@ from typing import Annotated, Final, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from tessera.core.decoding_errors import expected
+from tessera.core.documents.decoding_errors import expected
+from tessera.core.documents.toml_documents import parse_toml
 from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
 from tessera.core.names import SWARM_QUEUE
-from tessera.core.text_decoding import decoded
-from tessera.core.toml_documents import parse_toml
+from tessera.core.text.text_decoding import decoded
 from tessera.swarm import hosts
 from tessera.swarm.forge_address import Address
 from tessera.swarm.permissions.rules import Rules

@@ -14,9 +14,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.child_process import ChildProcess
+from tessera.core.system.child_process import ChildProcess
 from tessera.swarm.processes.launcher import Command
-from tessera.wake.run_terminal import READ_BYTES, raw_terminal
+from tessera.wake.terminals.run_terminal import READ_BYTES, raw_terminal
 
 POLL_SECONDS: Final = 0.1
 # Opening a terminal makes it the controlling terminal of the new session, which needs SIGWINCH and SIGINT.

@@ -16,7 +16,8 @@ from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.lifecycle.work import work_in
-from tessera.swarm.runners import checkpoint, earlier_work
+from tessera.swarm.runners import checkpoint
+from tessera.swarm.runners.starting import earlier_work
 
 BRANCH_PREFIX: Final = "tessera-takeover/"  # outside the prefixes of task branches, which clean-up deletes
 STOP_SECONDS: Final = 30  # after which the agent's worker is taken to be gone

@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.locations.worktree_owner import git_directory_of_owner
 from tessera.core.runtime import Runtime
-from tessera.core.worktree_owner import git_directory_of_owner
 from tessera.swarm import config
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
@@ -107,7 +107,7 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
     A conversation that ran in a sandbox is always reopened in one, even if the sandbox is now off. The agent
     may have written settings, such as hooks, that would otherwise run unconfined.
     """
-    from tessera.swarm.runners import program_state
+    from tessera.swarm.runners.launching import program_state
     from tessera.swarm.sandbox import choice
     from tessera.swarm.sandbox.sandbox import Sandbox
     from tessera.swarm.workspace.workspaces import Workspaces
@@ -134,8 +134,8 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
 def _run_sandboxed(argv: list[str], workspaces: Workspaces, worktree: Worktree, saved: Checkpoint) -> int:
     """Reopen a conversation by running its agent program in a sandbox. Return the exit code."""
     from tessera.swarm import inner_terminal
+    from tessera.swarm.runners.launching.program_access import program_access
     from tessera.swarm.runners.live.launch import fork_options
-    from tessera.swarm.runners.program_access import program_access
 
     assert workspaces.sandbox is not None
     program = _installed(saved.program)

@@ -9,9 +9,9 @@ from enum import Enum
 from typing import Any, Final
 
 from tessera import models
+from tessera.core.documents.plain_json import plain_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_MAX
-from tessera.core.plain_json import plain_json
 from tessera.durable.waits.kinds import REJECTED
 from tessera.library import Tessera
 

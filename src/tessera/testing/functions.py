@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Final, Literal
 
 from tessera import models
-from tessera.core.plain_json import InvalidValue
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.errors import CodeChanged, ContinueAsNew, Suspended
 from tessera.durable.stored.changes import adapted

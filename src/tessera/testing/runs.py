@@ -9,8 +9,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
+from tessera.core.documents.plain_json import plain_json
 from tessera.core.names import DEFAULT_MAILBOX
-from tessera.core.plain_json import plain_json
 from tessera.core.runtime import runtime_of
 from tessera.durable.app import App, Task
 from tessera.library import Tessera

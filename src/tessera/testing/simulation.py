@@ -14,7 +14,7 @@ from tessera import models
 from tessera.core.errors import TaskFailed, TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import ENDED_STATES
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.durable.running.interception import interceptor
 from tessera.library import Tessera
 from tessera.testing import World

@@ -14,11 +14,13 @@ from typing import Any, Final
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
 from tessera.storage import file_systems
-from tessera.wake import bridge_problems, delay_reasons, gita_registry, on_demand, states
+from tessera.wake import delay_reasons, on_demand, states
 from tessera.wake.client import Client
 from tessera.wake.errors import NoService, UnknownOp, WakeError
+from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SECOND_MS
 from tessera.wake.paths import state_directory
+from tessera.wake.reporting import bridge_problems
 from tessera.wake.sessions import claude, codex
 from tessera.wake.sessions.live_sessions import homes_of
 

@@ -11,11 +11,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import IO, Any
 
-from tessera.core.text_decoding import strip_bom
-from tessera.wake.capture_log import replay_of
+from tessera.core.text.text_decoding import strip_bom
 from tessera.wake.client import Client
 from tessera.wake.errors import MissingCapability, NoService, WakeError
 from tessera.wake.protocol import DRY_RUN, parse
+from tessera.wake.storage.capture_log import replay_of
 
 
 @dataclass(frozen=True, slots=True)

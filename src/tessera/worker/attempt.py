@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from tessera.core import errors
 from tessera.core.canonical_json import canonical, receipt_hash
+from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
-from tessera.core.model_documents import encode_with_models
 from tessera.core.names import ERROR_CAUSE
 from tessera.core.states import state_word
 from tessera.features.queue.models import Lease, Receipt

@@ -23,9 +23,10 @@ from msgspec import Raw, Struct
 
 from tessera.client import AsyncTessera
 from tessera.client.error_responses import Intercepted
-from tessera.core import errors, trace_context
+from tessera.core import errors
+from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import SUBMITS_PER_BATCH_MAX
-from tessera.core.model_documents import encode_with_models
+from tessera.core.network import trace_context
 from tessera.features.queue.models import Lease
 from tessera.library.json_to_python import with_values
 from tessera.worker.free_slots import Slot

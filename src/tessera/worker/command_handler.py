@@ -14,10 +14,10 @@ from typing import IO, Any, Final
 
 import msgspec
 
-from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidRequest, StaleLease, TesseraError
-from tessera.core.safe_text import shortened
-from tessera.core.temporary_directories import sweep
+from tessera.core.system.child_process import ChildProcess
+from tessera.core.system.temporary_directories import sweep
+from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
 from tessera.worker import reports

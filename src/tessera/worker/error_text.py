@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import msgspec
 
-from tessera.core import redaction
+from tessera.core.credentials import redaction
 from tessera.features.triage.causes import ANALYZED_BYTES_MAX, truncate_error
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.limits import SECOND_US
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import Lease
 
 # The safety margin on a deadline is `MARGIN_PART` of the heartbeat interval, up to this maximum.

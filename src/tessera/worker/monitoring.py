@@ -7,7 +7,7 @@ import os
 from contextlib import ExitStack
 
 from tessera.core import runtime, settings
-from tessera.service.request_log import LogFormatter
+from tessera.service.telemetry.request_log import LogFormatter
 
 
 def start() -> None:

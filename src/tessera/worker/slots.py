@@ -19,8 +19,8 @@ from msgspec import Struct
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
 from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, KEY_REMINDER_SECONDS, SECOND_US
+from tessera.core.network.trace_context import carrying, current
 from tessera.core.runtime import Runtime
-from tessera.core.trace_context import carrying, current
 from tessera.features.queue.models import Empty, Lease, Leases, QueueCounts
 from tessera.library import Tessera
 from tessera.worker.activity import has_too_many_threads

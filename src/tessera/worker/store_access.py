@@ -22,9 +22,9 @@ from tessera.core.errors import Unauthorized
 from tessera.core.limits import LARGE_BATCH_MIN
 from tessera.core.names import LEASE_KEEPERS
 from tessera.features.access.grants import Caller
-from tessera.features.queue import waitable
+from tessera.features.queue.claiming.submit_and_claim import BehindWaitingClaims
 from tessera.features.queue.models import Empty, SubmitAndClaim
-from tessera.features.queue.submit_and_claim import BehindWaitingClaims
+from tessera.features.queue.reading import waitable
 from tessera.library import Door, Tessera
 from tessera.storage.port import FileLoopWrites, LoopWrites, Verb
 from tessera.surface import SURFACE

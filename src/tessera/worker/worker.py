@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from tessera.app import open as open_store
 from tessera.core.errors import TesseraError
 from tessera.core.limits import WORKER_CHARS_MAX
+from tessera.core.locations.store_urls import Where
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.core.store_urls import Where
 from tessera.library import Tessera
 from tessera.worker import monitoring, outages
 from tessera.worker.attempt import Handler

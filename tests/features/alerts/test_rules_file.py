@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.features.alerts.due_messages import due_by_channel
 from tessera.features.alerts.quiet_hours import daily_hours, time_zone
 from tessera.features.alerts.rows import AlertMessageRow, AlertRow

@@ -17,8 +17,8 @@ from tessera.mcp.tool_catalog import Tool
 from tessera.models import Question
 from tessera.swarm.landing import stages
 from tessera.swarm.permissions.rules import ANSWER_SCHEMA, Request
-from tessera.swarm.runners import standing_permissions
-from tessera.swarm.runners.approvals import Approvals
+from tessera.swarm.runners.permissions import standing_permissions
+from tessera.swarm.runners.permissions.approvals import Approvals
 from tests.system.released.questions.scenario import landing_outcomes
 
 pytestmark = pytest.mark.usefixtures("lease")

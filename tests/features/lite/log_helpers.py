@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import OWNER
 from tessera.features.lite.claim_message import Commitments, LiteClaim, claim_message, decode
 from tessera.features.lite.models import TopicMessage

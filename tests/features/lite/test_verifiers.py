@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 import tessera.features.lite
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.lite.claim_message import decode
 from tessera.features.lite.message_chain import Chain
 from tessera.features.lite.models import ChunkInfo, TopicMessage

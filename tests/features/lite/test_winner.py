@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tessera.core.limits import CLAIM_MESSAGE_SECONDS_MAX
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.lite.claim_message import Commitments
 from tessera.features.lite.models import ChunkInfo, TopicMessage
 from tessera.features.lite.running_hash import nanoseconds, timestamp

@@ -11,8 +11,8 @@ from tessera.core import limits
 from tessera.core.errors import InvalidState
 from tessera.features.access.grants import OWNER, Caller
 from tessera.features.access.guard import Guarded
-from tessera.features.queue import dashboard_queries
 from tessera.features.queue.models import TaskRef
+from tessera.features.queue.reading import dashboard_queries
 from tests.support.harness import StoreHarness
 
 VERBS = ()

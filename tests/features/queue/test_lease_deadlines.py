@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.features.queue import lease_deadlines
+from tessera.features.queue.state import lease_deadlines
 from tests.support.sample_rows import NOW, SECOND, a_queue
 
 

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.features.queue.queue_shares import deal
+from tessera.features.queue.claiming.queue_shares import deal
 
 MANY = 10**9  # more tasks than any test draws
 queues = st.lists(st.tuples(st.integers(1, 1_000), st.integers(0, 5)), max_size=8)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tessera.features.data.records.models import FeedItem, FeedPage, PollFeed
-from tessera.features.queue import waitable
 from tessera.features.queue.models import AskTask, Claim, ClaimBatch, Empty, TaskRef
+from tessera.features.queue.reading import waitable
 
 
 def test_how_long_a_request_waits() -> None:

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.core.limits import BACKOFF_SECONDS_MAX
-from tessera.features.queue.retry_delay import delay_seconds, delay_us
+from tessera.features.queue.state.retry_delay import delay_seconds, delay_us
 from tests.support.sample_rows import SECOND, a_queue
 
 EXTREMES = list(itertools.product([0, 1e-9, 1, 1e308], [0, 1, 1e308], [1, 2, 20, 63, 64, 1023, 1024, 10**6]))

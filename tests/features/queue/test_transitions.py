@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from tessera.core.states import CANCELLED, CHILDREN, DEAD, DEPENDENCIES, DONE, INPUT, LEASED, READY, WAITING
-from tessera.features.queue import transitions
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import transitions
 from tests.support.sample_rows import NOW, SECOND, a_leased_task, a_queue, a_task, a_waiting_task, changed
 
 TOUCHED = {"revision": 5, "updated_at": NOW}

@@ -13,7 +13,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import DAY_SECONDS, SECOND_US
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.testing import World
 from tests.features.statistics.scenario import Workload
 from tests.features.statistics.test_recount import catch_up, small_pages  # noqa: F401

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from tessera.features.access.grants import OWNER
-from tessera.features.queue import dashboard_queries
 from tessera.features.queue.models import TaskRef
+from tessera.features.queue.reading import dashboard_queries
 from tessera.features.user_tasks import cards, details, loading
 from tessera.features.user_tasks.names import JOIN_KIND
 from tessera.library import Tessera

@@ -17,9 +17,9 @@ from tessera.features.workflows import details, members
 from tessera.features.workflows.details import AskHistory
 from tessera.features.workflows.folding import fold, levels
 from tessera.features.workflows.members import Member, Workflow
-from tessera.service.pages import timeline
-from tessera.service.pages.time_axis import TimeAxis
-from tessera.service.pages.workflow_graph import draw
+from tessera.service.pages.drawing import timeline
+from tessera.service.pages.drawing.time_axis import TimeAxis
+from tessera.service.pages.drawing.workflow_graph import draw
 from tessera.testing import World
 from tests.support.harness import StoreHarness
 

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, BrowserContext, Page, Response, expect, sync_playwright
 
-from tessera.service.pages.sessions import split_prefix
+from tessera.service.pages.access.sessions import split_prefix
 from tests.service.browser.sample import fill
 from tests.service.running import HOST, RunningService, serving
 

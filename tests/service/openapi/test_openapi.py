@@ -20,7 +20,7 @@ from generators.error_scan import raised_by
 from tessera import models
 from tessera.core.errors import KINDS, RateLimited, UnsupportedMedia
 from tessera.features.queue.models import Claim
-from tessera.service.builtin_routes import BUILTIN_ROUTES
+from tessera.service.http.builtin_routes import BUILTIN_ROUTES
 from tessera.service.openapi.document import document
 from tessera.service.openapi.errors import http_errors
 from tessera.surface import SURFACE

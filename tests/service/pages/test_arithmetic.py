@@ -7,8 +7,8 @@ from typing import Any
 from tessera.core.limits import SAMPLES_MAX
 from tessera.features.triage.queue_stats import RecentThroughput
 from tessera.features.triage.rows import DoneInMinute
-from tessera.service.pages.activity import MINUTE_US, Activity
-from tessera.service.pages.charts import CHART_HEIGHT, CHART_WIDTH, bars
+from tessera.service.pages.drawing.charts import CHART_HEIGHT, CHART_WIDTH, bars
+from tessera.service.pages.monitoring.activity import MINUTE_US, Activity
 from tessera.service.pages.templates_rendering import document, duration, text
 
 

@@ -13,7 +13,7 @@ import pytest
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tessera.service.pages.palette import Palette
+from tessera.service.pages.drawing.palette import Palette
 from tessera.service.pages.periods import DAY, HOUR, MINUTE, between, requested, stamp
 from tessera.service.pages.templates_rendering import HERE, figure
 from tests.service.pages.ui_client import UiClient

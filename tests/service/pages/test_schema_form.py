@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.service.pages.form_answers import Answer, Form
-from tessera.service.pages.schema_form import Field, fields_of
+from tessera.service.pages.questions.form_answers import Answer, Form
+from tessera.service.pages.questions.schema_form import Field, fields_of
 
 
 def input_of(fields: list[Field], given: Form) -> bytes:

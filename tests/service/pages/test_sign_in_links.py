@@ -14,12 +14,12 @@ from click.testing import CliRunner, Result
 
 import tessera
 from tessera.cli.access.sign_in import sign_in
-from tessera.core import service_address
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
 from tessera.core.limits import SIGN_IN_LINK_SECONDS
+from tessera.core.locations import service_address
 from tessera.features.access import sign_in_links
 from tessera.features.access.sign_in_links import Recipient, Redemption
-from tessera.service.pages import local_peers
+from tessera.service.pages.access import local_peers
 from tessera.testing import World
 from tests.service.pages.ui_client import UiClient, parked
 from tests.service.running import HOST, SERVE, RunningService

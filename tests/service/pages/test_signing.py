@@ -11,7 +11,7 @@ import pytest
 import tessera
 from tessera.core.limits import SESSION_SECONDS, SESSIONS_PER_KEY_MAX, WRONG_KEYS_BURST
 from tessera.features.access.grants import OWNER
-from tessera.service.pages.sessions import Sessions
+from tessera.service.pages.access.sessions import Sessions
 from tessera.testing import World
 from tests.service.pages.ui_client import UiClient, parked
 from tests.service.running import RunningService, serving

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 import tessera
+from tessera.service.pages.drawing.time_axis import span
 from tessera.service.pages.templates_rendering import plural
-from tessera.service.pages.time_axis import span
 from tests.service.pages.test_admin import UiClientFactory, fail
 from tests.service.pages.ui_client import Page, parked
 from tests.service.running import RunningService

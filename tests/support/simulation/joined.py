@@ -19,7 +19,7 @@ from tessera.mcp import joined_tools, peer_tools, tool_server
 from tessera.mcp.agent_session import AgentSession
 from tessera.mcp.lease_tokens import LeaseTokens
 from tessera.messages import Mail
-from tessera.wake.presence import Member, Presence, Process, Route, RunningBridge
+from tessera.wake.reporting.presence import Member, Presence, Process, Route, RunningBridge
 from tessera.wake.sessions import own_agent
 from tessera.wake.sessions.session import Session
 from tests.support.simulation.loops import ScheduledLoop

@@ -13,8 +13,8 @@ from tessera.bridge.rules import Rule, queue_rule
 from tessera.wake import states
 from tessera.wake.endpoints.protocol import ALIVE, Liveness
 from tessera.wake.errors import NoService
-from tessera.wake.gita_registry import Registry
-from tessera.wake.service import Service
+from tessera.wake.gita.gita_registry import Registry
+from tessera.wake.server.service import Service
 from tests.support.simulation.cluster import Cluster, Node
 from tests.support.simulation.scheduler import Process, unsimulated
 from tests.wake.conftest import repositories

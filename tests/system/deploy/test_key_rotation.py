@@ -13,7 +13,7 @@ import pytest
 
 import tessera
 from tessera.bridge.loop import Bridge
-from tessera.core import key_files
+from tessera.core.credentials import key_files
 from tessera.core.runtime import real_runtime
 from tessera.features.alerts.details import Dead, Question, Stalled
 from tessera.mcp import late_calls

@@ -8,7 +8,7 @@ import pytest
 
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest
-from tessera.service.request_parsing import Headers, params_from_body
+from tessera.service.http.request_parsing import Headers, params_from_body
 from tessera.surface import SURFACE
 from tests.support.work import peak_bytes, python_steps
 

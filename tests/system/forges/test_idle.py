@@ -13,7 +13,7 @@ import pytest
 import tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.swarm import config, lander
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.landing import turns

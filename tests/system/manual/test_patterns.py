@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.plain_json import plain_json
+from tessera.core.documents.plain_json import plain_json
 from tessera.testing import World, run_task, temporary_store
 from tessera.testing.functions import Functions
 from tests.system.manual.blocks import block, durable_blocks

@@ -13,8 +13,8 @@ import tessera
 from tessera import Tessera
 from tessera.core.errors import NotFound
 from tessera.swarm.permissions.rules import Request
-from tessera.swarm.runners import standing_permissions
-from tessera.swarm.runners.approvals import Approvals
+from tessera.swarm.runners.permissions import standing_permissions
+from tessera.swarm.runners.permissions.approvals import Approvals
 from tessera.testing import World
 from tessera.testing_postgres import database
 from tests.system.cloudflare.databases import Databases

@@ -20,7 +20,7 @@ import tessera
 from tessera import Tessera
 from tessera.cli.main import main
 from tessera.models import Lease
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.launching.programs import TESSERA
 from tests.support import raw_sql
 from tests.swarm.project import AGENT, IDENTITY
 from tests.system.released.fixtures import VERSIONS, load_dump, thorough

@@ -10,7 +10,7 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 from release.build import description, web_url
-from tessera.core import install_hints
+from tessera.core.system import install_hints
 
 ROOT = Path(__file__).parents[3]
 PACKAGE = ROOT / "src" / "tessera"

@@ -23,9 +23,9 @@ SOURCE_EXCEPTIONS = {
     # Text for agents, and the API reference.
     "bridge/rules.py": {"guide"},
     "cli/workers/steering.py": {"notes"},
-    "swarm/runners/lessons.py": {"documents"},
-    "swarm/runners/tools_scope.py": {"documents", "reflex"},
-    "service/builtin_routes.py": {"guide", "openapi"},
+    "swarm/runners/prompts/lessons.py": {"documents"},
+    "swarm/runners/agent_tools/tools_scope.py": {"documents", "reflex"},
+    "service/http/builtin_routes.py": {"guide", "openapi"},
     # The next step after a low-level command.
     "cli/lite/views.py": {"submit"},
     "cli/tasks/commands.py": {"cancel"},

@@ -52,7 +52,7 @@ def accept_stale_tokens(patch):
         if task.state != LEASED:
             raise StaleLease
 
-    patch.setattr("tessera.features.queue.leases.require_live", require_live)
+    patch.setattr("tessera.features.queue.leasing.leases.require_live", require_live)
 
 
 def forget_the_last_step(patch):
@@ -66,7 +66,7 @@ def forget_the_last_step(patch):
 
 
 def forget_idempotency_keys(patch):
-    patch.setattr("tessera.features.queue.submit._results", lambda tx, keys: {})
+    patch.setattr("tessera.features.queue.finishing.submit._results", lambda tx, keys: {})
 
 
 def skip_the_grace_period(patch):

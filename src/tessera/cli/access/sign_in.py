@@ -27,8 +27,8 @@ def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_us
       tessera sign-in /work --url https://tessera.example.com
     """
     from tessera.app import LocalTransport
-    from tessera.core import service_address
-    from tessera.core.store_urls import is_service
+    from tessera.core.locations import service_address
+    from tessera.core.locations.store_urls import is_service
     from tessera.features.access import sign_in_links
 
     if is_service(url):

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from tessera.core import agent_files
+from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest
 
 _NOTHING: Final = ("", "{}\n")  # all that remains of a file that held only Tessera's entries

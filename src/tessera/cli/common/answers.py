@@ -72,7 +72,7 @@ def resolve(answer: Any, questions: Callable[[], Iterable[Question]]) -> Any:
             choices += schema.get("enum", [])
     if choices:
         from tessera.core.canonical_json import json_text  # imported lazily, for the start-up of commands
-        from tessera.core.safe_text import visible
+        from tessera.core.text.safe_text import visible
 
         listed = ", ".join(map(json_text, choices))
         raise click.BadParameter(visible(f"expected one of {listed}"), param=answer.error.param)

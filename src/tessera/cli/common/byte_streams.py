@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
+from tessera.core.system.atomic_write import atomic_write
 
 if TYPE_CHECKING:
     from tessera import models
@@ -136,7 +136,7 @@ def opened(target: str) -> Iterator[BinaryIO]:
 
 def _is_store(target: str) -> bool:
     """Return True if `target` is the current command's SQLite store, or one of its auxiliary files."""
-    from tessera.core.store_urls import file_of
+    from tessera.core.locations.store_urls import file_of
     from tessera.storage import store_files
 
     try:

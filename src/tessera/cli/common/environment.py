@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, MutableMapping
 from typing import Final
 
-from tessera.core.text_decoding import setting
+from tessera.core.text.text_decoding import setting
 
 PREFIX: Final = "TESSERA_"
 # Variables other than settings, without the prefix. They are described in docs/reference/environment.md.

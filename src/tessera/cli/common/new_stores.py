@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, suppress
 
 import click
 
-from tessera.core import store_creation
+from tessera.core.locations import store_creation
 
 
 def reported(*, in_log: bool = False) -> AbstractContextManager[None]:
@@ -24,7 +24,7 @@ def report(path: str) -> None:
 
 
 def _message(path: str) -> str:
-    from tessera.core.safe_text import visible
+    from tessera.core.text.safe_text import visible
 
     return f"created a new store: {visible(path)}"
 
@@ -33,7 +33,7 @@ def _log(path: str) -> None:
     import logging
 
     from tessera.core import runtime, settings
-    from tessera.service.request_log import LogFormatter
+    from tessera.service.telemetry.request_log import LogFormatter
 
     if settings.for_worker(os.environ).log != "json":
         report(path)

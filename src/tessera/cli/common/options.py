@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 import click
 
 from tessera.cli.common import new_stores
-from tessera.core import key_files, label_text
+from tessera.core.credentials import key_files
 from tessera.core.errors import NotFound
 from tessera.core.limits import (
     DOCUMENT_FILE_BYTES_MAX,
@@ -23,7 +23,8 @@ from tessera.core.limits import (
 )
 from tessera.core.names import EFFECT_CLASSES, SCOPES
 from tessera.core.states import STATE_WORDS, STATES, state_word
-from tessera.core.text_decoding import NotText, TextReader, read
+from tessera.core.text import label_text
+from tessera.core.text.text_decoding import NotText, TextReader, read
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
@@ -139,7 +140,7 @@ def opened(
             suggests `tessera up`.
         upgrades: Whether to upgrade a shared store immediately, instead of at the first write.
     """
-    from tessera.core.store_urls import is_service
+    from tessera.core.locations.store_urls import is_service
 
     if is_service(url):
         from tessera.client import Client
@@ -163,7 +164,7 @@ def _require_store(url: str, *, of_agents: bool) -> None:
     it also does for a missing `tessera.db` next to a `swarm.toml`.
     """
     from tessera.app import existing
-    from tessera.core.store_urls import file_of
+    from tessera.core.locations.store_urls import file_of
 
     try:
         existing(url)
@@ -181,7 +182,7 @@ def _require_store(url: str, *, of_agents: bool) -> None:
 
 def without_password(url: str) -> str:
     """Return a store's URL as it may be displayed."""
-    from tessera.core.store_urls import is_database
+    from tessera.core.locations.store_urls import is_database
     from tessera.storage.postgres.redacted import shown
 
     return shown(url) if is_database(url) else url
@@ -210,7 +211,7 @@ def _store_for_completion(ctx: click.Context) -> Tessera:
     if source is not sources.COMMANDLINE and (top_level := ctx.find_root().params.get("store")):
         url = top_level
     elif source is sources.DEFAULT:
-        from tessera.core.store_urls import default_store_path
+        from tessera.core.locations.store_urls import default_store_path
 
         url = default_store_path(url)
     key_file = ctx.params.get("key_file")
@@ -234,7 +235,7 @@ def takes_url(body: Body) -> Body:
     def command(*args: Any, url: str, **options: Any) -> None:
         ctx = click.get_current_context()
         if ctx.get_parameter_source("url") is click.core.ParameterSource.DEFAULT:
-            from tessera.core.store_urls import default_store_path
+            from tessera.core.locations.store_urls import default_store_path
 
             url = ctx.params["url"] = default_store_path(url)
         with new_stores.reported():
@@ -311,7 +312,7 @@ class Document(click.ParamType[Any]):
             self.fail(f"invalid JSON: {error}{hint}", param, ctx)
 
     def _read(self, value: str) -> Any:
-        from tessera.core.exact_json import document  # deferred: `claim` never needs it
+        from tessera.core.documents.exact_json import document  # deferred: `claim` never needs it
 
         if value != "-" and not value.startswith("@"):
             return document(value)
@@ -331,7 +332,7 @@ class Documents(Document):
         self._limit = limit
 
     def _read(self, value: str) -> Any:
-        from tessera.core.json_documents import documents
+        from tessera.core.documents.json_documents import documents
 
         with cast(BinaryIO, click.open_file(value.removeprefix("@"), "rb")) as file:
             return [document for _, document in islice(documents(TextReader(file).read), self._limit + 1)]
@@ -386,7 +387,7 @@ class Seconds(Amount):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Return the duration in seconds, checked against the range."""
         if isinstance(value, str):
-            from tessera.core.time_parsing import seconds
+            from tessera.core.times.time_parsing import seconds
 
             try:
                 value = seconds(value)
@@ -417,7 +418,7 @@ class Instant(click.ParamType[int]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Parse a date, a time, a Unix time, or a duration such as `2h` (two hours ago)."""
         from tessera.core.runtime import real_runtime
-        from tessera.core.time_parsing import milliseconds_since_1970
+        from tessera.core.times.time_parsing import milliseconds_since_1970
 
         now_ms = real_runtime().now_us() // 1_000
         try:
@@ -433,7 +434,7 @@ class Timestamp(click.ParamType[str]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """Convert a date, a time, a Unix time or an age such as `2h` to an RFC 3339 timestamp."""
-        from tessera.core.timestamps import rfc3339
+        from tessera.core.times.timestamps import rfc3339
 
         return rfc3339(Instant().convert(value, param, ctx) * 1_000)
 
@@ -632,7 +633,7 @@ def given(**fields: Any) -> dict[str, Any]:
 
 def awake_runtime() -> Runtime:
     """Return a runtime for the current command, whose time limits do not count pauses of the process."""
-    from tessera.core.awake_time import without_pauses
     from tessera.core.runtime import real_runtime
+    from tessera.core.times.awake_time import without_pauses
 
     return click.get_current_context().with_resource(without_pauses(real_runtime()))

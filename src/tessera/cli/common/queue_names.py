@@ -33,7 +33,7 @@ def queue_hint(store: Tessera, name: str) -> str:
 
     Return an empty string if no queue has a similar name.
     """
-    from tessera.core.decoding_errors import nearest
+    from tessera.core.documents.decoding_errors import nearest
 
     with suppress(TesseraError):  # the original error is enough
         if closest := nearest(name, [queue.name for queue in store.queues_page(limit=PAGE_MAX).queues]):

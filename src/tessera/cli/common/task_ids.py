@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.core.errors import NotFound, TesseraError
-from tessera.core.safe_text import shortened, visible
 from tessera.core.states import state_word
+from tessera.core.text.safe_text import shortened, visible
 
 if TYPE_CHECKING:
     from tessera.features.triage.models import FoundTask

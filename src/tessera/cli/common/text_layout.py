@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 import msgspec
 
-from tessera.core.safe_text import shortened, visible
 from tessera.core.states import state_word
+from tessera.core.text.safe_text import shortened, visible
 
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult

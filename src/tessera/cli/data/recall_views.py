@@ -10,7 +10,7 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.names import REFLEXES, TOMBSTONES
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 
 
 class DatedMatches(Struct, frozen=True):

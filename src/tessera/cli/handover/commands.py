@@ -10,7 +10,7 @@ import click
 from tessera import models
 from tessera.cli.common import answers, options
 from tessera.core.errors import InvalidState
-from tessera.core.user_name import user_name
+from tessera.core.system.user_name import user_name
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import Round
 
@@ -192,7 +192,7 @@ def always(store: Tessera, emit: Any, queue: str | None) -> None:
     Example:
       tessera questions always
     """
-    from tessera.swarm.runners import standing_permissions as standing
+    from tessera.swarm.runners.permissions import standing_permissions as standing
 
     emit(models.Questions(standing.granted(store, queue), None))
 
@@ -212,7 +212,7 @@ def revoke(store: Tessera, emit: Any, question_id: str) -> None:
       tessera questions revoke q_0198c2
     """
     from tessera.cli.handover.views import Revocation
-    from tessera.swarm.runners import standing_permissions as standing
+    from tessera.swarm.runners.permissions import standing_permissions as standing
 
     revoked = standing.revoke(store, question_id)
     emit(Revocation(question_id, bool(revoked)), models.Questions(revoked, None))

@@ -11,9 +11,9 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.canonical_json import json_text
-from tessera.core.safe_text import visible
 from tessera.core.states import state_word
-from tessera.features.queue.input_schema import is_absent, template
+from tessera.core.text.safe_text import visible
+from tessera.features.queue.parking.input_schema import is_absent, template
 from tessera.features.user_tasks import acceptance
 from tessera.features.user_tasks.reviews import questions as review_questions
 from tessera.features.user_tasks.reviews.verdicts import without_diff

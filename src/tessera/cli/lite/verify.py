@@ -12,7 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.maintenance.commands import progress
 from tessera.core.limits import PAGE_MAX
-from tessera.core.paging import all_pages
+from tessera.core.operations.paging import all_pages
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

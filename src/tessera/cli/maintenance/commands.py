@@ -12,11 +12,11 @@ import click
 
 import tessera
 from tessera.cli.common import new_stores, options
-from tessera.core.safe_text import visible
-from tessera.core.store_paths import is_file
+from tessera.core.locations.store_paths import is_file
+from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
-    from tessera.core.progress import ProgressCallback
+    from tessera.core.operations.progress import ProgressCallback
     from tessera.library import Tessera
 
 

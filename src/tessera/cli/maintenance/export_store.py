@@ -11,11 +11,11 @@ import msgspec
 from tessera.cli.common import byte_streams, options
 from tessera.cli.maintenance.commands import progress
 from tessera.core.canonical_json import strict_json
-from tessera.core.safe_text import visible
-from tessera.core.text_decoding import TextReader
+from tessera.core.text.safe_text import visible
+from tessera.core.text.text_decoding import TextReader
 
 if TYPE_CHECKING:
-    from tessera.core.progress import ProgressCallback
+    from tessera.core.operations.progress import ProgressCallback
     from tessera.library import Tessera
 
 _RESUME: Final = "Earlier lines may have been imported. To resume, import an intact copy of the file."

@@ -10,7 +10,7 @@ import click
 import tessera
 from tessera.cli.common import new_stores, options
 from tessera.cli.maintenance.commands import progress
-from tessera.core.store_paths import is_file
+from tessera.core.locations.store_paths import is_file
 
 
 @click.command("migrate-store")

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from tessera.cli.common import options
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 from tessera.swarm.git.state_directory import signing_directory
 
 if TYPE_CHECKING:

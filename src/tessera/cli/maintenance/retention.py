@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 import click
 
 from tessera.cli.common import options
-from tessera.core.text_decoding import decoded
+from tessera.core.text.text_decoding import decoded
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

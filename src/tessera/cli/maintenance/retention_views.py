@@ -5,7 +5,7 @@ from __future__ import annotations
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 
 
 @view

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 import tessera
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.store_urls import DEFAULT_STORE
+from tessera.core.locations.store_urls import DEFAULT_STORE
 from tessera.features.upkeep.models import Advice, Diagnosis
 from tessera.swarm import blockers, config
 from tessera.swarm.dependencies import blocked

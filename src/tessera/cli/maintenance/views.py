@@ -7,7 +7,7 @@ from typing import Final
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 
 LEVELS: Final = {"fine": "green", "note": "yellow", "act": "bold red"}
 TASK_SUBJECTS: Final = ("failures", "questions", "queues")  # `doctor` notes about tasks, not about the store

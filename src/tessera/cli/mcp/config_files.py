@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from tessera.agent_programs.codex import CODEX
 from tessera.agent_programs.record import table
-from tessera.core.agent_files import json_object, program, text_of, with_json
+from tessera.core.documents.agent_files import json_object, program, text_of, with_json
 from tessera.core.errors import InvalidRequest
 
 KEY_VARIABLE: Final = "TESSERA_KEY"
@@ -91,7 +91,7 @@ def _tool_set(wide: bool) -> list[str]:
 
 
 def _entry(client: str, arguments: list[str], url: str, key_file: str | None) -> Entry:
-    from tessera.core.store_urls import is_service
+    from tessera.core.locations.store_urls import is_service
 
     needs_variable = is_service(url) and key_file is None
     key_args = [] if key_file is None else ["--key-file", str(Path(key_file).absolute())]

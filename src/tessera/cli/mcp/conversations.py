@@ -22,8 +22,8 @@ from tessera.bridge.joining import Joining
 from tessera.cli.mcp.config_files import KEY_VARIABLE
 from tessera.cli.mcp.launch import Launch
 from tessera.core.errors import TesseraError, Unavailable
+from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import real_runtime
-from tessera.core.store_urls import is_service
 from tessera.library import Tessera
 from tessera.mcp import joined_tools, peer_tools, tool_server
 from tessera.mcp.agent_session import AgentSession
@@ -34,9 +34,11 @@ from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.messages import Mail
 from tessera.messages.default_catalog import default_catalog
-from tessera.wake import gita_registry, paths, presence
+from tessera.wake import paths
 from tessera.wake.client import Client
+from tessera.wake.gita import gita_registry
 from tessera.wake.on_demand import ServiceStarter
+from tessera.wake.reporting import presence
 from tessera.wake.sessions import own_agent
 
 SEARCHES_MAX: Final = 60  # one per second; Claude Code may register itself after it has started its servers

@@ -17,9 +17,9 @@ import msgspec
 
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError, Unauthorized
+from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.core.models import decode
-from tessera.core.worktree_owner import is_agents_process
 from tessera.mcp import delegate_tools, stdio
 from tessera.mcp.protocol import INVALID_PARAMS, Fault, Result
 
@@ -129,7 +129,7 @@ class Session(ExitStack):
         """Return True if `tessera up` runs in the checkout, or if a shared store has a live worker."""
         from tessera.swarm.git.checkout import CONTROL_DIRECTORY
         from tessera.swarm.supervisor.processes import LOCK
-        from tessera.wake.processes import started
+        from tessera.wake.system.processes import started
 
         # Testing the lock itself could make a concurrent `tessera up` fail.
         with suppress(OSError, ValueError):

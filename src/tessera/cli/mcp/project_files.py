@@ -14,9 +14,9 @@ from typing import Final
 
 from tessera.cli.mcp import config_files
 from tessera.cli.mcp.config_files import Entry
-from tessera.core.agent_files import text_of
+from tessera.core.documents.agent_files import text_of
 from tessera.core.errors import InvalidRequest
-from tessera.core.repository_store import Repository
+from tessera.core.locations.repository_store import Repository
 
 CODEX_FILE: Final = Path(".codex", "config.toml")
 _EXCLUDED: Final = f"# Written by `tessera mcp install codex`\n/{CODEX_FILE}\n"

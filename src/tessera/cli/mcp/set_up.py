@@ -19,13 +19,14 @@ from tessera.cli.common.agent_files import confirm
 from tessera.cli.mcp import project_files, set_up_record
 from tessera.cli.mcp.config_files import joining_entry, start_command
 from tessera.cli.mcp.set_up_record import Installed, SetUp
-from tessera.core import agent_files, repository_store
+from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import LEASE_SECONDS_MAX
+from tessera.core.locations import repository_store
+from tessera.core.locations.repository_store import Repository
+from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
 from tessera.core.models import decode
-from tessera.core.repository_store import Repository
-from tessera.core.store_paths import DEFAULT_STORE, is_file, path_of
-from tessera.wake import gita_entries, gita_registry
+from tessera.wake.gita import gita_entries, gita_registry
 
 CRASHES_MAX: Final = 5  # with this setting, a sleeping laptop or a reboot costs a task no attempt
 _NEXT: Final = """\

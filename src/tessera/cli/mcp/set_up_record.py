@@ -7,9 +7,9 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
-from tessera.core.repository_store import SET_UP, Repository
+from tessera.core.locations.repository_store import SET_UP, Repository
+from tessera.core.system.atomic_write import atomic_write
 
 
 class Installed(Struct, frozen=True):

@@ -18,9 +18,9 @@ from msgspec import Raw
 
 import tessera
 from tessera.core.errors import TesseraError
+from tessera.core.locations.store_urls import is_service
+from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
-from tessera.core.store_urls import is_service
-from tessera.core.worktree_owner import is_agents_process
 from tessera.mcp import stdio, tool_server
 from tessera.mcp.protocol import Result, Server
 
@@ -128,7 +128,7 @@ class _Local:
         Polling is needed because this process is not notified when another process changes the store.
         """
         from tessera.app import POLL_SECONDS
-        from tessera.features.queue import waitable
+        from tessera.features.queue.reading import waitable
 
         clock = asyncio.get_running_loop().time
         until = clock() + waitable.seconds(tool.ask(arguments)[0])

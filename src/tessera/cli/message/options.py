@@ -12,8 +12,8 @@ from click.core import ParameterSource
 from tessera.cli.common.options import Body, Instant, json_option
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import MESSAGE_BODY_BYTES_MAX
-from tessera.core.safe_text import visible
-from tessera.core.text_decoding import NotText, TooLong, read
+from tessera.core.text.safe_text import visible
+from tessera.core.text.text_decoding import NotText, TooLong, read
 
 if TYPE_CHECKING:
     from tessera.messages import AgentId

@@ -9,13 +9,13 @@ from typing import Final
 
 import click
 
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 from tessera.messages import Mail
 from tessera.wake import addressing
 from tessera.wake.client import Client
 from tessera.wake.errors import Unavailable, WakeError
 from tessera.wake.paths import state_directory
-from tessera.wake.presence import Member, Presence
+from tessera.wake.reporting.presence import Member, Presence
 
 CLIENT_ID: Final = "message"
 

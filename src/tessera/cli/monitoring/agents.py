@@ -11,12 +11,12 @@ from typing import NamedTuple
 
 from tessera.cli.mcp import config_files, project_files, set_up_record
 from tessera.cli.mcp.set_up_record import Installed
-from tessera.core import repository_store
 from tessera.core.errors import TesseraError
+from tessera.core.locations import repository_store
 from tessera.core.runtime import real_runtime
-from tessera.wake.gita_registry import user_registry
+from tessera.wake.gita.gita_registry import user_registry
 from tessera.wake.paths import state_directory
-from tessera.wake.presence import Member, Presence, RunningBridge, store_id
+from tessera.wake.reporting.presence import Member, Presence, RunningBridge, store_id
 
 
 class Reason(NamedTuple):

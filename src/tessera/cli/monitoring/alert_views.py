@@ -9,8 +9,8 @@ from msgspec import Struct
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.durations import format_duration
 from tessera.core.limits import SECOND_US
+from tessera.core.times.durations import format_duration
 
 if TYPE_CHECKING:  # importing these at run time would slow down every other command
     from tessera.features.alerts.rules_file import Rules

@@ -34,10 +34,10 @@ from tessera.cli.monitoring.agents import Agents, Reason, problem_of
 from tessera.cli.queues.limit_views import timed_pause
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
-from tessera.core.money import total_text
-from tessera.core.safe_text import shortened, visible
 from tessera.core.states import STATES, state_word
-from tessera.core.timestamps import instant_us, rfc3339
+from tessera.core.text.money import total_text
+from tessera.core.text.safe_text import shortened, visible
+from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, helper_queues, with_landings
 from tessera.features.user_tasks.problems import idle_since
 from tessera.features.user_tasks.stored import waiting_text
@@ -47,14 +47,14 @@ from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.swarm.dependencies.task_status import UserTask
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.lifecycle.listing import read_title
-from tessera.swarm.runners import outages
 from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
+from tessera.swarm.runners.turns import outages
 from tessera.swarm.supervisor import last_run, report, reported, summary
 from tessera.swarm.supervisor import processes as supervisor
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.report import Report, Run
-from tessera.wake.presence import Member
+from tessera.wake.reporting.presence import Member
 
 if TYPE_CHECKING:
     from tessera import models

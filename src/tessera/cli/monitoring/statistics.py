@@ -9,9 +9,9 @@ import click
 from tessera import models
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.durations import UNITS
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
-from tessera.core.money import total_text
+from tessera.core.text.money import total_text
+from tessera.core.times.durations import UNITS
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -67,7 +67,7 @@ def stats(store: Tessera, emit: Any, by: str, since: str | None, order: str | No
 
 def _day_before(time: str) -> str:
     from tessera.core.limits import DAY_SECONDS, SECOND_US
-    from tessera.core.timestamps import instant_us, rfc3339
+    from tessera.core.times.timestamps import instant_us, rfc3339
 
     return rfc3339(instant_us(time) - DAY_SECONDS * SECOND_US)
 

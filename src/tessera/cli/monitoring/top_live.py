@@ -22,11 +22,11 @@ from tessera.cli.monitoring.top_screen import Window, body
 from tessera.cli.review import lookup
 from tessera.cli.review.screen import ReviewScreen
 from tessera.cli.workers.steering import person
+from tessera.core.documents.exact_json import document
 from tessera.core.errors import TesseraError
-from tessera.core.exact_json import document
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.safe_text import shortened, visible
+from tessera.core.text.safe_text import shortened, visible
 from tessera.features.triage.full_pages import full_page
 from tessera.features.user_tasks.names import with_landings
 from tessera.library import Tessera

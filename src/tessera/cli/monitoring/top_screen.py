@@ -11,7 +11,7 @@ from rich.table import Table
 from rich.text import Text
 
 from tessera.cli.common.text_layout import STYLES
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult

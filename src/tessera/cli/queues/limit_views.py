@@ -9,7 +9,7 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import TesseraError
 from tessera.core.limits import HELD_BACK_COUNTED_MAX
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -122,7 +122,7 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
 
 def _is_reaped(store: Tessera) -> bool:
     """Return True if the background job that enqueues scheduled tasks (the reaper) ran recently."""
-    from tessera.core.timestamps import instant_us
+    from tessera.core.times.timestamps import instant_us
 
     health = store.health()
     last = health.reaper_last_run

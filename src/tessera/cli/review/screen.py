@@ -15,7 +15,7 @@ from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window
 from tessera.cli.review import views
 from tessera.core.errors import TesseraError
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 from tessera.features.user_tasks.reviews import display
 from tessera.features.user_tasks.reviews.verdicts import (
     APPROVE,

@@ -13,7 +13,7 @@ from tessera.cli.review import commands as reviews
 from tessera.cli.review import lookup, views
 from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.core.errors import InvalidState, NotFound
-from tessera.core.safe_text import shortened, visible
+from tessera.core.text.safe_text import shortened, visible
 from tessera.features.user_tasks.reviews.verdicts import Decision
 from tessera.models import Question, Questions
 from tessera.swarm.blockers import all_open_questions

@@ -18,11 +18,11 @@ from tessera.cli.maintenance.commands import progress
 from tessera.cli.tasks import plan_files
 from tessera.cli.tasks.enqueue_files import Mark, Sender, describe, encode_all, store_all
 from tessera.cli.tasks.task_files import FileTask, TaskFile
-from tessera.core.batch_outcomes import with_problems
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import HEARTBEATS_PER_BATCH_MAX, TASKS_PER_BATCH_MAX
+from tessera.core.operations.batch_outcomes import with_problems
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.core.text_decoding import NotText
+from tessera.core.text.text_decoding import NotText
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -17,8 +17,8 @@ from tessera.cli.tasks.child_hints import hint_at_children
 from tessera.cli.tasks.search import filter_options
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, TASKS_PER_CHANGE_MAX
-from tessera.core.paging import all_pages
-from tessera.core.safe_text import visible
+from tessera.core.operations.paging import all_pages
+from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera.features.triage.models import FoundTask

@@ -15,7 +15,7 @@ import click
 from tessera.cli.tasks.task_files import FileTask
 from tessera.core.errors import TesseraError
 from tessera.core.limits import BATCH_BYTES_MAX, TASKS_PER_BATCH_MAX
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

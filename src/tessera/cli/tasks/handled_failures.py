@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

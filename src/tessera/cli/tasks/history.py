@@ -14,11 +14,11 @@ from tessera.cli.common.text_layout import Renderable, Text
 from tessera.cli.handover.views import progress_text
 from tessera.cli.tasks.views import shown_state
 from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
-from tessera.core.redaction import redact
-from tessera.core.safe_text import shortened, visible
 from tessera.core.states import state_word
+from tessera.core.text.safe_text import shortened, visible
 from tessera.features.user_tasks.related_tasks import REQUEUES_MAX
 
 if TYPE_CHECKING:

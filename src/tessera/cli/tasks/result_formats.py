@@ -12,9 +12,9 @@ from typing import Any, Final
 import msgspec
 
 from tessera.cli.common import csv_cells, text_layout
-from tessera.core.redaction import redact
-from tessera.core.safe_text import shortened, visible
+from tessera.core.credentials.redaction import redact
 from tessera.core.states import state_word
+from tessera.core.text.safe_text import shortened, visible
 from tessera.library.queue_results import TaskResult
 
 Writer = Callable[[Iterator[TaskResult], StreamWriter], None]

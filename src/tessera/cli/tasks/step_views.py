@@ -11,14 +11,14 @@ import msgspec
 
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core.credentials.redaction import MARGIN_CHARS, redact
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.money import total_text
 from tessera.core.names import DOUBT_PREFIX
-from tessera.core.redaction import MARGIN_CHARS, redact
-from tessera.core.safe_text import shortened, visible
 from tessera.core.step_endings import interruption
-from tessera.core.terminal_text import reveal_controls
+from tessera.core.text.money import total_text
+from tessera.core.text.safe_text import shortened, visible
+from tessera.core.text.terminal_text import reveal_controls
 from tessera.features.queue.waits.models import MessageSent
 from tessera.features.steps.models import Doubt, Doubts, Step, Steps
 from tessera.features.triage.models import WorkflowCost

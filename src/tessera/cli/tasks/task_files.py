@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from tessera.cli.tasks.task_tables import FIELDS, Table, has_header
-from tessera.core.json_documents import documents
-from tessera.core.text_decoding import NotText, TextReader
+from tessera.core.documents.json_documents import documents
+from tessera.core.text.text_decoding import NotText, TextReader
 from tessera.swarm.plans.formats.structured import github
 from tessera.swarm.plans.formats.structured.unknown import largest_array
 from tessera.swarm.plans.vocabulary import priority_of

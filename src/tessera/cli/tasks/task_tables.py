@@ -18,11 +18,11 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.cli.common import csv_cells
-from tessera.core.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, first_row, read_rows
-from tessera.core.exact_json import document
+from tessera.core.documents.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, first_row, read_rows
+from tessera.core.documents.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
-from tessera.core.safe_text import shortened
-from tessera.core.time_parsing import seconds
+from tessera.core.text.safe_text import shortened
+from tessera.core.times.time_parsing import seconds
 from tessera.swarm.plans.vocabulary import priority_of
 
 REQUIRED: Final = frozenset({"queue", "kind"})

@@ -11,7 +11,7 @@ from tessera.cli.common import options
 from tessera.cli.workers.steering import person
 from tessera.core.errors import InvalidState
 from tessera.core.names import DEFAULT_MAILBOX
-from tessera.core.user_name import user_name
+from tessera.core.system.user_name import user_name
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import Round
 
@@ -71,7 +71,7 @@ def _is_coding_task(store: Tessera, task_id: str) -> bool:
 
 
 def _value(text: str) -> Any:
-    from tessera.core.exact_json import document
+    from tessera.core.documents.exact_json import document
 
     try:
         return document(text)

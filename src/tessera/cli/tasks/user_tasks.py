@@ -10,8 +10,8 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable
 from tessera.cli.tasks.search_views import cost_tables
-from tessera.core.money import total_text
-from tessera.core.safe_text import shortened
+from tessera.core.text.money import total_text
+from tessera.core.text.safe_text import shortened
 from tessera.features.user_tasks.names import helper_queues
 from tessera.swarm.dependencies.task_status import Status, UserTask
 from tessera.swarm.open_session import root_of

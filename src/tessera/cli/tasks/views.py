@@ -8,12 +8,12 @@ from typing import Final
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
 from tessera.core.names import LITE
-from tessera.core.redaction import redact
-from tessera.core.safe_text import shortened, visible
 from tessera.core.states import state_word
+from tessera.core.text import label_text
+from tessera.core.text.safe_text import shortened, visible
 
 TITLE_CHARS: Final = 50
 ERROR_CHARS: Final = 70

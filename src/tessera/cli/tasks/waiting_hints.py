@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 def hint_at_agents(queue: str) -> None:
     """In a repository that was set up for agents, report it if none of them can take a new task."""
-    from tessera.core.repository_store import SET_UP, repository_of
+    from tessera.core.locations.repository_store import SET_UP, repository_of
 
     repository = repository_of(Path.cwd())
     if repository is None or not (repository.state / SET_UP).exists():

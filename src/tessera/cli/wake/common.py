@@ -65,7 +65,7 @@ def table(columns: str, rows: Iterable[Iterable[object]], empty: str) -> str:
 
     If there are no rows, return the message `empty`.
     """
-    from tessera.core.safe_text import shortened
+    from tessera.core.text.safe_text import shortened
 
     headers = columns.split(", ")
     cells = [["" if value is None else shortened(str(value), 60) for value in row] for row in rows]
@@ -81,7 +81,7 @@ def table(columns: str, rows: Iterable[Iterable[object]], empty: str) -> str:
 
 def moment(at_ms: int | None) -> str | None:
     """Format a Unix time in milliseconds as UTC, to the second."""
-    from tessera.core.timestamps import rfc3339
+    from tessera.core.times.timestamps import rfc3339
 
     return None if at_ms is None else f"{rfc3339(at_ms * 1_000)[:19]}Z".replace("T", " ")
 
@@ -91,7 +91,7 @@ def current_repo(runtime: Runtime, alternative: str = "--repo") -> str:
 
     `gita` is a third-party command-line tool that keeps a list of the user's repositories.
     """
-    from tessera.wake.gita_registry import user_registry
+    from tessera.wake.gita.gita_registry import user_registry
 
     name = user_registry(runtime).name_of(Path.cwd())
     if name is None:

@@ -86,7 +86,7 @@ def _warn_of_unknown(repos: list[str], runtime: Runtime) -> None:
     The wake service only accepts repositories that gita knows. Without this warning, `tessera wake run` would
     keep trying to register and the user would not know why no prompts arrive.
     """
-    from tessera.wake.gita_registry import user_registry
+    from tessera.wake.gita.gita_registry import user_registry
 
     registry = user_registry(runtime)
     for name in repos:
@@ -136,7 +136,7 @@ def attach(client: Client, emit: Any, **options: Any) -> None:
       tessera wake attach --repo api --command codex --command queue --command --thread=ID
     """
     from tessera.core.runtime import real_runtime
-    from tessera.wake.processes import started
+    from tessera.wake.system.processes import started
 
     kind, target, name = _target(options)
     owner = None
@@ -247,7 +247,7 @@ def run(client: Client, command: tuple[str, ...], plain: bool, allow_shell: bool
       tessera wake run --repo api --harness claude -- claude
     """
     from tessera.core.runtime import real_runtime
-    from tessera.wake import run_terminal
+    from tessera.wake.terminals import run_terminal
 
     runtime = real_runtime()
     fields = _registration(options, f"run {os.getpid()}", runtime)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera.cli.wake import common
-from tessera.core.text_decoding import decoded
+from tessera.core.text.text_decoding import decoded
 
 if TYPE_CHECKING:
     from tessera.wake.client import Client
@@ -39,7 +39,7 @@ def hook(client: Client, harness: str) -> None:
     from tessera.core.runtime import real_runtime
     from tessera.wake.client import Client
     from tessera.wake.errors import WakeError
-    from tessera.wake.hooks import report_hook
+    from tessera.wake.reporting.hooks import report_hook
 
     with contextlib.suppress(ValueError, OSError, WakeError, RecursionError):
         payload = json.loads(decoded(sys.stdin.buffer.read(STDIN_BYTES_MAX)))
@@ -75,8 +75,8 @@ def install_hooks(
       tessera wake install-hooks claude --remove
     """
     from tessera.cli.common.agent_files import change
-    from tessera.core import agent_files
-    from tessera.wake.install_hooks import installed, removed, settings_path
+    from tessera.core.documents import agent_files
+    from tessera.wake.reporting.install_hooks import installed, removed, settings_path
 
     path = path or settings_path(harness, os.environ)
     before = agent_files.json_object(path)
@@ -96,6 +96,6 @@ def mcp(client: Client) -> None:
     Example:
       claude mcp add tessera-wake -- tessera wake mcp
     """
-    from tessera.wake.mcp_server import serve
+    from tessera.wake.reporting.mcp_server import serve
 
     serve(client)

@@ -128,7 +128,7 @@ def show(client: Client, emit: Any, message_id: str) -> None:
 
 
 def _format_wake(message: dict[str, Any]) -> str:
-    from tessera.core.safe_text import visible
+    from tessera.core.text.safe_text import visible
     from tessera.wake.delay_reasons import explained
 
     reason_fields = ("deferred_reason", "last_failure_reason")
@@ -152,7 +152,7 @@ def _format_wake(message: dict[str, Any]) -> str:
 
 
 def _format_attempt(item: dict[str, Any]) -> str:
-    from tessera.core.safe_text import visible
+    from tessera.core.text.safe_text import visible
     from tessera.wake.delay_reasons import explained
 
     reason = f" ({visible(explained(item['reason']))})" if item["reason"] else ""

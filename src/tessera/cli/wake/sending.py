@@ -10,7 +10,7 @@ import click
 
 from tessera.cli.common.options import SECONDS
 from tessera.cli.wake import common
-from tessera.core.text_decoding import NotText, TooLong, read
+from tessera.core.text.text_decoding import NotText, TooLong, read
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
@@ -111,7 +111,7 @@ def _advice_for_agent(name: str, runtime: Runtime) -> str | None:
     repository's coding agents and no repository has that name. Otherwise the result is None.
     """
     from tessera.swarm.agent_names import how_to_reach
-    from tessera.wake.gita_registry import user_registry
+    from tessera.wake.gita.gita_registry import user_registry
 
     if user_registry(runtime).paths(name):
         return None
@@ -123,7 +123,7 @@ def _require_deliverable(message_id: str, response: dict[str, Any]) -> None:
 
     In both cases, the prompt will not be delivered unless the user retries it.
     """
-    from tessera.core.safe_text import visible
+    from tessera.core.text.safe_text import visible
     from tessera.wake import delay_reasons
 
     if response["state"] == "failed":
@@ -141,7 +141,7 @@ def _outcome(client: Client, message: dict[str, Any]) -> str:
 
     If the prompt is queued behind an earlier one, give the reason why the earlier prompt is delayed.
     """
-    from tessera.core.safe_text import visible
+    from tessera.core.text.safe_text import visible
     from tessera.wake import delay_reasons
 
     reason = delay_reasons.why(message)
@@ -186,8 +186,8 @@ def ack(client: Client, emit: Any, message_ids: tuple[str, ...], note: str | Non
     Example:
       tessera wake ack m_0123456789abcdef
     """
-    from tessera.wake import ack_files
     from tessera.wake.errors import NoService
+    from tessera.wake.reporting import ack_files
 
     for message_id in message_ids:
         try:

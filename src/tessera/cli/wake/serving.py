@@ -29,8 +29,10 @@ def serve(until_unused: bool) -> None:
     import logging
 
     from tessera.core.runtime import real_runtime
-    from tessera.wake import daemon, gita_registry, on_demand
+    from tessera.wake import on_demand
+    from tessera.wake.gita import gita_registry
     from tessera.wake.paths import run_directory, state_directory
+    from tessera.wake.server import daemon
 
     if until_unused:
         on_demand.leave_agent()
@@ -83,7 +85,7 @@ def _agents() -> tuple[bool, list[Finding]]:
     from tessera.cli.monitoring import agent_advice
     from tessera.cli.monitoring.agents import Agents
     from tessera.core.errors import TesseraError
-    from tessera.core.store_urls import is_service, resolve_store_url
+    from tessera.core.locations.store_urls import is_service, resolve_store_url
     from tessera.wake.doctor import Finding
 
     try:

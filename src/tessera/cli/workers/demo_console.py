@@ -20,10 +20,10 @@ import click
 from tessera.app import LocalTransport
 from tessera.cli.common import options, text_layout
 from tessera.cli.review import lookup, views
-from tessera.core import service_address
-from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidState, NotFound, TesseraError
+from tessera.core.locations import service_address
 from tessera.core.runtime import Runtime
+from tessera.core.system.child_process import ChildProcess
 from tessera.features.access import sign_in_links
 from tessera.features.queue.models import Question
 from tessera.features.user_tasks.reviews import questions
@@ -34,7 +34,7 @@ from tessera.swarm.config import DEFAULT_QUEUE
 from tessera.swarm.demo import agent, scratch
 from tessera.swarm.demo.queue_scene import QueueScene
 from tessera.swarm.dependencies import task_status
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.processes import STOP_SECONDS, Signals
 from tessera.swarm.supervisor.up import STARTED

@@ -241,7 +241,7 @@ def _sandbox_note(plan: SandboxPlan) -> str | None:
 
 def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[str]:
     """Yield the problems that the user should fix before running `tessera up`."""
-    from tessera.swarm.runners import missing_access
+    from tessera.swarm.runners.launching import missing_access
 
     yield from missing_access.warnings(swarm, os.environ)
     commands = f"{swarm.workspace.setup} {swarm.landing.check}".split()

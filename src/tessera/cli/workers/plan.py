@@ -79,7 +79,7 @@ def plan(
     from tessera.swarm.planning import drafts, prompt
     from tessera.swarm.planning.planner import Planner
     from tessera.swarm.plans import reading
-    from tessera.swarm.runners.choices import choices_of
+    from tessera.swarm.runners.launching.choices import choices_of
     from tessera.swarm.supervisor.progress import say
 
     if document is not None:

@@ -87,7 +87,7 @@ def replay(
 @contextmanager
 def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tessera]:
     from tessera.app import existing, open_for_command
-    from tessera.core.store_urls import is_d1, is_service, resolve_store_url
+    from tessera.core.locations.store_urls import is_d1, is_service, resolve_store_url
     from tessera.durable.deploying.dry_run import ReadOnlyTransport
     from tessera.library import Tessera
 

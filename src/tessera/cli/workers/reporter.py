@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from tessera.core.errors import TesseraError
-from tessera.core.safe_text import shortened, visible
+from tessera.core.text.safe_text import shortened, visible
 from tessera.features.queue.models import Lease
 from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler

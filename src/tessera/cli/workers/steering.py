@@ -10,7 +10,7 @@ import click
 
 from tessera.cli.common import options
 from tessera.core.errors import Forbidden
-from tessera.core.user_name import user_name
+from tessera.core.system.user_name import user_name
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import Round
 

@@ -11,10 +11,11 @@ from typing import Final
 from prometheus_client import CollectorRegistry, Counter, Metric, parser
 
 from tessera.cli.workers import supervised
-from tessera.core import settings, temporary_directories
+from tessera.core import settings
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.supervised_process import FINISH, Part
+from tessera.core.system import temporary_directories
+from tessera.core.system.supervised_process import FINISH, Part
 from tessera.worker import metrics, program, reports, shutdown
 
 BACKOFF_SECONDS_MAX: Final = 8.0  # short, because healthy tasks wait while one task keeps crashing workers

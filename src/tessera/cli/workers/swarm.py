@@ -220,7 +220,7 @@ def _service_key(url: str, key_file: str | None) -> str | None:
 
     Return None if there is no `key_file`, or if `url` is a file or database, which is opened without a key.
     """
-    from tessera.core.store_urls import is_service
+    from tessera.core.locations.store_urls import is_service
 
     return options.read_key(key_file) if key_file and is_service(url) else None
 
@@ -251,7 +251,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
 
     from tessera.core.errors import TesseraError
     from tessera.core.runtime import real_runtime
-    from tessera.core.supervised_process import FINISH
+    from tessera.core.system.supervised_process import FINISH
     from tessera.swarm import config
     from tessera.swarm.dependencies import task_status
     from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout

@@ -15,7 +15,7 @@ from functools import cached_property
 from itertools import chain
 from typing import Any, Final
 
-from tessera.core.plain_json import fields_of
+from tessera.core.documents.plain_json import fields_of
 from tessera.durable.costs.model_calls import RESPONSE_FIELDS, ModelCall, calls_in
 from tessera.durable.costs.usage_formats import find
 from tessera.durable.history.entries import Entry, Outcome, digest

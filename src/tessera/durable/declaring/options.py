@@ -16,7 +16,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BATCH_BYTES_MAX, RESOURCES_PER_TASK_MAX, TASKS_PER_BATCH_MAX
 from tessera.core.loggers import get_logger
 from tessera.core.names import NAME_PATTERN
-from tessera.core.text_sizes import fitting
+from tessera.core.text.text_sizes import fitting
 from tessera.durable.costs.pauses import ExceptionClasses, Limit
 
 RETRIES_MAX: Final = 19

@@ -10,7 +10,7 @@ from functools import cached_property
 from inspect import Parameter
 from typing import Any, Final
 
-from tessera.core.plain_json import InvalidValue
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.validation import values
 from tessera.durable.validation.hints import evaluate, underlying
 from tessera.durable.validation.shape_builder import result_shape, shape_of

@@ -15,10 +15,10 @@ from typing import Any, Final
 import msgspec
 
 from tessera import models
+from tessera.core.documents.plain_json import InvalidValue, plain_json
 from tessera.core.errors import Forbidden, ScopeDenied, TesseraError, VersionConflict
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
-from tessera.core.plain_json import InvalidValue, plain_json
 from tessera.core.runtime import Runtime
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.deploying.targets import read_list

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from tessera.app import NO_INBOX, LocalTransport
+from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.errors import InvalidRequest
-from tessera.core.model_documents import encode_with_models
 from tessera.library import Tessera
 from tessera.storage.port import Insertion
 

@@ -7,9 +7,9 @@ import weakref
 from urllib.parse import urlsplit
 
 from tessera.app import open as open_store
-from tessera.core.fork_detection import after_fork, notice_fork
+from tessera.core.locations.store_urls import Where, is_database, path_of, resolve_store_url
 from tessera.core.runtime import Runtime, runtime_of
-from tessera.core.store_urls import Where, is_database, path_of, resolve_store_url
+from tessera.core.system.fork_detection import after_fork, notice_fork
 from tessera.library import Tessera
 from tessera.storage.postgres.redacted import shown
 

@@ -14,10 +14,10 @@ from typing import Any, BinaryIO, Final
 from msgspec import Struct, structs
 
 from tessera import models
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.paging import all_pages
-from tessera.core.plain_json import InvalidValue
+from tessera.core.operations.paging import all_pages
 from tessera.durable.app import App
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.errors import CodeChanged, Suspended

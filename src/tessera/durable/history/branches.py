@@ -10,7 +10,7 @@ from itertools import islice
 from types import FrameType
 from typing import Any, Final
 
-from tessera.core.plain_json import fields_of
+from tessera.core.documents.plain_json import fields_of
 from tessera.durable.history.entries import digest
 
 THREAD: Final = "~"  # starts the label of a branch in another thread than the function's

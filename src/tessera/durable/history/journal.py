@@ -19,7 +19,7 @@ import msgspec
 from tessera import models
 from tessera.core import limits
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraError
-from tessera.core.text_sizes import fitting
+from tessera.core.text.text_sizes import fitting
 from tessera.durable.history import legacy
 from tessera.durable.history.cache import Copy, histories
 from tessera.durable.history.entries import (

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Any, Final
 
 from tessera import models
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import group_key
 from tessera.durable.history.entries import Entry, Event, Identity, Kind, digest

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any, Final
 
-from tessera.core.plain_json import InvalidValue
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.history.branches import THREAD, Branch
 from tessera.durable.inputs import environment, patches
 from tessera.durable.inputs.comparison import Inputs

@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from tessera.core import secret_variables
-from tessera.core.plain_json import InvalidValue
+from tessera.core.credentials import secret_variables
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.inputs.snapshot import encode, is_simple, with_text_replaced
 
 SECRET_CHARS_MIN: Final = 12  # a shorter value can occur by chance

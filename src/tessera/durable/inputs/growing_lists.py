@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from msgspec import Raw, msgpack
 
-from tessera.core.plain_json import fields_of
+from tessera.core.documents.plain_json import fields_of
 from tessera.durable.inputs.display import AS_TEXT
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.snapshot import (

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.plain_json import fields_of
+from tessera.core.documents.plain_json import fields_of
 
 SCALARS: Final = frozenset({str, int, float, bool, bytes, type(None)})
 GENERATED: Final = object()  # the default of a field whose factory may return a new value each time

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from msgspec import Raw, msgpack
 
-from tessera.core.plain_json import InvalidValue, fields_of, plain_json
+from tessera.core.documents.plain_json import InvalidValue, fields_of, plain_json
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.objects import (
     GENERATED,

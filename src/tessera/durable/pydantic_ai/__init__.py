@@ -1,6 +1,6 @@
 """Durable Pydantic AI agents. Requires the `pydantic-ai` extra."""
 
-from tessera.core.install_hints import HOW_TO_GET_PYDANTIC_AI
+from tessera.core.system.install_hints import HOW_TO_GET_PYDANTIC_AI
 
 try:
     import pydantic_ai.durable_exec  # noqa: F401

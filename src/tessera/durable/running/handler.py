@@ -13,9 +13,9 @@ from typing import Any
 import msgspec
 
 from tessera import models
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import StaleLease, TaskFailed
 from tessera.core.limits import SECOND_US
-from tessera.core.plain_json import InvalidValue
 from tessera.core.runtime import Runtime
 from tessera.durable.context import SyncTaskContext, TaskContext
 from tessera.durable.costs.pauses import Limit, after_repeats, leaves, release_for

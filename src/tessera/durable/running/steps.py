@@ -15,9 +15,9 @@ from typing import Any, Final
 
 import msgspec
 
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
-from tessera.core.plain_json import InvalidValue
 from tessera.durable.costs import admission, prices
 from tessera.durable.costs.charges import Meter, charge
 from tessera.durable.costs.usage import Reply, RunningStep, passed_on, running_step

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from tessera.core.plain_json import InvalidValue, plain_json
+from tessera.core.documents.plain_json import InvalidValue, plain_json
 from tessera.durable.stored import custom, objects
 from tessera.durable.validation import shapes, values
 from tessera.durable.validation.shape_builder import ANY, class_of, shape_of

@@ -15,8 +15,8 @@ from importlib.machinery import PathFinder
 from types import CodeType, UnionType
 from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin
 
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.moved_modules import current_name
-from tessera.core.plain_json import InvalidValue
 from tessera.durable.validation.hints import MAIN_MODULES, class_name, find_class, union_of
 
 _SCRIPT: Final = "script "

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.plain_json import InvalidValue
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.stored import changes, custom, objects
 from tessera.durable.stored.reader import Reader
 from tessera.durable.stored.writer import CIRCULAR, Scope, Writer

@@ -12,7 +12,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from tessera.core.secret_names import UNRECORDED
+from tessera.core.credentials.secret_names import UNRECORDED
 
 _KEY: Final = re.compile(rf"({UNRECORDED})$|^(x-.*|_+)(key|token|auth)$", re.IGNORECASE)
 _URL: Final = re.compile(r"""://[^\s'"]+""")

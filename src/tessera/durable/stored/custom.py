@@ -16,7 +16,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from tessera.core.plain_json import plain_json
+from tessera.core.documents.plain_json import plain_json
 
 T = TypeVar("T")
 _FACTORIES: Final = ("list", "dict", "set", "int", "float", "str")

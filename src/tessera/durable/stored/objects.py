@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from tessera.core.plain_json import fields_of
+from tessera.core.documents.plain_json import fields_of
 from tessera.durable.validation.hints import evaluate
 
 _VOLATILE: Final = re.compile(r"0x\w+|[\w<>]+\.")  # addresses and module names

@@ -16,7 +16,7 @@ from typing import Any, TypeVar, is_typeddict
 
 import msgspec
 
-from tessera.core.plain_json import InvalidValue
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.stored import changes, classes, custom, objects
 from tessera.durable.stored.writer import BASES
 

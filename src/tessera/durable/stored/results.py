@@ -14,9 +14,9 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.canonical_json import canonical
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import TesseraError
 from tessera.core.limits import OUTPUT_BYTES_MAX
-from tessera.core.plain_json import InvalidValue
 from tessera.durable.declaring.parameters import Parameters
 from tessera.durable.stored import changes, codec, objects
 from tessera.durable.validation import values

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.plain_json import InvalidValue
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.stored import classes, custom, objects
 from tessera.durable.stored.credentials import is_credential, is_from_library, without_url_credentials
 from tessera.durable.stored.http_messages import is_raw_response

@@ -12,8 +12,8 @@ from typing import Any, Final, TypeAlias
 from weakref import WeakSet
 
 from tessera import models
-from tessera.core.fork_detection import after_fork, notice_fork
 from tessera.core.limits import SECOND_US, STREAMS_PER_REQUEST_MAX
+from tessera.core.system.fork_detection import after_fork, notice_fork
 from tessera.durable.deploying.connection import Connection
 from tessera.worker.outages import Outage
 

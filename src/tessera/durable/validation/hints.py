@@ -14,8 +14,8 @@ from types import CellType, FunctionType, GenericAlias, ModuleType, SimpleNamesp
 from typing import Any, Final, get_args, get_origin
 from weakref import WeakValueDictionary
 
+from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.moved_modules import current_name
-from tessera.core.plain_json import InvalidValue
 
 MAIN_MODULES: Final = ("__main__", "__mp_main__")
 _LOCAL: Final = "<locals>."

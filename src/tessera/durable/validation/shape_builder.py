@@ -17,7 +17,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from tessera.core.plain_json import InvalidValue, is_pydantic
+from tessera.core.documents.plain_json import InvalidValue, is_pydantic
 from tessera.durable.stored.custom import has_codec
 from tessera.durable.validation.hints import Keyed, evaluate
 from tessera.durable.validation.shapes import (

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from tessera.core.plain_json import InvalidValue, plain_json
+from tessera.core.documents.plain_json import InvalidValue, plain_json
 
 Schema = dict[str, Any]
 

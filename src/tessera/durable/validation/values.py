@@ -26,7 +26,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from tessera.core.plain_json import InvalidValue, fields_of, plain_json
+from tessera.core.documents.plain_json import InvalidValue, fields_of, plain_json
 from tessera.durable.validation.hints import awaited, closure_of, evaluate, resolve, underlying
 from tessera.durable.validation.shape_builder import shape_of
 from tessera.durable.validation.shapes import Shape

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.core.limits import SECOND_US
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry

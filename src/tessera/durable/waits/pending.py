@@ -12,7 +12,7 @@ from tessera import models
 from tessera.core import errors, limits
 from tessera.core.limits import SECOND_US
 from tessera.core.names import CALL_KIND
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.durable.declaring import options
 from tessera.durable.history import entries as events
 from tessera.durable.running.execution import Execution

@@ -21,7 +21,7 @@ from msgspec import Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
 from tessera.core.names import ADMIN_EFFECTS, ALL, DELEGATE, EFFECT_CLASSES, EFFECT_RANK, SCOPES, VIEW
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.models import ApprovalBody
 
 if TYPE_CHECKING:

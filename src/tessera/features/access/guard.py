@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tessera.core.batch_outcomes import result_or_error
 from tessera.core.models import Model
+from tessera.core.operations.batch_outcomes import result_or_error
 from tessera.core.runtime import Runtime
 from tessera.features.access import key_lookup
 from tessera.features.access.grants import Caller

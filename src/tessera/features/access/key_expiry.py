@@ -11,10 +11,10 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.canonical_json import json_text
-from tessera.core.durations import format_duration
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.durations import format_duration
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import Caller
 from tessera.features.access.models import AskExpiringKeys, ExpiringKey, ExpiringKeys
 from tessera.features.access.rows import KeyLifetime, KeyUsage

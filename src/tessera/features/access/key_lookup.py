@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tessera.core.errors import Unauthorized
 from tessera.core.names import VIEW
-from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.access.models import ApprovalBody, KeyGrant

@@ -8,9 +8,9 @@ from tessera.core.errors import InvalidRequest, NotFound, ScopeDenied, Unauthori
 from tessera.core.limits import APPROVAL_SECONDS, DAY_SECONDS, SECOND_US
 from tessera.core.models import ListNames
 from tessera.core.names import ALL, DELEGATE, EFFECT_CLASSES, RUNTIME, SCOPES, VIEW
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants, key_lookup
 from tessera.features.access.grants import Caller
 from tessera.features.access.models import (

@@ -21,7 +21,7 @@ from tessera.core.errors import Forbidden, Unauthorized
 from tessera.core.limits import DAY_SECONDS, SECOND_US, SESSION_SECONDS, SIGN_IN_LINK_SECONDS
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
-from tessera.core.user_name import user_name
+from tessera.core.system.user_name import user_name
 from tessera.features.access import grants, key_lookup
 from tessera.features.access.grants import Caller
 from tessera.features.access.models import ApprovalBody

@@ -10,7 +10,7 @@ from importlib.util import find_spec
 from typing import Any, Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.install_hints import HOW_TO_GET_APPRISE
+from tessera.core.system.install_hints import HOW_TO_GET_APPRISE
 from tessera.features.alerts import chat_text
 from tessera.features.alerts.messages import Message, Section, combine
 from tessera.features.alerts.rules_file import Channel

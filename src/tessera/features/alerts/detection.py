@@ -10,12 +10,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import MARGIN_CHARS
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_EVENTS_PER_CHECK, ALERTS_PER_CHECK, SECOND_US
 from tessera.core.names import EVENT_NUMBER
-from tessera.core.redaction import MARGIN_CHARS
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, STATE_WORDS
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.features.access import key_expiry
 from tessera.features.alerts import older_alerts
 from tessera.features.alerts.details import (
@@ -41,11 +41,11 @@ from tessera.features.alerts.rows import (
     TaskDied,
 )
 from tessera.features.alerts.rules_file import DEAD, KEY, QUESTION, STALLED, Rules
-from tessera.features.queue.event_search import first_event_at
-from tessera.features.queue.handover import titled_inputs
+from tessera.features.queue.leasing.handover import titled_inputs
 from tessera.features.queue.limits import stalled
-from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.rows import HealthRow
+from tessera.features.queue.state.event_search import first_event_at
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
 

@@ -10,10 +10,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
 from tessera.core.limits import SECOND_US
-from tessera.core.redaction import redact
-from tessera.core.terminal_text import reveal_controls
-from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.text.terminal_text import reveal_controls
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import key_expiry
 from tessera.features.alerts.details import Dead, Details, KeyExpiry, Question, Stalled, details_of
 from tessera.features.alerts.rows import AlertRow

@@ -7,10 +7,11 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.core.redaction import redact
+from tessera.core.credentials.redaction import redact
 from tessera.features.alerts.details import Dead, Question, details_of
 from tessera.features.alerts.rows import AlertRow
-from tessera.features.queue import handover, tasks, titles
+from tessera.features.queue.leasing import handover
+from tessera.features.queue.state import tasks, titles
 from tessera.storage.port import Transaction
 
 

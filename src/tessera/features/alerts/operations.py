@@ -8,9 +8,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.errors import NotFound
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.alerts import bulk, older_alerts

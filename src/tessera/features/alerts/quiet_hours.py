@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 from zoneinfo import ZoneInfo, available_timezones
 
-from tessera.core.install_hints import how_to_install
+from tessera.core.system.install_hints import how_to_install
 
 HOURS: Final = "a time range, such as 22:00-07:00"
 _HOURS: Final = re.compile(r"([01]?\d|2[0-4]):([0-5]\d)\s*-\s*([01]?\d|2[0-4]):([0-5]\d)", re.ASCII)

@@ -11,7 +11,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import ALERT_TASKS_NAMED
 from tessera.features.alerts.details import Dead, Details, Question, details_of, with_deaths
 from tessera.features.alerts.rows import AlertRow
-from tessera.features.queue.handover import titles_of
+from tessera.features.queue.leasing.handover import titles_of
 from tessera.storage.port import Transaction
 
 REMOVED_TEXT: Final = "(removed with its task)"

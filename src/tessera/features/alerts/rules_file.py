@@ -13,12 +13,12 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Meta, Struct
 
-from tessera.core.decoding_errors import expected, nearest
+from tessera.core.documents.decoding_errors import expected, nearest
+from tessera.core.documents.toml_documents import parse_toml, with_line_feeds
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import ALERT_RULES_BYTES_MAX, ALERT_SECONDS_MAX, SECOND_US
-from tessera.core.text_decoding import NotText, read
-from tessera.core.time_parsing import DURATIONS, seconds
-from tessera.core.toml_documents import parse_toml, with_line_feeds
+from tessera.core.text.text_decoding import NotText, read
+from tessera.core.times.time_parsing import DURATIONS, seconds
 from tessera.features.alerts.quiet_hours import DailyHours, daily_hours, time_zone
 
 About = Literal["question", "dead", "stalled", "key"]

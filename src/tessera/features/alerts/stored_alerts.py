@@ -13,7 +13,7 @@ from tessera.features.alerts.due_messages import Messages
 from tessera.features.alerts.node_role import holds_role
 from tessera.features.alerts.removed_tasks import quoted_task, without_quotes
 from tessera.features.alerts.rows import AlertMessageRow, AlertRow
-from tessera.features.queue import tasks
+from tessera.features.queue.state import tasks
 from tessera.storage.port import Transaction
 
 

@@ -13,8 +13,8 @@ import httpx
 
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.names import VERSION
-from tessera.core.proxies import is_loopback, proxy_for
-from tessera.core.retry_after import delay_seconds
+from tessera.core.network.proxies import is_loopback, proxy_for
+from tessera.core.network.retry_after import delay_seconds
 from tessera.features.alerts.messages import Message
 from tessera.features.alerts.rules_file import Channel
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from tessera.core import key_prefixes
 from tessera.core.errors import InvalidRequest
+from tessera.core.operations import key_prefixes
 from tessera.features.data.records import erased_versions
 from tessera.features.erasure.models import (
     EraseKeys,

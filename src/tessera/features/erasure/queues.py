@@ -14,7 +14,6 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from tessera.core import key_prefixes
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
 from tessera.core.limits import (
@@ -23,6 +22,7 @@ from tessera.core.limits import (
     REMOVED_ROWS_PAGE,
 )
 from tessera.core.names import REMOVED_QUEUE_PREFIX
+from tessera.core.operations import key_prefixes
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller

@@ -14,7 +14,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import DONE, ENDED
 from tessera.features.erasure.rows import Dependent
-from tessera.features.queue.lineages import Lineages
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.queue.waits import cleanup
 from tessera.features.retention import owners
 from tessera.features.retention.rows import EndedTask

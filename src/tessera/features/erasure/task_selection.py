@@ -7,18 +7,18 @@ from heapq import nsmallest
 from itertools import chain, islice
 from typing import Final
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import INTEGER_MAX, PAGE_MAX, REMOVED_STEPS_PAGE, REMOVED_TASKS_PAGE
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
+from tessera.core.text import label_text
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.erasure.models import ErasedTasks, EraseTasks
 from tessera.features.erasure.task_copies import Lineage, Walk
 from tessera.features.erasure.task_leftovers import schedules, undeliverable
-from tessera.features.queue import label_index, removed_tasks, tasks
+from tessera.features.queue.state import label_index, removed_tasks, tasks
 from tessera.features.retention import owners
 from tessera.features.retention.task_deletion import serials_of
 from tessera.storage.port import Transaction

@@ -22,7 +22,7 @@ from tessera.features.erasure import purging, task_leftovers, task_selection
 from tessera.features.erasure.models import ErasedTasks, EraseTasks
 from tessera.features.erasure.task_copies import Walk
 from tessera.features.erasure.task_leftovers import ResourceRows
-from tessera.features.queue import tasks
+from tessera.features.queue.state import tasks
 from tessera.features.retention import task_deletion
 from tessera.features.retention.needed_tasks import crashed_originals
 from tessera.features.retention.task_deletion import TaskDeletion

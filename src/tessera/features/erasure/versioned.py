@@ -10,12 +10,12 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from tessera.core import text_sizes
 from tessera.core.limits import (
     ERASED_BYTES_PAGE,
     ERASED_VERSIONS_PAGE,
     ERASURE_TRANSACTIONS_MAX,
 )
+from tessera.core.text import text_sizes
 from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
 from tessera.features.data.recall import index

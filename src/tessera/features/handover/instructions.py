@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from tessera.core import text_sizes
 from tessera.core.limits import INSTRUCTIONS_BYTES_MAX
 from tessera.core.runtime import Runtime
+from tessera.core.text import text_sizes
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.handover.models import AskInstructions, QueueInstructions, SetInstructions
-from tessera.features.queue import handover, tasks
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.models import Instructions
 from tessera.features.queue.rows import InstructionsRow
+from tessera.features.queue.state import tasks
 from tessera.storage.port import Transaction
 
 

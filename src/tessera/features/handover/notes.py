@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from tessera.core import old_markers, text_sizes
+from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import NOTE_BYTES_MAX, NOTES_SHOWN_MAX
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
+from tessera.core.text import text_sizes
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.handover.models import AddNote, AskInstructions, ListNotes, Notes
-from tessera.features.queue import handover, tasks
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.models import Note
 from tessera.features.queue.rows import NoteRow
+from tessera.features.queue.state import tasks
 from tessera.storage.port import Transaction
 
 

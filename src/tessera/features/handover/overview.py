@@ -8,21 +8,22 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
 from tessera.core.limits import OVERVIEW_CHARS_MAX
-from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, STATES
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.data.recall.plain_text import line
 from tessera.features.handover.models import ListOverview, Overview, TaskLine
 from tessera.features.handover.rows import OverviewRow
-from tessera.features.queue import handover as task_handover
-from tessera.features.queue import queries, tasks
-from tessera.features.queue.lineages import successors
+from tessera.features.queue.leasing import handover as task_handover
 from tessera.features.queue.models import Handover, Progress, TaskRef
+from tessera.features.queue.reading import queries
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.lineages import successors
 from tessera.features.queue.waits.reasons import wait_reasons
 from tessera.storage.port import Transaction
 

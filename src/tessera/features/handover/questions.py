@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import UNSET, structs
 
-from tessera.core import old_markers, text_sizes
+from tessera.core import old_markers
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.limits import (
@@ -13,10 +13,11 @@ from tessera.core.limits import (
     REASON_BYTES_MAX,
 )
 from tessera.core.models import NULL, raw
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING
-from tessera.core.timestamps import rfc3339
+from tessera.core.text import text_sizes
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.handover.models import (
@@ -26,11 +27,13 @@ from tessera.features.handover.models import (
     QuestionRef,
     Questions,
 )
-from tessera.features.queue import handover, input_schema, leases, stored_questions, tasks
+from tessera.features.queue.leasing import handover, leases
+from tessera.features.queue.leasing.overdue import TIMED_OUT
 from tessera.features.queue.limits import budgets
 from tessera.features.queue.models import Question
-from tessera.features.queue.overdue import TIMED_OUT
+from tessera.features.queue.parking import input_schema, stored_questions
 from tessera.features.queue.rows import QuestionRow, TaskRow
+from tessera.features.queue.state import tasks
 from tessera.features.queue.waits.questions import after_answer, write_answer
 from tessera.storage.port import Transaction
 

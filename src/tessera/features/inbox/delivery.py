@@ -24,7 +24,9 @@ from tessera.features.access.grants import OWNER
 from tessera.features.inbox import review
 from tessera.features.inbox.review import CANCEL, ENQUEUE
 from tessera.features.inbox.rows import InboxRow
-from tessera.features.queue import cancel, endings, enqueue, failures, tasks
+from tessera.features.queue.creating import enqueue
+from tessera.features.queue.finishing import cancel, endings, failures
+from tessera.features.queue.state import tasks
 from tessera.storage.port import Overdue, Transaction
 
 log = get_logger("tessera.storage")

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
-from tessera.features.queue import enqueue, tasks
+from tessera.features.queue.creating import enqueue
 from tessera.features.queue.models import TaskBatch
+from tessera.features.queue.state import tasks
 from tessera.storage.port import Transaction
 
 

@@ -13,18 +13,19 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from tessera.core import label_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DELAY_SECONDS_MAX
 from tessera.core.models import decode
 from tessera.core.runtime import Runtime
+from tessera.core.text import label_text
 from tessera.features.access.grants import OWNER
 from tessera.features.inbox.rows import InboxRow
-from tessera.features.queue import enqueue, removed_tasks, tasks
-from tessera.features.queue.enqueue import NewTasks
+from tessera.features.queue.creating import enqueue
+from tessera.features.queue.creating.enqueue import NewTasks
 from tessera.features.queue.models import TaskSpec
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.transitions import NewTask
+from tessera.features.queue.state import removed_tasks, tasks
+from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
 ENQUEUE: Final = "enqueue"

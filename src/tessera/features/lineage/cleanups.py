@@ -19,8 +19,8 @@ from tessera.features.lineage.discards import Plan
 from tessera.features.lineage.links import Links
 from tessera.features.lineage.retry_plan import Item
 from tessera.features.lineage.rows import RecordedCall
-from tessera.features.queue import removed_tasks, tasks
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import removed_tasks, tasks
 from tessera.features.queue.waits.cleanup import id_for
 from tessera.storage.port import Transaction
 

@@ -13,9 +13,9 @@ from msgspec import Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.states import CANCELLED, DEAD, ENDED, FAILED
 from tessera.features.lineage.rows import Link
-from tessera.features.queue import tasks
-from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.lineages import Lineages
 from tessera.storage.port import Transaction
 
 

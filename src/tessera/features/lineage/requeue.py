@@ -14,8 +14,8 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lineage.selection import Selection, check_mode
 from tessera.features.lineage.succession import Succession
-from tessera.features.queue import tasks
 from tessera.features.queue.models import Requeue, Successor
+from tessera.features.queue.state import tasks
 from tessera.storage.port import Transaction
 
 

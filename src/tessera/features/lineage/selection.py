@@ -22,11 +22,13 @@ from tessera.features.access.grants import Caller
 from tessera.features.lineage.cleanups import Cleanups
 from tessera.features.lineage.discards import Plan, plans_of, predates_plans
 from tessera.features.lineage.links import Links, Prerequisite, waiters_of
-from tessera.features.queue import briefs, handover, tasks, titles, unique_tasks
-from tessera.features.queue.endings import PARENT_ENDED
+from tessera.features.queue.creating import unique_tasks
+from tessera.features.queue.finishing.endings import PARENT_ENDED
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.limits import turns
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.transitions import NewTask
+from tessera.features.queue.state import briefs, tasks, titles
+from tessera.features.queue.state.transitions import NewTask
 from tessera.features.queue.waits import suspensions
 from tessera.storage.port import Transaction
 

@@ -21,9 +21,9 @@ from tessera.features.lineage.discards import withdrawals
 from tessera.features.lineage.links import waiters_of
 from tessera.features.lineage.rows import SavedState
 from tessera.features.lineage.selection import Selected, Selection
-from tessera.features.queue import tasks, transitions
-from tessera.features.queue.cancel import plan_cancellation, write_cancellation
-from tessera.features.queue.transitions import NewTask
+from tessera.features.queue.finishing.cancel import plan_cancellation, write_cancellation
+from tessera.features.queue.state import tasks, transitions
+from tessera.features.queue.state.transitions import NewTask
 from tessera.features.queue.waits import suspensions
 from tessera.features.transcripts.appender import Appender
 from tessera.storage.port import Transaction

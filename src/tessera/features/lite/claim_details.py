@@ -6,12 +6,13 @@ granted.
 
 from __future__ import annotations
 
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.lite.models import Claimed, Proof
 from tessera.features.lite.rows import ClaimRow
-from tessera.features.queue import brief_details, leases
-from tessera.features.queue.briefs import Brief
+from tessera.features.queue.leasing import leases
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import brief_details
+from tessera.features.queue.state.briefs import Brief
 from tessera.storage.port import Transaction
 
 

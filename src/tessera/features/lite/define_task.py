@@ -14,10 +14,11 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lite import workspace_views
 from tessera.features.lite.models import LiteTaskSpec
-from tessera.features.queue import briefs, removed_tasks, requirements, tasks, titles
+from tessera.features.queue.creating import requirements
 from tessera.features.queue.models import Details, Enqueued, EnqueuedBefore
 from tessera.features.queue.rows import NamedTask, QueueRow
-from tessera.features.queue.transitions import NewTask
+from tessera.features.queue.state import briefs, removed_tasks, tasks, titles
+from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
 READ = EFFECT_RANK["read"]

@@ -28,7 +28,7 @@ from tessera.features.lite.models import (
 )
 from tessera.features.lite.ordered_log import OrderedLog
 from tessera.features.lite.rows import AgentRow, RoleRow, WorkspaceRow
-from tessera.features.queue import tasks
+from tessera.features.queue.state import tasks
 from tessera.storage.operations import Operation, VerbStep
 from tessera.storage.port import Transaction
 

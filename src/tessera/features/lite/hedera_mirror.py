@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import CONTESTS_PER_CLAIM, MIRROR_PAGE_MAX, PAGE_MAX
-from tessera.core.proxies import proxy_for
+from tessera.core.network.proxies import proxy_for
 from tessera.features.lite.local_log import LOCAL
 from tessera.features.lite.models import TopicMessage
 from tessera.features.lite.ordered_log import AppendResult

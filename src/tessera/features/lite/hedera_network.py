@@ -27,7 +27,7 @@ from hiero_sdk_python.logger.log_level import LogLevel
 from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.text_decoding import NotText, decoded
+from tessera.core.text.text_decoding import NotText, decoded
 from tessera.features.lite.hedera_keys import SigningKey
 
 ATTEMPT_SECONDS: Final = 5.0  # timeout for one request to a node

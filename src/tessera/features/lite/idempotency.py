@@ -19,8 +19,8 @@ from tessera.features.lite.claim_details import claimed
 from tessera.features.lite.eligibility import CLAIMED, RESERVED
 from tessera.features.lite.models import ClaimAnswer, Claimed, ClaimNext, ClaimTask, Missed, NoTasks, Rejected
 from tessera.features.lite.rows import ClaimRow, RequestRow
-from tessera.features.queue import briefs
 from tessera.features.queue.rows import QueueRow, TaskRow
+from tessera.features.queue.state import briefs
 from tessera.storage.port import Transaction
 
 ClaimRequest = ClaimNext | ClaimTask

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
-from tessera.core.retry_after import delay_seconds
+from tessera.core.network.retry_after import delay_seconds
 from tessera.core.runtime import Runtime
 from tessera.features.lite import mirror_state
 from tessera.features.lite.hedera_mirror import MirrorError

@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.install_hints import HOW_TO_GET_HEDERA
 from tessera.core.runtime import Runtime
 from tessera.core.settings import LogSettings
+from tessera.core.system.install_hints import HOW_TO_GET_HEDERA
 from tessera.features.lite.hedera_mirror import Mirror
 from tessera.features.lite.ordered_log import OrderedLog
 

@@ -6,9 +6,9 @@ An admin key sees all workspaces. Any other key sees only its own.
 from __future__ import annotations
 
 from tessera.core.models import ListNames
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lite import workspace_views

@@ -23,7 +23,7 @@ from tessera.core.limits import (
 from tessera.core.names import EFFECT_RANK, LITE, RUNTIME
 from tessera.core.runtime import Runtime
 from tessera.core.states import READY
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lite import idempotency
@@ -33,9 +33,10 @@ from tessera.features.lite.idempotency import ClaimRequest, ClaimTarget, Pending
 from tessera.features.lite.models import ClaimAnswer, ClaimNext, ClaimTask, Missed, NoTasks, Rejected
 from tessera.features.lite.rows import AgentRow, ClaimRow, RoleRow, WorkspaceRow
 from tessera.features.lite.workspace_views import names
-from tessera.features.queue import briefs, overdue, tasks
-from tessera.features.queue.retry_after import seconds_until_due
+from tessera.features.queue.claiming.retry_after import seconds_until_due
+from tessera.features.queue.leasing import overdue
 from tessera.features.queue.rows import QueueRow, RequirementRow, TaskRow
+from tessera.features.queue.state import briefs, tasks
 from tessera.storage.port import Overdue, Transaction
 
 READ = EFFECT_RANK["read"]

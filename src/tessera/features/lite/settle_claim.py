@@ -21,8 +21,9 @@ from tessera.features.lite.claim_details import claimed
 from tessera.features.lite.eligibility import CLAIMED, MISSED, RESERVED, VOID
 from tessera.features.lite.models import Claimed, Proof
 from tessera.features.lite.rows import AgentRow, ClaimRow, RequestRow
-from tessera.features.queue import briefs, overdue, tasks, transitions
+from tessera.features.queue.leasing import overdue
 from tessera.features.queue.rows import QueueRow, TaskRow
+from tessera.features.queue.state import briefs, tasks, transitions
 from tessera.storage.port import Overdue, Transaction
 
 WRITE = "claim_arbitration_write"

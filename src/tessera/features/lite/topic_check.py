@@ -9,7 +9,7 @@ from base64 import b64encode
 from collections.abc import Collection, Sequence
 from itertools import pairwise
 
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.lite.claim_message import Commitments, LiteClaim
 from tessera.features.lite.eligibility import CLAIMED, MISSED
 from tessera.features.lite.message_chain import Chain

@@ -14,7 +14,7 @@ from msgspec import Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.limits import INTEGER_MAX, PAGE_MAX
-from tessera.core.progress import ProgressCallback
+from tessera.core.operations.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller

@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable
 from msgspec import Struct
 
 from tessera.core.limits import CLAIM_MESSAGE_SECONDS_MAX
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.features.lite.claim_message import LiteClaim, decode
 from tessera.features.lite.models import TopicMessage
 from tessera.features.lite.running_hash import SECOND_NS, nanoseconds

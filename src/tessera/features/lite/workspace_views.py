@@ -8,7 +8,7 @@ from __future__ import annotations
 import msgspec
 
 from tessera.core.errors import NotFound
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lite.models import Agent, Role, Workspace

@@ -12,10 +12,10 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
 from tessera.features.queue.limits import task_groups, turns
 from tessera.features.queue.models import DefineQueue, QueueConfig, QueueRef
 from tessera.features.queue.rows import QueueRow
+from tessera.features.queue.state import tasks
 from tessera.storage.port import Transaction
 
 DEFAULTS = QueueConfig(

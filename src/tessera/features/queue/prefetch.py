@@ -16,7 +16,8 @@ from tessera.core.limits import PRIORITY_MAX
 from tessera.core.names import EFFECT_RANK
 from tessera.core.rows import Text
 from tessera.features.access import grants
-from tessera.features.queue import removed_tasks, similar_claims
+from tessera.features.queue.claiming import similar_claims
+from tessera.features.queue.claiming.submit_and_claim import BehindWaitingClaims, without_claim
 from tessera.features.queue.limits.rows import GroupedRow
 from tessera.features.queue.models import (
     Claim,
@@ -29,7 +30,7 @@ from tessera.features.queue.models import (
     TaskSpec,
 )
 from tessera.features.queue.rows import BriefRow, QueueRow, ReadyRow
-from tessera.features.queue.submit_and_claim import BehindWaitingClaims, without_claim
+from tessera.features.queue.state import removed_tasks
 from tessera.storage.hints import Calls, ColumnOf, Hints, Planner, Read
 
 # By operation, the statements that it runs for its task and the task columns that are their parameters.

@@ -117,7 +117,7 @@ class TaskRow(Row, frozen=True):
     uses: str | None  # in the format of `features/queue/limits/resources.py`
     lapse: str | None  # in the format of `lapses.py`
     budget: str | None  # see `features/queue/limits/budgets.py`
-    labels: str | None  # in the format of `core/label_text.py`
+    labels: str | None  # in the format of `core/text/label_text.py`
     kind: str
     effect: int
     worker: str | None

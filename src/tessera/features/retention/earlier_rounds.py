@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tessera.core.states import ENDED
-from tessera.features.queue.tasks import named
+from tessera.features.queue.state.tasks import named
 from tessera.features.retention.rows import EndedTask
 from tessera.features.user_tasks.names import derived_id, next_round_id
 from tessera.storage.port import Transaction

@@ -13,8 +13,8 @@ from msgspec import DecodeError, Struct, json
 from tessera.core.canonical_json import json_text
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import CANCELLED, DEAD, ENDED
-from tessera.features.queue.lineages import Lineages
-from tessera.features.queue.tasks import named
+from tessera.features.queue.state.lineages import Lineages
+from tessera.features.queue.state.tasks import named
 from tessera.features.queue.waits.cleanup import id_for
 from tessera.features.retention import earlier_rounds, sweeps
 from tessera.features.retention.rows import EndedTask, WaiterRow

@@ -7,7 +7,7 @@ task's labels and relatives were in its row. An *owner* keeps one of those facts
 - `ancestor TASK_ID`: it was a descendant of that task.
 - `retry TASK_ID`: it was in the same lineage (chain of requeues) as that task.
 - `outcome JSON`: how a swarm's landing ended, or `{}` for a failed task of a plan.
-  `queue/removed_endings.py` reads it.
+  `queue/state/removed_endings.py` reads it.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from tessera.core import lenient
 from tessera.core.canonical_json import json_text
+from tessera.core.documents import lenient
 from tessera.core.names import TOMBSTONES
 from tessera.core.states import DONE
-from tessera.features.queue import removed_endings
-from tessera.features.queue.lineages import Lineages
+from tessera.features.queue.state import removed_endings
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.retention.rows import EndedTask, Owner
 from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, PLAN_ID_PREFIX, round_of

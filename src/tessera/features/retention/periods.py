@@ -9,12 +9,12 @@ from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, RETENTION_DAYS_MAX, SE
 from tessera.core.models import Nothing
 from tessera.core.names import ALL
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.data.files.buckets import require_bucket
 from tessera.features.queue.rows import QueueRow
-from tessera.features.queue.tasks import get_queue
+from tessera.features.queue.state.tasks import get_queue
 from tessera.features.retention import receipt_log, sweeps
 from tessera.features.retention.models import AskExpired, Expired, Retention, SetRetention, Term, What
 from tessera.features.retention.other_removal import KEPT_EVENT

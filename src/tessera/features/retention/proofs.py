@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import removed_tasks
+from tessera.features.queue.state import removed_tasks
 from tessera.features.retention import merkle, receipt_log
 from tessera.features.retention.models import KeptReceipt, RemovedRef, RemovedTaskView
 from tessera.features.retention.receipt_log import NodeReader

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from tessera.core.rows import Text
 from tessera.core.states import STATES
-from tessera.core.timestamps import rfc3339
-from tessera.features.queue import removed_tasks
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.queue.rows import LeafRow
+from tessera.features.queue.state import removed_tasks
 from tessera.features.retention import merkle, signed_roots
 from tessera.features.retention.merkle import LEVEL_BITS, Tree
 from tessera.features.retention.rows import NodeRow, ReceiptLog

@@ -12,8 +12,8 @@ from typing import Final
 from tessera.core.canonical_json import json_text
 from tessera.core.states import ENDED
 from tessera.features.alerts import removed_tasks as alerts
-from tessera.features.queue import removed_tasks
-from tessera.features.queue.lineages import Lineages
+from tessera.features.queue.state import removed_tasks
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.retention.receipt_log import ReceiptWriter
 from tessera.features.retention.rows import CostRow, EndedTask, KeptResult, Neighbour, TaskRowCounts
 from tessera.features.statistics import rollup

@@ -1,7 +1,7 @@
 """The `claim`, `claim_batch` and `submit_and_claim` operations, which lease tasks to workers.
 
 If a schedule is due, a claim first enqueues the scheduled task. So schedules work even without a running
-service. `features/queue/claim.py` does the leasing.
+service. `features/queue/claiming/claim.py` does the leasing.
 """
 
 from __future__ import annotations
@@ -10,11 +10,12 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from tessera.core.batch_outcomes import only
 from tessera.core.errors import TesseraError
+from tessera.core.operations.batch_outcomes import only
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
-from tessera.features.queue.claim import ScheduleHooks, lease_tasks, preview
+from tessera.features.queue.claiming.claim import ScheduleHooks, lease_tasks, preview
+from tessera.features.queue.claiming.submit_and_claim import submit_and_lease
 from tessera.features.queue.models import (
     Claim,
     ClaimableTasks,
@@ -26,7 +27,6 @@ from tessera.features.queue.models import (
     SubmitAndClaim,
     SubmittedAndClaimed,
 )
-from tessera.features.queue.submit_and_claim import submit_and_lease
 from tessera.features.schedules.rows import SlotClock
 from tessera.features.schedules.slot_clock import is_due, wall_clock
 from tessera.storage.port import Overdue, Transaction

@@ -18,20 +18,21 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import MISSED_SLOTS_MAX, OVERDUE_BATCH_MAX
 from tessera.core.models import decode
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
-from tessera.core.timestamps import rfc3339
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import OWNER, Caller
-from tessera.features.queue import briefs, enqueue, removed_tasks, tasks, unique_tasks
-from tessera.features.queue.cancel import Cancellation, plan_cancellation, write_cancellation
-from tessera.features.queue.enqueue import NewTasks
+from tessera.features.queue.creating import enqueue, unique_tasks
+from tessera.features.queue.creating.enqueue import NewTasks
+from tessera.features.queue.finishing.cancel import Cancellation, plan_cancellation, write_cancellation
 from tessera.features.queue.models import TaskSpec
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import briefs, removed_tasks, tasks
 from tessera.features.schedules.rows import ScheduleRow
 from tessera.features.schedules.slot_clock import LATE_US, wall_clock
 from tessera.features.schedules.slots import Times, checked, latest_slots, next_slot

@@ -9,18 +9,18 @@ from msgspec import UNSET, Raw
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import canonical
-from tessera.core.cron_syntax import reject_oversized_steps
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.models import NULL, ListNames
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339_or_none
+from tessera.core.times.cron_syntax import reject_oversized_steps
+from tessera.core.times.timestamps import rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
-from tessera.features.queue.enqueue import queue_for
+from tessera.features.queue.creating.enqueue import queue_for
 from tessera.features.queue.models import Enqueued, EnqueuedBefore
+from tessera.features.queue.state import tasks
 from tessera.features.schedules import due_slots
 from tessera.features.schedules.models import DefineSchedule, Schedule, ScheduleRef, Schedules
 from tessera.features.schedules.rows import ScheduleRow

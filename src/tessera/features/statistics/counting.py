@@ -16,8 +16,8 @@ from msgspec.structs import astuple
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import SECOND_US
 from tessera.core.names import EVENT_NUMBER
-from tessera.core.timestamps import instant_us
-from tessera.features.queue.token_counts import tokens_in
+from tessera.core.times.timestamps import instant_us
+from tessera.features.queue.jobs.token_counts import tokens_in
 from tessera.features.statistics import histograms
 from tessera.features.statistics.rows import CountedEvent, UncountedChange, UncountedJob
 from tessera.features.statistics.tally import Source, Tally

@@ -13,9 +13,9 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, SECOND_US, STATISTICS_VALUES_MAX
 from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
+from tessera.features.queue.state import tasks
 from tessera.features.statistics.histograms import longest, percentiles
 from tessera.features.statistics.models import AskStatistics, Series, Statistics, Totals
 from tessera.features.statistics.period import Period, period_of

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tessera.core.errors import Forbidden
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks
 from tessera.storage.port import Transaction
 
 

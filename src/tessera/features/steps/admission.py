@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
-from tessera.features.queue import leases
+from tessera.features.queue.leasing import leases
 from tessera.features.queue.limits import budgets
 from tessera.features.queue.limits.permits import Permits
 from tessera.features.queue.limits.step_limits import StepLimits

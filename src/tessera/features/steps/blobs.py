@@ -17,7 +17,7 @@ from tessera.features.data.files import blobs, put, stored_blobs
 from tessera.features.data.files.models import Blob, Content
 from tessera.features.data.files.rows import BlobRow, UploadRow
 from tessera.features.data.files.stored_blobs import Staged
-from tessera.features.queue import leases
+from tessera.features.queue.leasing import leases
 from tessera.features.steps import access
 from tessera.features.steps.models import PutStepBlob, ReadStepBlob
 from tessera.features.steps.rows import StepBlobRow

@@ -17,10 +17,10 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
+from tessera.features.queue.jobs.token_counts import tokens_in
 from tessera.features.queue.limits import budgets, lines
 from tessera.features.queue.rows import JobRow, TaskRow
-from tessera.features.queue.token_counts import tokens_in
+from tessera.features.queue.state import tasks
 from tessera.features.steps.models import NewStep, RecordCosts, RecordSteps, StepCost, StepsRecorded
 from tessera.storage.port import Transaction
 

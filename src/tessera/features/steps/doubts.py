@@ -9,7 +9,7 @@ import msgspec
 from tessera.core.limits import PAGE_DEFAULT
 from tessera.core.names import DOUBT_PREFIX
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import Caller
 from tessera.features.steps import access
 from tessera.features.steps.models import Doubt, Doubts, ListDoubts

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from msgspec import structs
 
-from tessera.core import limits, text_sizes
+from tessera.core import limits
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
+from tessera.core.text import text_sizes
 from tessera.features.access.grants import Caller
-from tessera.features.queue import child_results
+from tessera.features.queue.reading import child_results
 from tessera.features.steps import access, stored_steps
 from tessera.features.steps.models import GroupResult, GroupResults, ListGroupResults
 from tessera.features.steps.rows import GroupedChild

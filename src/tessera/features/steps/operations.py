@@ -12,15 +12,17 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from tessera.core import limits, text_sizes
-from tessera.core.batch_outcomes import only, result_or_error
+from tessera.core import limits
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.models import After, Name
+from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.runtime import Runtime
+from tessera.core.text import text_sizes
 from tessera.features.access.grants import Caller
-from tessera.features.queue import leases, tasks, transitions
+from tessera.features.queue.leasing import leases
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks, transitions
 from tessera.features.queue.waits import mailboxes
 from tessera.features.steps import access, blobs, stored_steps
 from tessera.features.steps.charges import Charges

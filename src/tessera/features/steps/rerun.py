@@ -10,17 +10,19 @@ from types import SimpleNamespace
 from msgspec import Raw
 from msgspec.structs import replace
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import IdempotencyConflict, InvalidState, NotFound
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
+from tessera.core.text import label_text
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import briefs, enqueue, handover, tasks
+from tessera.features.queue.creating import enqueue
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.limits import budgets, resources
 from tessera.features.queue.models import Enqueued, TaskSpec
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import briefs, tasks
 from tessera.features.steps import stored_steps
 from tessera.features.steps.models import NewStep, Rerun
 from tessera.features.steps.rows import StepRow

@@ -7,10 +7,11 @@ from typing import Any
 import msgspec
 from msgspec import Raw, structs
 
-from tessera.core import limits, text_sizes
+from tessera.core import limits
 from tessera.core.canonical_json import LEVELS_MAX, call_on_fresh_stack, json_text, step_hash
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.timestamps import rfc3339
+from tessera.core.text import text_sizes
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.steps.models import NewStep, Step
 from tessera.features.steps.rows import StepRow
 

@@ -7,11 +7,13 @@ from typing import Final
 
 import msgspec
 
-from tessera.core import limits, text_sizes
+from tessera.core import limits
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
+from tessera.core.text import text_sizes
 from tessera.features.access.grants import Caller
-from tessera.features.queue import leases, tasks
+from tessera.features.queue.leasing import leases
+from tessera.features.queue.state import tasks
 from tessera.features.transcripts.appender import Appender
 from tessera.features.transcripts.entries import CHUNK, RESET, Text
 from tessera.features.transcripts.models import (

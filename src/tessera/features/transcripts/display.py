@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from tessera.core.terminal_text import reveal_controls
+from tessera.core.text.terminal_text import reveal_controls
 from tessera.features.transcripts.models import TranscriptEntry
 
 _STREAMED: Final = ("prompt", "message", "thought", "output")

@@ -8,15 +8,17 @@ from typing import Final
 
 from msgspec.structs import astuple
 
-from tessera.core import limits, text_sizes
+from tessera.core import limits
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import CALL_KIND, LANDING_KIND
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.text import text_sizes
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import Caller
-from tessera.features.queue import handover, leases, lineages, tasks
+from tessera.features.queue.leasing import handover, leases
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import lineages, tasks
 from tessera.features.transcripts.appender import Appender
 from tessera.features.transcripts.entries import CHUNK, Text
 from tessera.features.transcripts.models import (

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tessera.core.canonical_json import json_text
-from tessera.features.queue import lineages
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import lineages
 from tessera.storage.port import Transaction
 
 

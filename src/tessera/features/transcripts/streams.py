@@ -17,9 +17,9 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, FAILED, STATES
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
-from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.rows import Member, TaskRow
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.transcripts.cursors import LATEST, Cursor
 from tessera.features.transcripts.entries import CHUNK, LINKS, RESET, Label
 from tessera.features.transcripts.events import GAP, Targets, events_of

@@ -13,21 +13,22 @@ from typing import Final
 
 import msgspec
 
-from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.limits import EVENTS_SEARCHED_MAX, REASON_BYTES_MAX
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, ENDED, FAILED, STATE_WORDS
+from tessera.core.text import text_sizes
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lineage.selection import Selection, check_mode
 from tessera.features.lineage.succession import Succession
-from tessera.features.queue import event_log, target_moves, tasks, transitions
-from tessera.features.queue.cancel import plan_cancellation, write_cancellation
-from tessera.features.queue.event_search import first_event_at, next_event_seq
+from tessera.features.queue.finishing import target_moves
+from tessera.features.queue.finishing.cancel import plan_cancellation, write_cancellation
 from tessera.features.queue.rows import EventRow, TaskRow
+from tessera.features.queue.state import event_log, tasks, transitions
+from tessera.features.queue.state.event_search import first_event_at, next_event_seq
 from tessera.features.triage.models import (
     AskChange,
     CancelledTasks,

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from tessera.core.credentials.redaction import redact
 from tessera.core.limits import ERROR_BYTES_MAX, ERROR_SHOWN_CHARS_MAX
-from tessera.core.redaction import redact
 from tessera.features.triage.error_lines import key_lines
 from tessera.features.triage.error_signature import signature
 

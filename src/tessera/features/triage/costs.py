@@ -6,17 +6,17 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import INTEGER_MAX, JOBS_SCANNED_MAX
 from tessera.core.runtime import Runtime
+from tessera.core.text import label_text
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import removed_tasks, tasks
+from tessera.features.queue.jobs.token_counts import tokens_in
 from tessera.features.queue.limits import budgets
-from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.token_counts import tokens_in
+from tessera.features.queue.state import removed_tasks, tasks
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.triage.filters import parse_time
 from tessera.features.triage.models import AskCosts, Cost, Costs, WorkflowCost, WorkflowRef
 from tessera.features.triage.rows import DailyCost, JobCost, ModelUsage, RunCost

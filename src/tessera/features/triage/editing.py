@@ -21,9 +21,11 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import READY, STATE_WORDS, WAITING
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import briefs, event_log, handover, tasks, titles, transitions, unique_tasks
+from tessera.features.queue.creating import unique_tasks
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.limits import task_groups, turns
 from tessera.features.queue.rows import QueueRow, TaskRow
+from tessera.features.queue.state import briefs, event_log, tasks, titles, transitions
 from tessera.features.triage.bulk_changes import each_allowed, new_id
 from tessera.features.triage.models import Edited, EditTasks
 from tessera.features.triage.rows import EditRow

@@ -11,7 +11,7 @@ from collections import defaultdict, deque
 from itertools import takewhile
 from typing import Final
 
-from tessera.core.terminal_text import strip_escapes
+from tessera.core.text.terminal_text import strip_escapes
 
 # A test's id in pytest's short summary. Parameters may contain anything, even the " - " before the message.
 PYTEST_RESULT: Final = re.compile(r"(FAILED|ERROR) ([^\s\[]++(?:\[.*?\](?= - |$))?)(?: - (.*))?$")

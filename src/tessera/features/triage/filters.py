@@ -8,17 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, TEXT_SCANNED_BYTES_MAX, VERIFY_BYTES_PAGE
 from tessera.core.names import CLEANUP_PREFIX, EFFECT_RANK
 from tessera.core.states import DEAD, FAILED, READY, STATE_NUMBER, STATES, WAITING
-from tessera.core.timestamps import instant_us
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import instant_us
 from tessera.features.access.grants import Caller
-from tessera.features.queue import label_index, tasks
-from tessera.features.queue.lineages import Lineages, successors
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import label_index, tasks
+from tessera.features.queue.state.lineages import Lineages, successors
 from tessera.features.queue.waits.reasons import wait_reasons
 from tessera.features.triage.causes import cause_of
 from tessera.features.triage.models import TaskFilter

@@ -9,11 +9,11 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
-from tessera.core.redaction import redact
+from tessera.core.credentials.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
-from tessera.features.queue.lineages import Lineages
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.triage.rows import RunCost, TaskExtras
 from tessera.storage.port import Transaction
 

@@ -11,8 +11,8 @@ from tessera.core.limits import EVENTS_SEARCHED_MAX, FAILURES_SCANNED_MAX, SECON
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
-from tessera.features.queue.event_search import first_event_at
-from tessera.features.queue.lineages import Lineages
+from tessera.features.queue.state.event_search import first_event_at
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.triage.rows import DoneInMinute, HandledDead
 from tessera.storage.port import Transaction
 

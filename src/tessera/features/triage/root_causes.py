@@ -9,7 +9,8 @@ from msgspec import Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
-from tessera.features.queue import handover, tasks
+from tessera.features.queue.leasing import handover
+from tessera.features.queue.state import tasks
 from tessera.features.triage.models import FailureGroup
 from tessera.features.triage.rows import FailedInput
 from tessera.features.triage.task_causes import causes_of

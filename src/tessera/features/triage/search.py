@@ -10,18 +10,19 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import FAILURES_SCANNED_MAX, INTEGER_MAX
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, LEASED, STATES
-from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access.grants import Caller
 from tessera.features.handover.rows import OverviewRow
-from tessera.features.queue import handover, tasks
-from tessera.features.queue.lineages import Lineages, successors
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.lineages import Lineages, successors
 from tessera.features.queue.waits.reasons import wait_reasons
 from tessera.features.triage.causes import error_excerpt, headline
 from tessera.features.triage.filters import TaskScan, workers

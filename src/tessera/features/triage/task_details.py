@@ -8,9 +8,10 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import FAILED
 from tessera.features.access.grants import Caller
 from tessera.features.lineage.links import has_dead_waiter
-from tessera.features.queue import handover, tasks
-from tessera.features.queue.lineages import successors
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.models import Progress, TaskRef
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.lineages import successors
 from tessera.features.triage.search import titles
 from tessera.storage.port import Transaction
 

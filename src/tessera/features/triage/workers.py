@@ -22,15 +22,15 @@ from tessera.core.limits import (
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants, key_expiry
 from tessera.features.access.grants import Caller
 from tessera.features.handover.rows import OverviewRow
-from tessera.features.queue import tasks
-from tessera.features.queue.event_search import first_event_at
 from tessera.features.queue.limits import resources
 from tessera.features.queue.models import Announced, AnnounceWorker
 from tessera.features.queue.rows import EventRow, TaskRow
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.event_search import first_event_at
 from tessera.features.triage.models import AskWorkers, HeldTask, Workers, WorkerView
 from tessera.features.triage.search import overview_rows, titles
 from tessera.storage.port import Transaction

@@ -7,18 +7,19 @@ from functools import partial
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import DELAY_SECONDS_MAX, SECOND_US
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEPENDENCIES, LEASED, READY
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import handover, tasks
+from tessera.features.queue.leasing import handover
+from tessera.features.queue.leasing.overdue import TIMED_OUT
 from tessera.features.queue.limits import budgets, lines
-from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.models import Question
-from tessera.features.queue.overdue import TIMED_OUT
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.queue.waits import suspensions
 from tessera.features.triage.models import ListWorkflowWaits, WorkflowWait, WorkflowWaits
 from tessera.features.triage.rows import WorkflowMember

@@ -12,11 +12,11 @@ from dataclasses import replace
 from typing import NoReturn
 
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.core.progress import ProgressCallback, ignore_progress
+from tessera.core.operations.progress import ProgressCallback, ignore_progress
 from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
 from tessera.core.settings import log_from_environ
-from tessera.core.timestamps import rfc3339_or_none
+from tessera.core.times.timestamps import rfc3339_or_none
 from tessera.features.access.grants import OWNER
 from tessera.features.lite.local_log import LOCAL
 from tessera.features.lite.models import MadeTopic, TopicsVerified

@@ -17,14 +17,14 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.core import label_text
 from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, SECOND_US, VERIFY_ROWS_PAGE
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import rfc3339
+from tessera.features.queue.jobs.token_counts import tokens_in
 from tessera.features.queue.limits import named_budgets
 from tessera.features.queue.limits.rows import BudgetRow
-from tessera.features.queue.token_counts import tokens_in
 from tessera.features.upkeep.rows import BudgetCharges, CostHistory, RemovedSpending
 from tessera.storage.port import Engine, Transaction
 

@@ -8,10 +8,10 @@ from contextlib import closing
 from tempfile import TemporaryDirectory
 
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
-from tessera.core.progress import ProgressCallback
+from tessera.core.operations.progress import ProgressCallback
 from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339_or_none
+from tessera.core.times.timestamps import rfc3339_or_none
 from tessera.features.lite.ordered_log import OrderedLog
 from tessera.features.upkeep import figures, migrate_store
 from tessera.features.upkeep.backup import BaseKeeper

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tessera.core.errors import TesseraError
-from tessera.core.install_hints import how_to_install
 from tessera.core.limits import (
     BUSY_SECONDS_MAX,
     CLOCK_BEHIND_SECONDS,
@@ -15,11 +14,12 @@ from tessera.core.limits import (
     WAL_BYTES_LARGE,
 )
 from tessera.core.runtime import Runtime
+from tessera.core.system.install_hints import how_to_install
 from tessera.features.access import key_expiry
 from tessera.features.access.grants import OWNER
 from tessera.features.data.recall import index
-from tessera.features.queue.dashboard_queries import AskParked, parked
 from tessera.features.queue.limits import stalled, waiting
+from tessera.features.queue.reading.dashboard_queries import AskParked, parked
 from tessera.features.triage.models import AskFailures
 from tessera.features.triage.search import failures
 from tessera.features.upkeep import figures

@@ -10,7 +10,6 @@ import msgspec
 from msgspec import UNSET, Raw, UnsetType, to_builtins
 from msgspec.structs import asdict
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX, TASKS_PER_EXPORT_READ
@@ -18,13 +17,15 @@ from tessera.core.models import raw
 from tessera.core.names import TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
-from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import define_queue, removed_tasks, tasks
+from tessera.features.queue import define_queue
 from tessera.features.queue.limits import label_budgets, turns
 from tessera.features.queue.limits.shared_limits import matching_limits
 from tessera.features.queue.rows import QueueRow
+from tessera.features.queue.state import removed_tasks, tasks
 from tessera.features.schedules.models import Missed, Overlap
 from tessera.features.upkeep import export_files, export_steps, export_tasks, task_extras
 from tessera.features.upkeep.entries import (

@@ -13,7 +13,7 @@ from msgspec import UNSET
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.models import raw
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.upkeep.entries import (
     BUILT_IN_BUCKETS,
     BucketEntry,

@@ -15,8 +15,8 @@ from msgspec import structs
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unavailable
 from tessera.core.names import VERSION
-from tessera.core.paging import all_pages
-from tessera.core.progress import ProgressCallback
+from tessera.core.operations.paging import all_pages
+from tessera.core.operations.progress import ProgressCallback
 from tessera.features.upkeep.entries import FORMAT_MIN, LATER_PARTS, TURNS_FORMAT
 from tessera.features.upkeep.models import Exported
 

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import asdict
 
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.data.files import stored_blobs
 from tessera.features.steps import stored_steps
 from tessera.features.upkeep.entries import StepChunkEntry, StepEntry

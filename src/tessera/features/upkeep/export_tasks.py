@@ -10,16 +10,17 @@ import msgspec
 from msgspec import UNSET, Raw
 from msgspec.structs import replace
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL, raw
 from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
 from tessera.core.states import DEAD, ENDED, INPUT, STATES, WAIT_REASONS, WAITING
-from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.queue import briefs, handover, removed_tasks, stored_results, tasks, titles
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.limits import resources
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import briefs, removed_tasks, stored_results, tasks, titles
 from tessera.features.queue.waits import suspensions
 from tessera.features.upkeep.entries import (
     LATER_PARTS,

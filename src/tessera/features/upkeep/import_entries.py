@@ -22,7 +22,7 @@ from tessera.core.names import EFFECT_RANK
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
+from tessera.features.queue.state import tasks
 from tessera.features.upkeep.entries import (
     BucketEntry,
     BudgetEntry,

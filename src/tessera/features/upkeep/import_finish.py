@@ -17,9 +17,10 @@ from functools import partial
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.core.states import CANCELLED, CHILDREN, DEAD, ENDED, WAITING
-from tessera.features.queue import dependencies, tasks
-from tessera.features.queue.dependencies import Waiter
+from tessera.features.queue.finishing import dependencies
+from tessera.features.queue.finishing.dependencies import Waiter
 from tessera.features.queue.rows import QueueRow, TaskRow
+from tessera.features.queue.state import tasks
 from tessera.features.queue.waits import suspensions
 from tessera.features.upkeep.import_plan import HELD, Plan
 from tessera.features.upkeep.rows import PendingLink

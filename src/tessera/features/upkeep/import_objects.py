@@ -9,7 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from tessera.core.limits import DESCRIPTION_BYTES_MAX
-from tessera.core.text_sizes import check_text_size
+from tessera.core.text.text_sizes import check_text_size
 from tessera.features.access import grants
 from tessera.features.data.files.rows import BlobRow, BucketRow, ObjectRow
 from tessera.features.data.files.stored_blobs import Publication, Staged

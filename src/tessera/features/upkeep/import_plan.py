@@ -14,11 +14,11 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from tessera.core.errors import NotFound
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import label_index, removed_tasks, tasks
 from tessera.features.queue.rows import QueueRow
+from tessera.features.queue.state import label_index, removed_tasks, tasks
 from tessera.features.retention.sweeps import START
 from tessera.features.statistics.rows import UncountedChange
 from tessera.storage.port import Transaction

@@ -12,15 +12,15 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from tessera.core import label_text, text_sizes
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.limits import BRIEF_BYTES_MAX, INSTRUCTIONS_BYTES_MAX
-from tessera.features.queue.enqueue import queue_for
+from tessera.core.text import label_text, text_sizes
+from tessera.features.queue.creating.enqueue import queue_for
 from tessera.features.queue.limits import queue_limits
 from tessera.features.queue.limits.label_budgets import rule_row
 from tessera.features.queue.limits.queue_limits import Pause
 from tessera.features.queue.limits.shared_limits import require_admin_of_all_queues
-from tessera.features.queue.removed_tasks import DAY_US
+from tessera.features.queue.state.removed_tasks import DAY_US
 from tessera.features.retention.rows import CostRow
 from tessera.features.schedules import due_slots, slots
 from tessera.features.schedules.rows import ScheduleRow

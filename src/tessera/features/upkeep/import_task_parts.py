@@ -25,10 +25,11 @@ from tessera.core.limits import (
 from tessera.core.models import optional_document
 from tessera.core.names import EFFECT_RANK
 from tessera.core.states import DEAD, DONE, ENDED, INPUT, STATE_NUMBER
-from tessera.core.text_sizes import check_text_size
+from tessera.core.text.text_sizes import check_text_size
 from tessera.features.access import grants
-from tessera.features.queue import briefs, removed_tasks, schema_text, stored_results
+from tessera.features.queue.parking import schema_text
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import briefs, removed_tasks, stored_results
 from tessera.features.retention.receipt_log import ReceiptWriter
 from tessera.features.statistics.rows import UncountedChange
 from tessera.features.upkeep import task_extras

@@ -14,7 +14,6 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from tessera.core import label_text
 from tessera.core.limits import CHECKPOINT_BYTES_MAX, SECOND_US, TRIGGER_CHARS_MAX
 from tessera.core.models import NULL, optional_document
 from tessera.core.names import EFFECT_RANK
@@ -30,11 +29,15 @@ from tessera.core.states import (
     STATE_NUMBER,
     WAITING,
 )
+from tessera.core.text import label_text
 from tessera.features.access import grants
 from tessera.features.data.recall import index
-from tessera.features.queue import briefs, failures, removed_tasks, schema_text, tasks, titles, unique_tasks
+from tessera.features.queue.creating import unique_tasks
+from tessera.features.queue.finishing import failures
 from tessera.features.queue.limits import resources, task_groups, turns
+from tessera.features.queue.parking import schema_text
 from tessera.features.queue.rows import KeyHolder, QueueRow, TaskRow
+from tessera.features.queue.state import briefs, removed_tasks, tasks, titles
 from tessera.features.queue.waits import suspensions
 from tessera.features.statistics.rows import UncountedChange
 from tessera.features.upkeep.entries import Entry, RecordEntry, TaskEntry, TaskProgress, references

@@ -15,7 +15,7 @@ from typing import Any
 from tessera.core.errors import Unavailable
 from tessera.core.limits import MOVE_BYTES_PAGE, MOVE_ROWS_PAGE
 from tessera.core.names import REFLEXES, TOMBSTONES
-from tessera.core.progress import ProgressCallback
+from tessera.core.operations.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.features.data.recall import index
 from tessera.features.upkeep.models import Moved, Verified

@@ -19,9 +19,10 @@ from tessera.core.names import EVENT_NUMBER
 from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
-from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.queue import cancelled_jobs, tasks, transitions
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.features.queue.jobs import cancelled_jobs
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks, transitions
 from tessera.features.upkeep.models import Epoch
 from tessera.features.upkeep.rows import RestoreSizes
 from tessera.storage.port import Transaction

@@ -10,7 +10,7 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.data.files import stored_blobs
 from tessera.features.data.recall import index
-from tessera.features.queue import overdue
+from tessera.features.queue.leasing import overdue
 from tessera.features.queue.models import Reaped
 from tessera.features.retention import removal
 from tessera.features.schedules import due_slots, slot_clock

@@ -12,7 +12,7 @@ from msgspec.structs import asdict
 from tessera.core.canonical_json import canonical
 from tessera.core.limits import MESSAGE_VALUE_BYTES_MAX
 from tessera.core.models import raw
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.upkeep.entries import BudgetEntry, Entry, Extra, MessageEntry, StepInputEntry
 from tessera.features.upkeep.export_files import Pages, cursor_number
 from tessera.features.upkeep.import_plan import LeftOut, Plan, instant

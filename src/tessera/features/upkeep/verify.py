@@ -13,16 +13,16 @@ from tessera.core.canonical_json import receipt_hash
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import FINDINGS_PER_CHECK_MAX, VERIFY_BYTES_PAGE, VERIFY_ROWS_PAGE
 from tessera.core.names import EVENT_NUMBER, TOMBSTONES
-from tessera.core.progress import ProgressCallback
+from tessera.core.operations.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, STATES
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.data.files.rows import BlobRow
 from tessera.features.data.files.stored_blobs import intact
 from tessera.features.data.recall import index
-from tessera.features.queue import removed_tasks, stored_results
-from tessera.features.queue.leases import result_id
+from tessera.features.queue.leasing.leases import result_id
 from tessera.features.queue.rows import RemovedTask
+from tessera.features.queue.state import removed_tasks, stored_results
 from tessera.features.retention import receipt_check
 from tessera.features.steps import blobs, stored_steps
 from tessera.features.upkeep import budget_audit

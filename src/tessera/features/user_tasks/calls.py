@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.core.names import CALL_KIND as CALL_KIND
 
 CHECK_KIND: Final = "tessera.check"  # in a landing queue: runs the check on the commit in its brief

@@ -8,12 +8,12 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, FAILED
 from tessera.features.access.grants import Caller
-from tessera.features.queue import handover
+from tessera.features.queue.leasing import handover
 from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.chains import Chain
 from tessera.features.user_tasks.loading import CardTask, Loader, by_serial

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.limits import SHOWN_CHARS_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
 from tessera.features.queue.models import TaskRef
+from tessera.features.queue.state import tasks
 from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.cards import Card, CardMaker
 from tessera.features.user_tasks.loading import Loader, by_serial

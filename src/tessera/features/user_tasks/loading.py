@@ -7,14 +7,14 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from tessera.core import lenient
 from tessera.core.canonical_json import json_text
+from tessera.core.documents import lenient
 from tessera.core.states import CANCELLED, DEAD, DONE, FAILED, LEASED, READY, STATES, WAITING
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
-from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.chains import Chain, Snapshot
 from tessera.features.user_tasks.names import (

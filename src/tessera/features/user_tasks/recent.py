@@ -7,8 +7,9 @@ from typing import Final, NamedTuple
 from tessera.core.limits import PAGE_MAX
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
-from tessera.features.queue import queries, tasks
 from tessera.features.queue.models import AskTask, TaskRef, TaskView
+from tessera.features.queue.reading import queries
+from tessera.features.queue.state import tasks
 from tessera.features.transcripts import operations
 from tessera.features.transcripts.models import ReadTranscript, TranscriptEntry
 from tessera.features.user_tasks import related_tasks

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.features.queue.models import TaskView
-from tessera.features.queue.removed_tasks import was_removed
+from tessera.features.queue.state.removed_tasks import was_removed
 from tessera.features.user_tasks import chains, stored
 from tessera.features.user_tasks.names import derived_id, original_id, round_of
 

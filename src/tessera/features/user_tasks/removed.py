@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
-from tessera.features.queue import removed_endings
 from tessera.features.queue.models import TaskView
-from tessera.features.queue.removed_endings import Ending
-from tessera.features.queue.removed_tasks import was_removed
+from tessera.features.queue.state import removed_endings
+from tessera.features.queue.state.removed_endings import Ending
+from tessera.features.queue.state.removed_tasks import was_removed
 from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.chains import Member
 from tessera.features.user_tasks.related_tasks import Lookup, Lookups

@@ -8,11 +8,13 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core import lenient, old_markers
+from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
+from tessera.core.documents import lenient
 from tessera.core.states import CHILDREN, ENDED, INPUT
-from tessera.features.queue import handover, tasks
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.rows import ProgressRow, QuestionRow
+from tessera.features.queue.state import tasks
 from tessera.features.user_tasks import problems, stored
 from tessera.features.user_tasks.chains import Chain, Status
 from tessera.features.user_tasks.loading import TASKS_MAX, CardTask, Loader, by_serial

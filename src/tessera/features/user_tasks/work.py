@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Raw, Struct
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.features.user_tasks.reviews.diffs import Diff, File
 
 DIFF_CHARS_SHOWN: Final = 80_000

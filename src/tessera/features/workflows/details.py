@@ -12,8 +12,9 @@ from tessera.core.canonical_json import json_text
 from tessera.core.names import EVENT_TYPES
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
-from tessera.features.queue import handover, tasks
-from tessera.features.queue.event_search import first_event_at
+from tessera.features.queue.leasing import handover
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.event_search import first_event_at
 from tessera.features.workflows.members import Member, state_of
 from tessera.features.workflows.phases import Phase, phases
 from tessera.features.workflows.rows import LeaseCostRow, StepOutline

@@ -17,10 +17,10 @@ from tessera.core.states import INPUT, READY, STATES, WAITING
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lineage.rows import Link
-from tessera.features.queue import tasks
-from tessera.features.queue.lineages import Lineages
 from tessera.features.queue.models import TaskRef
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.queue.waits.reasons import of_suspended
 from tessera.features.workflows.rows import MemberRow
 from tessera.storage.port import Transaction

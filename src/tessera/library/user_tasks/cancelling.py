@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
-from tessera.core.paging import all_pages
+from tessera.core.operations.paging import all_pages
 from tessera.core.states import state_word
-from tessera.features.queue import target_moves
+from tessera.features.queue.finishing import target_moves
 from tessera.features.queue.models import TaskView
 from tessera.features.triage.models import CancelledTasks, FoundTask
 from tessera.features.user_tasks.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, round_of, with_landings

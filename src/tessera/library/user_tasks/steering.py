@@ -8,9 +8,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from tessera.core import text_sizes
 from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
 from tessera.core.limits import NOTE_BYTES_MAX
+from tessera.core.text import text_sizes
 from tessera.features.user_tasks.names import Cause
 from tessera.library.user_tasks.rounds import UNFINISHED, Round
 

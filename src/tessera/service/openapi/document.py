@@ -8,12 +8,12 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.names import VERSION
-from tessera.service.builtin_routes import BUILTIN_ROUTES, BuiltinBody, BuiltinRoute
+from tessera.service.http.builtin_routes import BUILTIN_ROUTES, BuiltinBody, BuiltinRoute
+from tessera.service.http.routes import Route, Routes
 from tessera.service.openapi.errors import COMMON_ERRORS
 from tessera.service.openapi.operations import SECURITY, Operations
 from tessera.service.openapi.responses import Responses, header_components, headers, problem_schema
 from tessera.service.openapi.schemas import PROBLEM, Schemas
-from tessera.service.routes import Route, Routes
 from tessera.surface import SURFACE
 
 _INFO: Final = {

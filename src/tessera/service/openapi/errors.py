@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core import errors
-from tessera.service.builtin_routes import OPEN_PATHS
+from tessera.service.http.builtin_routes import OPEN_PATHS
 from tessera.service.openapi.operation_errors import OPERATION_ERRORS
 from tessera.surface import Row
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from tessera.features.data.files.models import OCTETS
-from tessera.service.event_stream import Followed
+from tessera.service.endpoints.event_stream import Followed
 from tessera.service.openapi.examples import Examples
 from tessera.service.openapi.responses import JSON, Responses
 from tessera.service.openapi.schemas import Schema, Schemas, prose

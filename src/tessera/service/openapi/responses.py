@@ -12,10 +12,10 @@ from tessera.core.errors import REGISTRY, RangeNotSatisfiable, TesseraError, Una
 from tessera.features.data.files.models import OCTETS, Content, GetObject
 from tessera.features.queue.models import Claim, ListEvents
 from tessera.features.transcripts.models import ReadStream
+from tessera.service.http.responses import REPLAYED_RESULTS
 from tessera.service.openapi.errors import ErrorClass, http_errors
 from tessera.service.openapi.examples import Examples
 from tessera.service.openapi.schemas import PROBLEM, Schema, Schemas, pointer, prose
-from tessera.service.responses import REPLAYED_RESULTS
 from tessera.surface import Row
 
 JSON: Final = "application/json"

@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 
 from msgspec import Struct
 
+from tessera.service.http.responses import Response
 from tessera.service.openapi.document import document
 from tessera.service.pages.page_request import (
     POLICY,
@@ -20,7 +21,6 @@ from tessera.service.pages.page_request import (
     PublicPage,
     check_query,
 )
-from tessera.service.responses import Response
 
 _BASE: Final = "$TESSERA_STORE"
 # example query for operations that need one of several parameters

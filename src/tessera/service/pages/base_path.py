@@ -10,8 +10,8 @@ import gzip
 import re
 from typing import Final
 
-from tessera.service.request import Request
-from tessera.service.responses import Response
+from tessera.service.http.request import Request
+from tessera.service.http.responses import Response
 
 _LINK: Final = re.compile(rb'\s(?:href|src|action)="(?=/(?!/))')
 

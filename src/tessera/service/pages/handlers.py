@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tessera.service.pages.attention import AttentionCache
-from tessera.service.pages.changes import Changes
+from tessera.service.pages.drawing.palette import Palette
+from tessera.service.pages.monitoring.attention import AttentionCache
 from tessera.service.pages.page_request import PageActions
-from tessera.service.pages.palette import Palette
+from tessera.service.pages.task_pages.changes import Changes
 
 
 class Handlers:

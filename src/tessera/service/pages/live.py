@@ -21,9 +21,9 @@ from tessera.core.limits import SECOND_US
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.triage.recent_changes import Snapshot, snapshot
+from tessera.service.claims.waiting import until_disconnect
+from tessera.service.http.responses import NO_STORE, Response
 from tessera.service.pages.page_request import SECURITY_HEADERS, PageActions, PageRequest, check_query
-from tessera.service.responses import NO_STORE, Response
-from tessera.service.waiting import until_disconnect
 
 WAIT_SECONDS: Final = 15  # a page also refreshes after this long, to update texts such as "5 min ago"
 WAITS_PER_BROWSER_MAX: Final = 3  # a browser opens at most six connections to a host

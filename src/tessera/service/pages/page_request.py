@@ -17,14 +17,14 @@ from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
 from tessera.features.access.key_lookup import digest
 from tessera.features.access.rows import KeyRow
-from tessera.service.exchange import Pairs
-from tessera.service.key_cache import KeyCache
-from tessera.service.pages.cookies import Cookies
-from tessera.service.pages.sessions import Session, Sessions, split_prefix, tokens_equal
+from tessera.service.callers.key_cache import KeyCache
+from tessera.service.http.exchange import Pairs
+from tessera.service.http.request import Request
+from tessera.service.http.request_bodies import BodyReader
+from tessera.service.http.responses import NO_STORE, NOSNIFF, Response
+from tessera.service.pages.access.cookies import Cookies
+from tessera.service.pages.access.sessions import Session, Sessions, split_prefix, tokens_equal
 from tessera.service.pages.templates_rendering import page
-from tessera.service.request import Request
-from tessera.service.request_bodies import BodyReader
-from tessera.service.responses import NO_STORE, NOSNIFF, Response
 from tessera.storage.port import AsyncEngine, Transaction
 from tessera.surface import SURFACE
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 from tessera import models
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, SECOND_US, STATISTICS_KEPT_SECONDS
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.guard import Guarded
 from tessera.features.statistics import report
 from tessera.features.statistics.models import AskStatistics, Statistics

@@ -21,46 +21,46 @@ from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.features.access import grants
 from tessera.features.user_tasks.acceptance import ACCEPT, REFUSE
-from tessera.service.exchange import Pairs
-from tessera.service.key_cache import KeyCache
+from tessera.service.callers.key_cache import KeyCache
+from tessera.service.http.exchange import Pairs
+from tessera.service.http.request import Request
+from tessera.service.http.request_bodies import BodyReader
+from tessera.service.http.request_parsing import check_no_key_in_query, query_fields
+from tessera.service.http.responses import NOSNIFF, Response, no_content
+from tessera.service.http.routes import matched
 from tessera.service.pages import base_path
-from tessera.service.pages.admin import Admin
-from tessera.service.pages.alerts import AlertPages
+from tessera.service.pages.access.cookies import Cookies
+from tessera.service.pages.access.sessions import split_prefix
+from tessera.service.pages.access.sign_in import SignIn
 from tessera.service.pages.api_docs import Docs
-from tessera.service.pages.attention import AttentionCache
-from tessera.service.pages.board import Board
-from tessera.service.pages.changes import Changes
-from tessera.service.pages.chart_page import ChartsPage
-from tessera.service.pages.cookies import Cookies
-from tessera.service.pages.costs import CostsPage
-from tessera.service.pages.downloads import Downloads
-from tessera.service.pages.limits import LimitPages
+from tessera.service.pages.drawing.palette import Palette
 from tessera.service.pages.live import LiveUpdates
-from tessera.service.pages.overview import Overview
+from tessera.service.pages.managing.admin import Admin
+from tessera.service.pages.managing.downloads import Downloads
+from tessera.service.pages.managing.limits import LimitPages
+from tessera.service.pages.managing.retention import RetentionPage
+from tessera.service.pages.managing.schedules import SchedulePages
+from tessera.service.pages.managing.store import StorePages
+from tessera.service.pages.monitoring.alerts import AlertPages
+from tessera.service.pages.monitoring.attention import AttentionCache
+from tessera.service.pages.monitoring.board import Board
+from tessera.service.pages.monitoring.chart_page import ChartsPage
+from tessera.service.pages.monitoring.costs import CostsPage
+from tessera.service.pages.monitoring.overview import Overview
+from tessera.service.pages.monitoring.queue_page import QueuePage
+from tessera.service.pages.monitoring.queues import QueuesPage
+from tessera.service.pages.monitoring.workers import WorkersPage
 from tessera.service.pages.page_request import PageActions, PageRequest, redirect, render
-from tessera.service.pages.palette import Palette
-from tessera.service.pages.parked_work import Work
-from tessera.service.pages.queue_page import QueuePage
-from tessera.service.pages.queues import QueuesPage
-from tessera.service.pages.retention import RetentionPage
-from tessera.service.pages.reviews import ReviewPage
-from tessera.service.pages.schedules import SchedulePages
-from tessera.service.pages.sessions import split_prefix
-from tessera.service.pages.sign_in import SignIn
-from tessera.service.pages.steps import StepPages
-from tessera.service.pages.store import StorePages
-from tessera.service.pages.swarm import SwarmPages
-from tessera.service.pages.task_page import TaskPage
-from tessera.service.pages.tasks import Tasks
+from tessera.service.pages.questions.parked_work import Work
+from tessera.service.pages.questions.reviews import ReviewPage
+from tessera.service.pages.task_pages.changes import Changes
+from tessera.service.pages.task_pages.steps import StepPages
+from tessera.service.pages.task_pages.swarm import SwarmPages
+from tessera.service.pages.task_pages.task_page import TaskPage
+from tessera.service.pages.task_pages.tasks import Tasks
+from tessera.service.pages.task_pages.transcripts import Transcripts
+from tessera.service.pages.task_pages.workflow import WorkflowPage
 from tessera.service.pages.templates_rendering import static, static_names
-from tessera.service.pages.transcripts import Transcripts
-from tessera.service.pages.workers import WorkersPage
-from tessera.service.pages.workflow import WorkflowPage
-from tessera.service.request import Request
-from tessera.service.request_bodies import BodyReader
-from tessera.service.request_parsing import check_no_key_in_query, query_fields
-from tessera.service.responses import NOSNIFF, Response, no_content
-from tessera.service.routes import matched
 from tessera.storage.port import AsyncEngine
 
 if TYPE_CHECKING:

@@ -13,18 +13,18 @@ import msgspec
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
-from tessera.core.durations import UNITS, format_duration
+from tessera.core.credentials.redaction import redact
 from tessera.core.limits import SECOND_US, SHOWN_CHARS_MAX
-from tessera.core.money import total_text
 from tessera.core.names import VERSION
-from tessera.core.redaction import redact
 from tessera.core.states import STATES
-from tessera.core.timestamps import instant_us, rfc3339
+from tessera.core.text.money import total_text
+from tessera.core.times.durations import UNITS, format_duration
+from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.triage.causes import error_summary
 from tessera.features.user_tasks.reviews import display, highlighting
 from tessera.features.user_tasks.work import work_in
-from tessera.service.pages.charts import sparkline
-from tessera.service.pages.time_axis import span
+from tessera.service.pages.drawing.charts import sparkline
+from tessera.service.pages.drawing.time_axis import span
 from tessera.service.pages.wording import readable_error, readable_title, state_name, yes_or_no
 
 HERE: Final = Path(__file__).parent

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from tessera.core.errors import Unavailable
-from tessera.core.progress import ProgressCallback
+from tessera.core.operations.progress import ProgressCallback
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.statements import BoundStatement
 from tessera.storage.d1.store_locks import Hold, held

@@ -12,7 +12,7 @@ import apsw
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BACKUP_PAGES_PER_STEP
-from tessera.core.progress import ProgressCallback
+from tessera.core.operations.progress import ProgressCallback
 from tessera.core.rows import Numbers
 from tessera.storage import catalogue, store_files
 from tessera.storage.sqlite import lock_holders

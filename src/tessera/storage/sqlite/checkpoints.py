@@ -16,7 +16,6 @@ import threading
 
 import apsw
 
-from tessera.core import disk_sync
 from tessera.core.limits import (
     CHECKPOINT_BYTES,
     CHECKPOINT_COMMITS,
@@ -27,6 +26,7 @@ from tessera.core.limits import (
     WAL_BYTES_LARGE,
 )
 from tessera.core.loggers import logger
+from tessera.core.system import disk_sync
 from tessera.storage.disk_state import trouble
 from tessera.storage.sqlite.connection import connect
 from tessera.storage.sqlite.lasting_locks import CheckpointLock, has_read_mark, hold, release_locks

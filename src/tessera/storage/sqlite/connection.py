@@ -8,7 +8,6 @@ from contextlib import AbstractContextManager, contextmanager
 
 import apsw
 
-from tessera.core import store_creation
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import (
     BUSY_SECONDS_MAX,
@@ -17,6 +16,7 @@ from tessera.core.limits import (
     READER_CACHE_KIB,
     WRITER_CACHE_KIB,
 )
+from tessera.core.locations import store_creation
 from tessera.storage import disk_state, file_systems, store_files
 from tessera.storage.forks import check_not_forbidden
 

@@ -32,8 +32,8 @@ import apsw
 from msgspec import Struct
 
 from tessera.core.errors import Unavailable
-from tessera.core.fork_detection import after_fork, notice_fork
 from tessera.core.limits import BUSY_SECONDS_MAX
+from tessera.core.system.fork_detection import after_fork, notice_fork
 from tessera.storage.store_files import identity, translate_os_errors
 
 OPEN_ELSEWHERE: Final = (

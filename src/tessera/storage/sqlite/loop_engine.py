@@ -32,7 +32,6 @@ from queue import SimpleQueue
 from typing import Any
 
 from tessera.core.errors import Unavailable
-from tessera.core.fork_detection import notice_fork
 from tessera.core.limits import (
     BATCH_OPERATIONS_MAX,
     BUSY_SECONDS_MAX,
@@ -41,6 +40,7 @@ from tessera.core.limits import (
     SECOND_US,
 )
 from tessera.core.runtime import Runtime
+from tessera.core.system.fork_detection import notice_fork
 from tessera.storage.forks import USED_BY_PARENT, forbid_reopen, register_fork_hooks
 from tessera.storage.jobs import AGAIN, Job, answer, resolve
 from tessera.storage.port import CommitSummary, Verb

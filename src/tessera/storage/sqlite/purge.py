@@ -16,9 +16,9 @@ from typing import Final
 
 import apsw
 
-from tessera.core import disk_sync
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BUSY_SECONDS_MAX
+from tessera.core.system import disk_sync
 from tessera.storage.sqlite.connection import HELD, connect, translate_error
 from tessera.storage.sqlite.lasting_locks import LastingLocks, block_checkpoints, hold, release_locks
 from tessera.storage.store_files import translate_os_errors

@@ -12,9 +12,9 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.fork_detection import notice_fork
 from tessera.core.limits import FILES_CHECK_SECONDS, LOOK_SECONDS_MAX, READERS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.system.fork_detection import notice_fork
 from tessera.storage.forks import TO_REOPEN, USED_BY_PARENT, abandon, forbid_reopen, register_fork_hooks
 from tessera.storage.jobs import AGAIN, Job
 from tessera.storage.port import Answer, LoopWrites, Verb

@@ -14,10 +14,10 @@ import os
 import threading
 from pathlib import Path
 
-from tessera.core import disk_sync
 from tessera.core.errors import Unavailable
 from tessera.core.loggers import logger
 from tessera.core.runtime import Runtime
+from tessera.core.system import disk_sync
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.sqlite.lasting_locks import opened
 

@@ -12,12 +12,12 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
-from tessera.core.file_lock import locked
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339_uncached
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.file_lock import locked
+from tessera.core.times.timestamps import rfc3339_uncached
 from tessera.swarm.attestation import archive, dsse, facts, keys
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import FILE

@@ -15,7 +15,7 @@ from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import Cause, split_brief, stored_output, work_in
-from tessera.swarm.runners.commit_message import trailers_of
+from tessera.swarm.runners.committing.commit_message import trailers_of
 
 _FORMAT: Final = "--format=%H%x00%an <%ae>%x00%at%x00%cn <%ce>%x00%ct%x00%B"
 

@@ -15,7 +15,7 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import Work, stored_output, work_in
 from tessera.swarm.review import approvals
-from tessera.swarm.runners import authorship
+from tessera.swarm.runners.committing import authorship
 from tessera.swarm.transcript import recording
 
 

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
-from tessera.core.file_lock import locked
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.file_lock import locked
 from tessera.features.retention.signed_roots import new_secret
 from tessera.swarm.attestation import dsse
 from tessera.swarm.git.clone import content_of

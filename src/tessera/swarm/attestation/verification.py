@@ -11,7 +11,7 @@ from typing import Final, Literal
 import msgspec
 from msgspec import Struct
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.library import Tessera
 from tessera.swarm.attestation import archive, dsse, keys, statement

@@ -15,8 +15,9 @@ import tessera
 from tessera import messages, models
 from tessera.core.errors import StaleLease, VersionConflict
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.wake import Client, processes
+from tessera.wake import Client
 from tessera.wake.message_text import mentioned
+from tessera.wake.system import processes
 
 QUEUE: Final = "counts"
 LITE_QUEUE: Final = "reports"

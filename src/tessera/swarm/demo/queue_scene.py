@@ -13,8 +13,8 @@ from typing import Final
 import tessera
 from tessera import messages
 from tessera.core.canonical_json import json_text, receipt_hash
-from tessera.core.child_process import ChildProcess
 from tessera.core.errors import TesseraError
+from tessera.core.system.child_process import ChildProcess
 from tessera.swarm.demo import queue_agent
 from tessera.swarm.demo.queue_agent import LITE_QUEUE, POLL_SECONDS, QUEUE, RECORD, REPO, STUCK_TASK
 from tessera.swarm.demo.scratch import Scratch

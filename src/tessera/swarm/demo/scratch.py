@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.file_lock import locked
+from tessera.core.system.file_lock import locked
 from tessera.swarm import config
 from tessera.swarm.demo import agent
 from tessera.swarm.git.state_directory import remove_tree

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import UNSET
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.features.triage.models import FoundTask
 from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.chains import Chain, Snapshot

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from tessera.core.terminal_text import strip_escapes
+from tessera.core.text.terminal_text import strip_escapes
 
 LINE_BYTES_MAX: Final = 2_000
 _TIMESTAMP: Final = re.compile(r"^\ufeff?\d{4}-\d\d-\d\dT[\d:.]+Z ?")

@@ -10,7 +10,7 @@ from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.swarm import config
 from tessera.swarm.forges import documents, logs
 from tessera.swarm.forges.client import Client, Query, Rejected

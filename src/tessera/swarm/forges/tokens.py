@@ -9,10 +9,10 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from tessera.core.credentials.secret_variables import in_variables
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.secret_variables import in_variables
 from tessera.swarm import config
 from tessera.swarm.forge_address import Address
 from tessera.swarm.forges import logins

@@ -14,7 +14,7 @@ from typing import Final
 import httpx
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.proxies import proxy_for
+from tessera.core.network.proxies import proxy_for
 from tessera.swarm.forges.model import ForgeError, ForgeUnavailable
 
 CONNECT_SECONDS: Final = 10.0

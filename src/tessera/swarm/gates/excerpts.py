@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from tessera.core.redaction import Redactor
-from tessera.core.safe_text import visible
+from tessera.core.credentials.redaction import Redactor
+from tessera.core.text.safe_text import visible
 from tessera.features.user_tasks.stored import Excerpt
 from tessera.swarm.gates import removed_tests
 from tessera.swarm.gates.edits import Edit

@@ -8,8 +8,8 @@ from difflib import unified_diff
 from enum import StrEnum
 from typing import NamedTuple
 
-from tessera.core.redaction import Redactor
-from tessera.core.safe_text import visible
+from tessera.core.credentials.redaction import Redactor
+from tessera.core.text.safe_text import visible
 
 
 class Change(NamedTuple):

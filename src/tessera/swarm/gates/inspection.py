@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from tessera.core.redaction import Redactor
+from tessera.core.credentials.redaction import Redactor
 from tessera.swarm.gates import check_commands, check_settings, removed_tests, unwanted_files
 from tessera.swarm.gates.edits import Edit, split
 from tessera.swarm.gates.effects import Effect, effect_of

@@ -7,7 +7,7 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from tessera.core.redaction import Redactor
+from tessera.core.credentials.redaction import Redactor
 from tessera.swarm.gates.findings import Change, Finding, Rule
 from tessera.swarm.processes.known_secrets import is_env_file
 

@@ -20,7 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core import untrusted_files
+from tessera.swarm import untrusted_files
 from tessera.swarm.git import ref_files, settings, stale_locks
 from tessera.swarm.git.checkout import HEADS, TASK_BRANCHES
 from tessera.swarm.git.clone import EARLIER_CONFIG, Clone, content_of, replace_file

@@ -11,7 +11,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
-from tessera.core import untrusted_files
+from tessera.swarm import untrusted_files
 from tessera.swarm.git.command import Git
 
 FILE_BYTES_MAX: Final = 16 << 20

@@ -19,9 +19,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.atomic_write import atomic_write
-from tessera.core.file_lock import locked
 from tessera.core.runtime import Runtime
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.file_lock import locked
 from tessera.swarm.git import ref_files, settings, stale_locks, state_directory
 from tessera.swarm.git.checkout import HEADS, TASK_BRANCHES, Checkout
 from tessera.swarm.git.command import Config, Git, GitError

@@ -22,9 +22,9 @@ from typing import Final
 
 import msgspec
 
-from tessera.core import untrusted_files
-from tessera.core.atomic_write import atomic_write
-from tessera.core.file_lock import locked
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.file_lock import locked
+from tessera.swarm import untrusted_files
 from tessera.swarm.git import incoming_objects, ref_files
 from tessera.swarm.git.agent_repository import AgentRepository
 from tessera.swarm.git.checkout import HEADS

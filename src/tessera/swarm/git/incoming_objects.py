@@ -10,8 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core import untrusted_files
-from tessera.core.atomic_write import atomic_write
+from tessera.core.system.atomic_write import atomic_write
+from tessera.swarm import untrusted_files
 from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import DISK_FULL, GitError
 from tessera.swarm.git.state_directory import remove_tree

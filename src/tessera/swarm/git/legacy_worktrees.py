@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.file_lock import locked
+from tessera.core.system.file_lock import locked
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import Git, GitError

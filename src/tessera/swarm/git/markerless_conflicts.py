@@ -14,8 +14,8 @@ from typing import Final
 
 import msgspec
 
-from tessera.core import untrusted_files
-from tessera.core.atomic_write import atomic_write
+from tessera.core.system.atomic_write import atomic_write
+from tessera.swarm import untrusted_files
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.worktree import SCANNED_BYTES_MAX, Worktree, conflict_markers, mode_and_id
 

@@ -23,12 +23,12 @@ from typing import Final
 
 import msgspec
 
-from tessera.core import untrusted_files
-from tessera.core.atomic_write import atomic_write
-from tessera.core.file_lock import locked
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.file_lock import locked
+from tessera.swarm import untrusted_files
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.command import GitError
-from tessera.wake.processes import is_running
+from tessera.wake.system.processes import is_running
 
 STALL_SECONDS: Final = 1.0  # after which a command may be waiting for a named pipe
 _IGNORE_FILES: Final = frozenset(

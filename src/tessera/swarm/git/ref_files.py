@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.core import untrusted_files
+from tessera.swarm import untrusted_files
 
 SYMBOLIC: Final = "ref: "
 OBJECT_ID: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.file_lock import locked
 from tessera.core.runtime import Runtime
+from tessera.core.system.file_lock import locked
 from tessera.swarm.config import Forge
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone, content_of

@@ -13,8 +13,8 @@ from typing import Final
 
 import msgspec
 
-from tessera.core import untrusted_files
-from tessera.core.atomic_write import atomic_write
+from tessera.core.system.atomic_write import atomic_write
+from tessera.swarm import untrusted_files
 from tessera.swarm.git import ref_files
 from tessera.swarm.git.branches import Branches
 from tessera.swarm.git.checkout import HEADS

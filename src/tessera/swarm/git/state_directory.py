@@ -14,10 +14,10 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from tessera.core.atomic_write import atomic_write
-from tessera.core.file_lock import locked
+from tessera.core.locations.worktree_owner import OWNER_FILE, REPOSITORIES, VISIBLE_HOME
 from tessera.core.runtime import Runtime
-from tessera.core.worktree_owner import OWNER_FILE, REPOSITORIES, VISIBLE_HOME
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.file_lock import locked
 from tessera.swarm.git.checkout import Checkout
 
 SANDBOX_FILE: Final = "sandbox.json"  # in the state directory; exists while the sandbox is on

@@ -15,8 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core import untrusted_files
-from tessera.core.file_lock import locked
+from tessera.core.system.file_lock import locked
+from tessera.swarm import untrusted_files
 from tessera.swarm.git import exchange, settings
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.clone import FORMAT, Clone, content_of

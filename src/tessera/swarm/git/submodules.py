@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from tessera.core import untrusted_files
+from tessera.swarm import untrusted_files
 from tessera.swarm.git import exchange, ref_files, settings, submodule_copies
 from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError
 from tessera.swarm.git.worktree import Worktree

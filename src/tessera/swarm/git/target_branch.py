@@ -15,8 +15,8 @@ from typing import Final
 import msgspec
 from msgspec import Struct, field
 
-from tessera.core.atomic_write import atomic_write
-from tessera.core.file_lock import locked
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.file_lock import locked
 from tessera.swarm.git import stale_locks
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone

@@ -15,8 +15,8 @@ from typing import Final
 
 import msgspec
 
-from tessera.core import untrusted_files
-from tessera.core.atomic_write import atomic_write
+from tessera.core.system.atomic_write import atomic_write
+from tessera.swarm import untrusted_files
 from tessera.swarm.git import changelogs, exchange, ref_files, state_directory
 from tessera.swarm.git.agent_repository import AgentRepository
 from tessera.swarm.git.checkout import HEADS

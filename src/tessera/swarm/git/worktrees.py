@@ -16,8 +16,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.atomic_write import atomic_write
-from tessera.core.file_lock import locked, try_lock
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.file_lock import locked, try_lock
 from tessera.swarm.git import markerless_conflicts, ref_files, submodules
 from tessera.swarm.git.branches import Branches
 from tessera.swarm.git.checkout import HEADS, Checkout

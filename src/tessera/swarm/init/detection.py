@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.swarm.git import submodules
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.init import build_tools, cmake, evidence, javascript, python, workflows

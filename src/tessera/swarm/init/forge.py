@@ -9,7 +9,7 @@ from contextlib import closing, suppress
 from typing import Final, Literal, NamedTuple
 from urllib.parse import urlsplit
 
-from tessera.core.proxies import is_loopback
+from tessera.core.network.proxies import is_loopback
 from tessera.swarm import config
 from tessera.swarm.forge_address import GITHUB
 from tessera.swarm.forges import logins

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from tessera.core.text_decoding import strip_bom
-from tessera.core.toml_documents import parse_toml
+from tessera.core.documents.toml_documents import parse_toml
+from tessera.core.text.text_decoding import strip_bom
 
 MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from tessera.core.errors import NotFound, RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.forges.model import Comment, Forge, ForgeError, ForgeUnavailable

@@ -15,8 +15,8 @@ from typing import Final
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.safe_text import shortened
-from tessera.core.timestamps import instant_us
+from tessera.core.text.safe_text import shortened
+from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import TaskView
 from tessera.library import Tessera
 from tessera.swarm.dependencies import blocked

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tessera.core.safe_text import shortened
-from tessera.features.queue.titles import TITLE_CHARS
+from tessera.core.text.safe_text import shortened
+from tessera.features.queue.state.titles import TITLE_CHARS
 from tessera.swarm.forges.model import Comment, Forge, Issue
 from tessera.swarm.forges.quotations import without_untrusted
 from tessera.swarm.lifecycle.work import fitted

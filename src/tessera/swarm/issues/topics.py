@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.redaction import redact
+from tessera.core.credentials.redaction import redact
 from tessera.features.queue.models import Question
 from tessera.features.triage.models import FoundTask
 from tessera.library import Tessera

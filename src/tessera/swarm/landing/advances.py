@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import StaleLease
-from tessera.features.queue import target_moves
+from tessera.features.queue.finishing import target_moves
 from tessera.features.user_tasks.stored import Advance as Advance
 from tessera.swarm.lifecycle import checkpoint
 from tessera.worker import Context

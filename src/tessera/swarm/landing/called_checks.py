@@ -11,7 +11,7 @@ from tessera.swarm.git.command import GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.check import Checker, label_for
 from tessera.swarm.lifecycle.work import work_in
-from tessera.swarm.runners.earlier_work import missing, starting_point
+from tessera.swarm.runners.starting.earlier_work import missing, starting_point
 from tessera.swarm.transcript import recording
 from tessera.worker import Context, Failed, Release
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from signal import SIGKILL
 from typing import Final
 
-from tessera.core.file_lock import locked
-from tessera.core.safe_text import shortened
+from tessera.core.system.file_lock import locked
+from tessera.core.text.safe_text import shortened
 from tessera.features.triage.causes import cause_of
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import submodules

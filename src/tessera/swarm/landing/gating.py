@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
-from tessera.core.safe_text import shortened, visible
+from tessera.core.text.safe_text import shortened, visible
 from tessera.features.queue.models import Question
 from tessera.swarm.gates import verdicts
 from tessera.swarm.gates.findings import Finding, Rule, describe, fingerprint

@@ -14,7 +14,7 @@ from tessera.swarm.git.worktree import SIGNING_SECONDS, Worktree
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.lifecycle.work import Cause, Work
-from tessera.swarm.runners.commit_message import (
+from tessera.swarm.runners.committing.commit_message import (
     INTERIM_SUBJECTS,
     compose,
     trailers_of,

@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import Final
 
 from tessera.core.errors import NotFound
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import TaskView
 from tessera.swarm.gates import verdicts
 from tessera.swarm.gates.edits import Edit

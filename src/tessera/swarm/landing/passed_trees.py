@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.atomic_write import atomic_write
+from tessera.core.system.atomic_write import atomic_write
 from tessera.swarm.workspace.workspaces import Workspaces
 
 TREES_KEPT_MAX: Final = 20

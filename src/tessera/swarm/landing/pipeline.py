@@ -11,8 +11,8 @@ import msgspec
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
-from tessera.core.money import total_text
 from tessera.core.states import state_word
+from tessera.core.text.money import total_text
 from tessera.features.queue.models import Lease, TaskView
 from tessera.features.triage.causes import error_summary
 from tessera.features.user_tasks.calls import CALL_KIND
@@ -40,8 +40,8 @@ from tessera.swarm.lifecycle.outcomes import (
 from tessera.swarm.lifecycle.pull_request_state import inherited
 from tessera.swarm.lifecycle.work import Cause, Returned, Work, split_brief, stored_output, title_of, work_in
 from tessera.swarm.permissions.rules import ANSWER_SCHEMA
-from tessera.swarm.runners.commit_message import summary_of
-from tessera.swarm.runners.earlier_work import starting_point
+from tessera.swarm.runners.committing.commit_message import summary_of
+from tessera.swarm.runners.starting.earlier_work import starting_point
 from tessera.swarm.transcript import recording
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.patient_store import wait_out_outages

@@ -21,8 +21,8 @@ import msgspec
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.safe_text import shortened
-from tessera.core.timestamps import instant_us
+from tessera.core.text.safe_text import shortened
+from tessera.core.times.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.landing.schedule import Place, ahead_of

@@ -21,7 +21,7 @@ from tessera.swarm.lifecycle.work import stored_output, work_in
 from tessera.swarm.permissions.paths import folded
 from tessera.swarm.permissions.rules import ALLOW, REFUSE
 from tessera.swarm.processes import included_files
-from tessera.swarm.runners.earlier_work import missing
+from tessera.swarm.runners.starting.earlier_work import missing
 from tessera.swarm.sandbox import policy
 
 _SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads them from the checkout

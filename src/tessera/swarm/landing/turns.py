@@ -15,7 +15,7 @@ from typing import Final
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.swarm.blockers import BACKOFF_SECONDS_MAX
 from tessera.swarm.lifecycle import tasks

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import acceptance
 from tessera.library import Tessera

@@ -9,8 +9,8 @@ from typing import Any, Final
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import CALL_KIND
-from tessera.core.paging import all_pages
-from tessera.core.safe_text import shortened
+from tessera.core.operations.paging import all_pages
+from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import Lease, TaskView
 from tessera.features.triage.models import FoundTask
 from tessera.library import Tessera

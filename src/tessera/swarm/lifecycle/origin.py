@@ -13,10 +13,10 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.features.queue.removed_tasks import was_removed
+from tessera.features.queue.state.removed_tasks import was_removed
 from tessera.features.user_tasks.names import original_id
 from tessera.features.user_tasks.related_tasks import steps_of
 from tessera.library import Tessera

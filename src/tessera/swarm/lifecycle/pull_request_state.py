@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks.stored import Awaited as Awaited

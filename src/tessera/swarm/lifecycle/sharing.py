@@ -11,10 +11,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
-from tessera.core.timestamps import instant_us, rfc3339
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.stored import Accepted
 from tessera.library import Tessera

@@ -8,12 +8,12 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import NotFound
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.states import ENDED_STATES
-from tessera.core.timestamps import instant_us
-from tessera.features.queue.removed_tasks import was_removed
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.times.timestamps import instant_us
+from tessera.features.queue.state.removed_tasks import was_removed
 from tessera.features.user_tasks.calls import UNLANDED_DAYS
 from tessera.library import Tessera
 from tessera.swarm.git.repository import Repository

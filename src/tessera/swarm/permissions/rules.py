@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from tessera.core import old_markers
 from tessera.core.purposes import Purpose, Subject
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 from tessera.swarm.permissions import paths
 
 ALLOW = "allow"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
+from tessera.core.system.atomic_write import atomic_write
 from tessera.swarm.config import Swarm
 from tessera.swarm.plans import doubts, preview, reading, tasks
 from tessera.swarm.supervisor import validation

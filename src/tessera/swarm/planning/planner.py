@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.safe_text import visible
-from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.core.system.temporary_directories import TemporaryDirectory
+from tessera.core.text.safe_text import visible
 from tessera.swarm.config import Agents
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
@@ -24,7 +24,7 @@ from tessera.swarm.git.worktrees import PLAN_WORKTREE
 from tessera.swarm.planning import prompt
 from tessera.swarm.read_only import throwaway
 from tessera.swarm.read_only.agent import Agent, AgentError, OverBudget
-from tessera.swarm.runners.task_costs import Used
+from tessera.swarm.runners.costs.task_costs import Used
 from tessera.swarm.workspace import temporary
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from tessera.core.terminal_text import strip_escapes
+from tessera.core.text.terminal_text import strip_escapes
 
 _INSTRUCTIONS: Final = """\
 Study this repository, and write a plan for the goal below. Do not implement it. You can only read: changes

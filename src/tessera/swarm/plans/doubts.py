@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.safe_text import shortened, visible
+from tessera.core.text.safe_text import shortened, visible
 from tessera.swarm.plans import reading
 from tessera.swarm.plans.model import WHOLE, Item, Plan
 

@@ -22,7 +22,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.features.user_tasks.names import PLAN_ID_PREFIX
 from tessera.swarm.plans import numbering, vocabulary
 from tessera.swarm.plans.model import Item, Plan

@@ -14,10 +14,10 @@ from typing import Any, Final
 
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.paging import all_pages
+from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES
 from tessera.features.queue.models import TaskView
-from tessera.features.queue.removed_tasks import was_removed
+from tessera.features.queue.state.removed_tasks import was_removed
 from tessera.library import Tessera
 from tessera.swarm.plans import identity, legacy_ids, namesakes
 from tessera.swarm.plans.identity import Source

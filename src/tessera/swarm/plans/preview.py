@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 from tessera.features.queue.models import TaskView
 from tessera.swarm.plans.model import Item, Plan, Remark
 from tessera.swarm.plans.storing import NOT_RUN, Counts, Status

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.text_decoding import TextReader
+from tessera.core.text.text_decoding import TextReader
 from tessera.swarm.plans.formats import markdown, structured
 from tessera.swarm.plans.model import Place, Plan, Remark
 

@@ -7,11 +7,11 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core import decoding_errors
+from tessera.core.documents import decoding_errors
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX, PRIORITY_MAX
 from tessera.features.queue.models import TaskSpec
-from tessera.features.queue.titles import TITLE_CHARS
+from tessera.features.queue.state.titles import TITLE_CHARS
 from tessera.features.user_tasks.acceptance import REPORT
 from tessera.swarm.plans import JOIN_KIND, graph, identity, references
 from tessera.swarm.plans.model import Item, Plan, Remark

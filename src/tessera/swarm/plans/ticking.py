@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.text_decoding import decoded, encoded_like
+from tessera.core.text.text_decoding import decoded, encoded_like
 from tessera.swarm.plans import identity, namesakes, reading, references
 from tessera.swarm.plans.identity import Source
 from tessera.swarm.plans.model import Item, Plan

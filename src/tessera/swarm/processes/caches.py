@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from tessera.core import untrusted_files
+from tessera.swarm import untrusted_files
 from tessera.swarm.processes.included_files import make_parents
 
 

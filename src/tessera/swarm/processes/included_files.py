@@ -18,9 +18,9 @@ from fnmatch import fnmatchcase
 from pathlib import Path, PurePath
 from typing import Final
 
-from tessera.core import untrusted_files
-from tessera.core.open_stores import open_stores
-from tessera.core.store_urls import DEFAULT_STORE
+from tessera.core.locations.open_stores import open_stores
+from tessera.core.locations.store_urls import DEFAULT_STORE
+from tessera.swarm import untrusted_files
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.command import Git, joined
 from tessera.swarm.git.state_directory import homes

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Final
 
 from tessera.agent_programs import PROGRAMS
+from tessera.core.credentials.secret_variables import in_variables, is_path
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
-from tessera.core.secret_variables import in_variables, is_path
 from tessera.swarm.forges import tokens
 from tessera.swarm.processes import environment, program_settings
 from tessera.swarm.spec import WorkerSpec

@@ -15,12 +15,12 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import IO, Final, NamedTuple
 
-from tessera.core.child_process import ChildProcess, Stream
+from tessera.core.credentials.redaction import excerpt
 from tessera.core.limits import SECOND_US
-from tessera.core.redaction import excerpt
 from tessera.core.runtime import Runtime
-from tessera.core.safe_text import last_lines
-from tessera.core.terminal_text import strip_escapes
+from tessera.core.system.child_process import ChildProcess, Stream
+from tessera.core.text.safe_text import last_lines
+from tessera.core.text.terminal_text import strip_escapes
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree

@@ -14,8 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.atomic_write import atomic_write
-from tessera.core.file_lock import locked
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.file_lock import locked
 from tessera.swarm.git.state_directory import state_home
 from tessera.swarm.git.worktree import Worktree
 

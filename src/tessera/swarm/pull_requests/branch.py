@@ -10,7 +10,7 @@ import msgspec
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance, submodules
@@ -25,7 +25,7 @@ from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import resolution, sharing
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.pull_requests import texts
-from tessera.swarm.runners.commit_message import with_trailers
+from tessera.swarm.runners.committing.commit_message import with_trailers
 
 RECHECK_US: Final = 300 * SECOND_US  # how long a failure of the check is remembered
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.swarm.forges.model import Check, Rules
 
 FAILED: Final = "CI has failed"

@@ -11,7 +11,7 @@ from tessera.swarm.forges.model import Check, Comment, Forge, Review
 from tessera.swarm.forges.quotations import without_untrusted
 from tessera.swarm.pull_requests import addressing, texts
 from tessera.swarm.pull_requests.activity import Activity
-from tessera.swarm.runners.task_prompt import quoted
+from tessera.swarm.runners.prompts.task_prompt import quoted
 
 COMMENT_CHARS_MAX: Final = 10_000
 REQUESTS_CHARS_MAX: Final = 60_000  # in one round; the remaining comments wait for the next

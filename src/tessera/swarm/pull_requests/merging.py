@@ -19,7 +19,7 @@ from tessera.swarm.pull_requests import feedback, texts
 from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.reconcile import Action
 from tessera.swarm.pull_requests.visit import WATCHED_SECONDS_MAX, Visit
-from tessera.swarm.runners.commit_message import with_trailers
+from tessera.swarm.runners.committing.commit_message import with_trailers
 
 WAKE_SECONDS: Final = 0.2
 REFUSAL_BACKOFF: Final = 4  # each try may run the check

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import TesseraError
-from tessera.core.money import total_text
+from tessera.core.text.money import total_text
 from tessera.swarm.forges.model import PullRequest
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
@@ -32,9 +32,9 @@ from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.addressing import ACCEPT, PREFIX
 from tessera.swarm.pull_requests.visit import Visit
 from tessera.swarm.review import approvals
-from tessera.swarm.runners import authorship
-from tessera.swarm.runners.commit_message import compose, summary_of, trailers_of
-from tessera.swarm.runners.task_costs import used_by
+from tessera.swarm.runners.committing import authorship
+from tessera.swarm.runners.committing.commit_message import compose, summary_of, trailers_of
+from tessera.swarm.runners.costs.task_costs import used_by
 
 _SUBJECT_PREFIX: Final = re.compile(r"(?:(?:[a-z]+(?:\([^)\n]*\))?!?:|\[[^]\n]+\]|[A-Z]+-\d+:?) )+")
 

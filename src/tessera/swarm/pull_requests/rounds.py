@@ -17,7 +17,7 @@ from tessera.swarm.pull_requests.addressing import ACCEPT, PREFIX, RETRY
 from tessera.swarm.pull_requests.ci import Problem
 from tessera.swarm.pull_requests.reconcile import Progress
 from tessera.swarm.pull_requests.visit import Visit
-from tessera.swarm.runners.authorship import RESOLVES_CONFLICTS
+from tessera.swarm.runners.committing.authorship import RESOLVES_CONFLICTS
 
 ANSWER_SCHEMA: Final = {"enum": [RETRY, ACCEPT]}
 CONFLICT: Final = "it conflicts with the target"

@@ -17,7 +17,7 @@ import msgspec
 from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks.stored import Record
 from tessera.library import Tessera
@@ -31,7 +31,7 @@ from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.pull_requests import activity, texts
 from tessera.swarm.pull_requests.reconcile import Do, Situation, TaskState, next_action
 from tessera.swarm.pull_requests.visit import RESTARTS, WATCHED_SECONDS_MAX
-from tessera.swarm.runners.commit_message import summary_of
+from tessera.swarm.runners.committing.commit_message import summary_of
 
 READS_MAX: Final = 20  # of closed pull requests, per poll
 _RUNNING: Final = (*UNFINISHED, Status.RETURNED)  # a workflow starts the next round itself

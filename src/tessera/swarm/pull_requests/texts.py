@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.core.redaction import MARK
+from tessera.core.credentials.redaction import MARK
 from tessera.swarm.forges.model import Comment, Forge
 from tessera.swarm.transcript import recording
 

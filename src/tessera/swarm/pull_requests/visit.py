@@ -16,8 +16,8 @@ import msgspec
 
 from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
-from tessera.core.safe_text import shortened
-from tessera.core.timestamps import instant_us
+from tessera.core.text.safe_text import shortened
+from tessera.core.times.timestamps import instant_us
 from tessera.features.user_tasks.stored import BRANCH_PREFIX, Record
 from tessera.library.admin_check import is_admin
 from tessera.swarm import blockers, config

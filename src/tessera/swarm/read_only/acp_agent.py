@@ -10,19 +10,19 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.features.queue.limits.models import Budget
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.permissions.rules import ALL, ALLOW, REFUSE, Request, Rules
 from tessera.swarm.read_only.agent import AgentError, CannotRun, OverBudget
-from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
-from tessera.swarm.runners.choices import Choice
-from tessera.swarm.runners.conversation import Conversation, TurnFailed
-from tessera.swarm.runners.opencode_usage import with_usage_plugin
-from tessera.swarm.runners.program_access import user_environment
-from tessera.swarm.runners.programs import Program, program_for
-from tessera.swarm.runners.spending import request_for_more
-from tessera.swarm.runners.turn_usage import TurnUsage
+from tessera.swarm.runners.acp_client.acp_process import AcpProcess, CannotStart
+from tessera.swarm.runners.acp_client.conversation import Conversation, TurnFailed
+from tessera.swarm.runners.costs.spending import request_for_more
+from tessera.swarm.runners.costs.turn_usage import TurnUsage
+from tessera.swarm.runners.launching.choices import Choice
+from tessera.swarm.runners.launching.opencode_usage import with_usage_plugin
+from tessera.swarm.runners.launching.program_access import user_environment
+from tessera.swarm.runners.launching.programs import Program, program_for
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker.agent_runs import AgentRun

@@ -10,7 +10,7 @@ from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes.launcher import NO_VARIABLES
 from tessera.swarm.read_only.agent import Agent, CommandAgent
-from tessera.swarm.runners.choices import choices_of
+from tessera.swarm.runners.launching.choices import choices_of
 from tessera.swarm.workspace.workspaces import Workspaces
 
 

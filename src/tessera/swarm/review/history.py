@@ -21,7 +21,7 @@ from tessera.swarm.landing.history import History
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
-from tessera.swarm.runners import task_prompt
+from tessera.swarm.runners.prompts import task_prompt
 
 # The limit for a review's diffs, description and earlier comments together. With the reviewer agent's
 # verdict, it keeps a review below 58 KiB.

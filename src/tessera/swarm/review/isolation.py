@@ -12,8 +12,8 @@ import re
 from pathlib import Path
 from typing import Final
 
-from tessera.core import untrusted_files
-from tessera.core.store_urls import TASK_SCHEME
+from tessera.core.locations.store_urls import TASK_SCHEME
+from tessera.swarm import untrusted_files
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.worktree import Worktree
 

@@ -25,7 +25,7 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
 from tessera.swarm.review import history
-from tessera.swarm.runners.commit_message import summary_of
+from tessera.swarm.runners.committing.commit_message import summary_of
 from tessera.swarm.workspace import temporary
 from tessera.swarm.workspace.workspaces import Workspaces
 

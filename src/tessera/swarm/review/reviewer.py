@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from tessera.core import untrusted_files
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.temporary_directories import TemporaryDirectory
-from tessera.core.timestamps import rfc3339
+from tessera.core.system.temporary_directories import TemporaryDirectory
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.user_tasks.reviews.verdicts import Verdict
 from tessera.library import Tessera
+from tessera.swarm import untrusted_files
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents
 from tessera.swarm.landing.pipeline import Candidate
@@ -22,14 +22,15 @@ from tessera.swarm.read_only import throwaway
 from tessera.swarm.read_only.agent import Agent, AgentError, CannotRun, OverBudget
 from tessera.swarm.review import isolation, prompt
 from tessera.swarm.review.preview import Preview
-from tessera.swarm.runners import outages, task_prompt
 from tessera.swarm.runners.agent_limits.accounts import Accounts
 from tessera.swarm.runners.agent_limits.approvals import Approvals
-from tessera.swarm.runners.choices import choices_of
+from tessera.swarm.runners.costs.spending import budget_of, request_for_more
+from tessera.swarm.runners.costs.task_costs import ModelJob
 from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX
-from tessera.swarm.runners.spending import budget_of, request_for_more
-from tessera.swarm.runners.task_costs import ModelJob
-from tessera.swarm.runners.usage_limits import is_limit, paused_until
+from tessera.swarm.runners.launching.choices import choices_of
+from tessera.swarm.runners.prompts import task_prompt
+from tessera.swarm.runners.turns import outages
+from tessera.swarm.runners.turns.usage_limits import is_limit, paused_until
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording

@@ -17,7 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.runtime import Runtime
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.features.user_tasks.reviews import questions
 from tessera.features.user_tasks.reviews.display import one_line
 from tessera.features.user_tasks.reviews.verdicts import (

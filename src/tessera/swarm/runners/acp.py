@@ -12,11 +12,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from tessera.core import awake_time
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
-from tessera.core.temporary_directories import TemporaryDirectory
-from tessera.core.timestamps import instant_us
+from tessera.core.system.temporary_directories import TemporaryDirectory
+from tessera.core.times import awake_time
+from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.limits.models import Budget
 from tessera.features.queue.models import Lease
 from tessera.swarm import blockers
@@ -24,29 +24,29 @@ from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.permissions.rules import ALL, READ_ONLY_MODES, Request, Rules
-from tessera.swarm.runners import feedback, task_prompt
-from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
-from tessera.swarm.runners.approvals import Approvals
-from tessera.swarm.runners.asking_permission import Asker
+from tessera.swarm.runners.acp_client.acp_process import AcpProcess, CannotStart
+from tessera.swarm.runners.acp_client.conversation import Conversation, Turn, TurnFailed
+from tessera.swarm.runners.agent_tools.tools import ToolSocket
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.choices import Choice, choices_of
-from tessera.swarm.runners.conversation import Conversation, Turn, TurnFailed
-from tessera.swarm.runners.ending import Ending
+from tessera.swarm.runners.costs.spending import request_for_more
+from tessera.swarm.runners.costs.task_costs import ModelJob
+from tessera.swarm.runners.costs.turn_usage import TurnUsage
 from tessera.swarm.runners.handler import (
     Settings,
     TaskHandler,
     progress_line,
 )
-from tessera.swarm.runners.mailbox import Mailbox
-from tessera.swarm.runners.opencode_usage import with_usage_plugin
-from tessera.swarm.runners.program_access import user_environment
-from tessera.swarm.runners.programs import Program, program_for
-from tessera.swarm.runners.reports import Report
-from tessera.swarm.runners.spending import request_for_more
-from tessera.swarm.runners.task_costs import ModelJob
-from tessera.swarm.runners.tools import ToolSocket
-from tessera.swarm.runners.turn_usage import TurnUsage
-from tessera.swarm.runners.usage_limits import ProgramError
+from tessera.swarm.runners.launching.choices import Choice, choices_of
+from tessera.swarm.runners.launching.opencode_usage import with_usage_plugin
+from tessera.swarm.runners.launching.program_access import user_environment
+from tessera.swarm.runners.launching.programs import Program, program_for
+from tessera.swarm.runners.permissions.approvals import Approvals
+from tessera.swarm.runners.permissions.asking_permission import Asker
+from tessera.swarm.runners.prompts import feedback, task_prompt
+from tessera.swarm.runners.prompts.mailbox import Mailbox
+from tessera.swarm.runners.turns.ending import Ending
+from tessera.swarm.runners.turns.reports import Report
+from tessera.swarm.runners.turns.usage_limits import ProgramError
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX
 from tessera.worker import Context, Failed, Park, Unfit

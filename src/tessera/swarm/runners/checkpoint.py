@@ -9,11 +9,11 @@ from msgspec import Struct
 
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.permissions.rules import ALLOW, ALWAYS, Request
-from tessera.swarm.runners.reports import ACCEPT, Outcome, Report
+from tessera.swarm.runners.turns.reports import ACCEPT, Outcome, Report
 
 if TYPE_CHECKING:
     from tessera.features.queue.models import Lease
-    from tessera.swarm.runners.choices import Choice
+    from tessera.swarm.runners.launching.choices import Choice
     from tessera.worker import Context
 
 

@@ -11,21 +11,23 @@ from functools import partial
 from pathlib import Path
 from typing import IO, cast
 
-from tessera.core.child_process import ChildProcess, Stream
-from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.core.system.child_process import ChildProcess, Stream
+from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.features.queue.limits.models import Budget
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.runners import named_programs, outages, task_prompt
-from tessera.swarm.runners.approvals import Approvals
+from tessera.swarm.runners.agent_tools.tools import ToolSocket
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.ending import Ending
 from tessera.swarm.runners.handler import Settings, TaskHandler
-from tessera.swarm.runners.program_access import program_access
-from tessera.swarm.runners.reports import Report
-from tessera.swarm.runners.tools import ToolSocket
-from tessera.swarm.runners.usage_limits import ProgramError, quotes_limit
+from tessera.swarm.runners.launching import named_programs
+from tessera.swarm.runners.launching.program_access import program_access
+from tessera.swarm.runners.permissions.approvals import Approvals
+from tessera.swarm.runners.prompts import task_prompt
+from tessera.swarm.runners.turns import outages
+from tessera.swarm.runners.turns.ending import Ending
+from tessera.swarm.runners.turns.reports import Report
+from tessera.swarm.runners.turns.usage_limits import ProgramError, quotes_limit
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX

@@ -16,7 +16,7 @@ from tessera.core.errors import NotFound, StaleLease, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.queue.limits.models import Budget
 from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
@@ -31,28 +31,28 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import REFUSE, Request
 from tessera.swarm.processes import known_secrets
-from tessera.swarm.runners import (
-    checkpoint,
-    feedback,
-    lessons,
-    occupancy,
-    outages,
-    results,
-    task_context,
-    task_prompt,
-)
+from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.agent_limits import AgentLimits
-from tessera.swarm.runners.approvals import Approvals
-from tessera.swarm.runners.attempts import Attempts
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.fallback import Chooser
-from tessera.swarm.runners.mailbox import Mailbox
-from tessera.swarm.runners.program_access import refresh_login
-from tessera.swarm.runners.reports import Report
-from tessera.swarm.runners.spending import budget_of, request_for_more
-from tessera.swarm.runners.task_costs import used_by
-from tessera.swarm.runners.usage_limits import MESSAGE_CHARS_MAX, LimitSignal, ProgramError, paused_until
-from tessera.swarm.runners.watchdog import Watchdog
+from tessera.swarm.runners.committing import results
+from tessera.swarm.runners.costs.spending import budget_of, request_for_more
+from tessera.swarm.runners.costs.task_costs import used_by
+from tessera.swarm.runners.launching.program_access import refresh_login
+from tessera.swarm.runners.permissions.approvals import Approvals
+from tessera.swarm.runners.prompts import feedback, lessons, task_context, task_prompt
+from tessera.swarm.runners.prompts.mailbox import Mailbox
+from tessera.swarm.runners.starting import occupancy
+from tessera.swarm.runners.starting.attempts import Attempts
+from tessera.swarm.runners.starting.fallback import Chooser
+from tessera.swarm.runners.turns import outages
+from tessera.swarm.runners.turns.reports import Report
+from tessera.swarm.runners.turns.usage_limits import (
+    MESSAGE_CHARS_MAX,
+    LimitSignal,
+    ProgramError,
+    paused_until,
+)
+from tessera.swarm.runners.turns.watchdog import Watchdog
 from tessera.swarm.sandbox.choice import hint_for
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.atomic_write import atomic_write
+from tessera.core.system.atomic_write import atomic_write
 from tessera.swarm import config
 from tessera.swarm.git.state_directory import SANDBOX_FILE
 from tessera.swarm.sandbox.sandbox import Sandbox

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core import untrusted_files
+from tessera.swarm import untrusted_files
 from tessera.swarm.git.state_directory import remove_tree
 
 # Codex runs commands in a login shell. There /etc/profile resets PATH, and the user's profile is not read.

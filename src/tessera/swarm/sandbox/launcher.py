@@ -13,7 +13,7 @@ from typing import Any, Final
 import psutil
 
 from tessera.agent_programs import PROGRAMS
-from tessera.core.child_process import ChildProcess
+from tessera.core.system.child_process import ChildProcess
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import homes, signing_directory

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.core import key_files
+from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest
-from tessera.core.open_stores import open_stores
+from tessera.core.locations.open_stores import open_stores
 from tessera.swarm import config
 from tessera.swarm.sandbox.backend import Backend
 

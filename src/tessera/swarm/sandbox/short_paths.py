@@ -10,7 +10,7 @@ import threading
 from pathlib import Path
 from typing import Final
 
-from tessera.core.temporary_directories import TemporaryDirectory, sweep
+from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
 from tessera.swarm.sandbox.policy import Policy
 
 PREFIX: Final = "tessera-tmp-"

@@ -9,18 +9,18 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
-from tessera.core.supervised_process import Part
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.supervised_process import Part
 from tessera.durable import App, Task
 from tessera.durable.deploying.dry_run import DryRun, ReadOnlyTransport, unfinished
 from tessera.features.triage.models import FoundTask
 from tessera.library import Tessera
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.launching.programs import TESSERA
 
 REPLAY_SECONDS: Final = 30
 

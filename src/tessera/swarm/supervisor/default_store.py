@@ -14,9 +14,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core import repository_store
 from tessera.core.errors import InvalidRequest
-from tessera.core.store_paths import DEFAULT_STORE
+from tessera.core.locations import repository_store
+from tessera.core.locations.store_paths import DEFAULT_STORE
 from tessera.swarm.git.checkout import Checkout
 
 NAME: Final = DEFAULT_STORE

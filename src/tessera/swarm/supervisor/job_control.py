@@ -16,7 +16,7 @@ from typing import Final
 import psutil
 
 from tessera.core.runtime import Runtime
-from tessera.core.supervised_process import Part
+from tessera.core.system.supervised_process import Part
 from tessera.storage.writers import exclusive_writers
 from tessera.swarm.processes import strays
 

@@ -9,9 +9,9 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core import lenient
-from tessera.core.atomic_write import atomic_write
+from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest
+from tessera.core.system.atomic_write import atomic_write
 from tessera.swarm import config
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import HEADS, Checkout

@@ -13,8 +13,8 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
+from tessera.core.system.atomic_write import atomic_write
 from tessera.library import Tessera
 from tessera.swarm import intervention
 from tessera.swarm.config import FILE

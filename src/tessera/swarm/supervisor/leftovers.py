@@ -15,7 +15,7 @@ from typing import Final
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import JOB_ENDED
-from tessera.core.temporary_directories import sweep
+from tessera.core.system.temporary_directories import sweep
 from tessera.features.user_tasks.calls import UNLANDED_DAYS
 from tessera.library import Tessera
 from tessera.swarm.dependencies.task_status import Status, UserTask
@@ -30,7 +30,7 @@ from tessera.swarm.processes import strays
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor.advice import LINES_MAX
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, Workspaces
-from tessera.wake.processes import started
+from tessera.wake.system.processes import started
 
 _LIST_BRANCHES: Final = "git branch --list 'tessera/*' 'tessera-agents/*'"
 _OBSOLETE: Final = {

@@ -12,7 +12,8 @@ from tessera.core.settings import from_environ
 from tessera.swarm.config import Agents, Budget, Swarm
 from tessera.swarm.lifecycle.other_clones import worker_name
 from tessera.swarm.spec import WorkerSpec
-from tessera.wake import Client, WakeError, gita_registry
+from tessera.wake import Client, WakeError
+from tessera.wake.gita import gita_registry
 
 POLL_SECONDS: Final = 2  # between an idle agent's claims
 LIVE_POLLS_PER_SECOND: Final = 4  # for all sessions of a block together, because each has its own worker

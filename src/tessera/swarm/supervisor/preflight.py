@@ -13,7 +13,7 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.safe_text import last_lines
+from tessera.core.text.safe_text import last_lines
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import FILE
 from tessera.swarm.git.command import GitError

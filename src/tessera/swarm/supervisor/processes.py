@@ -15,11 +15,11 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.file_lock import locked, try_lock
 from tessera.core.runtime import Runtime
-from tessera.core.supervised_process import FINISH, Part
+from tessera.core.system.file_lock import locked, try_lock
+from tessera.core.system.supervised_process import FINISH, Part
 from tessera.swarm.spec import WorkerSpec
-from tessera.wake.processes import started
+from tessera.wake.system.processes import started
 
 LOCK: Final = "up.lock"
 STOP_SECONDS: Final = 30.0  # for a worker to release its tasks

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
 from tessera.swarm import blockers

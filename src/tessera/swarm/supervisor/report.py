@@ -9,16 +9,16 @@ from typing import Final
 
 from msgspec import Struct, structs
 
+from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.paging import all_pages
-from tessera.core.redaction import redact
+from tessera.core.operations.paging import all_pages
 from tessera.features.user_tasks.stored import Excerpt
 from tessera.library import Tessera
 from tessera.swarm.dependencies.task_status import UNFINISHED, Status, UserTask
 from tessera.swarm.lifecycle.listing import with_id
 from tessera.swarm.lifecycle.work import title_of
-from tessera.swarm.runners.task_costs import spent_on
+from tessera.swarm.runners.costs.task_costs import spent_on
 from tessera.swarm.supervisor import reported
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.next_steps import NextSteps

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from tessera.core.safe_text import visible
+from tessera.core.text.safe_text import visible
 from tessera.library import Tessera
 from tessera.swarm.dependencies.task_status import Status
 from tessera.swarm.plans import storing

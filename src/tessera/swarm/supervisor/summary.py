@@ -7,8 +7,8 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TextIO
 
-from tessera.core.money import total_text
-from tessera.core.safe_text import shortened, visible
+from tessera.core.text.money import total_text
+from tessera.core.text.safe_text import shortened, visible
 from tessera.swarm.dependencies.task_status import Status, tally_of
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.progress import abridged

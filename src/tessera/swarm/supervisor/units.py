@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.core.safe_text import visible
-from tessera.swarm.runners.programs import TESSERA
+from tessera.core.text.safe_text import visible
+from tessera.swarm.runners.launching.programs import TESSERA
 
 STOP_SECONDS: Final = 60  # for agents to release their tasks
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_.-]+")

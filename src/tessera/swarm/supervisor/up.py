@@ -11,9 +11,9 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest, RateLimited, Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import Runtime
-from tessera.core.store_urls import is_service
-from tessera.core.supervised_process import Part
+from tessera.core.system.supervised_process import Part
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.library import Tessera
 from tessera.swarm import gates
@@ -25,7 +25,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations
 from tessera.swarm.lifecycle import other_clones, sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.sandbox import choice
 from tessera.swarm.supervisor import job_control, last_target, leftovers, parts, reported, web_ui_key
 from tessera.swarm.supervisor.advice import Advice

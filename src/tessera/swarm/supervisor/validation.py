@@ -18,8 +18,8 @@ from tessera.swarm.git import remote
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.credentials import NO_LOGIN, require_command_outside
-from tessera.swarm.runners import missing_access
-from tessera.swarm.runners.programs import program
+from tessera.swarm.runners.launching import missing_access
+from tessera.swarm.runners.launching.programs import program
 
 if TYPE_CHECKING:
     from tessera.swarm.plans.tasks import PlannedTask

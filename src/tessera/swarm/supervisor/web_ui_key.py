@@ -10,11 +10,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import DAY_SECONDS, LABEL_CHARS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.times.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout

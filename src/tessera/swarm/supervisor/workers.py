@@ -16,8 +16,8 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.plans import JOIN_KIND
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.command import ShellCommandHandler
-from tessera.swarm.runners.dependency_gate import Gate
 from tessera.swarm.runners.handler import Settings
+from tessera.swarm.runners.starting.dependency_gate import Gate
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import leftovers
 from tessera.swarm.workspace.workspaces import Workspaces

@@ -9,9 +9,10 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from tessera.core import limits, text_sizes
+from tessera.core import limits
 from tessera.core.errors import InvalidRequest, RateLimited, StaleLease, Unavailable
 from tessera.core.loggers import logger
+from tessera.core.text import text_sizes
 from tessera.features.transcripts.models import NewTranscriptEntry
 from tessera.swarm.transcript.text_buffer import size_of
 

@@ -9,9 +9,9 @@ from typing import IO, Any, Final
 
 from msgspec import structs
 
+from tessera.core.credentials.redaction import Redactor
 from tessera.core.limits import TRANSCRIPT_LABEL_CHARS_MAX
-from tessera.core.redaction import Redactor
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.features.transcripts.models import EntryKind, NewTranscriptEntry
 from tessera.swarm.transcript.outbox import Append, Outbox
 from tessera.swarm.transcript.text_buffer import KEPT_CHARS, WINDOW_CHARS, FileReader, TextBuffer

@@ -15,9 +15,9 @@ from typing import Any, Final
 
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
-from tessera.core import untrusted_files
-from tessera.core.atomic_write import atomic_write
-from tessera.core.file_lock import locked
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.file_lock import locked
+from tessera.swarm import untrusted_files
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.repository import Repository

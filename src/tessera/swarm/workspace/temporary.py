@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.wake.processes import started
+from tessera.wake.system.processes import started
 
 
 @contextmanager

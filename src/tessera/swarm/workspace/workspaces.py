@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.atomic_write import atomic_write
-from tessera.core.safe_text import last_lines
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.text.safe_text import last_lines
 from tessera.swarm import config
 from tessera.swarm.config import Workspace
 from tessera.swarm.git import submodules

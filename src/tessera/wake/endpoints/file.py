@@ -13,10 +13,10 @@ from pathlib import Path
 import msgspec
 
 from tessera.wake import states
-from tessera.wake.deliveries import Delivery
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
-from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.states import Result
+from tessera.wake.storage.deliveries import Delivery
+from tessera.wake.storage.rows import EndpointRow, MessageRow
 
 
 class FileTarget(msgspec.Struct, frozen=True):

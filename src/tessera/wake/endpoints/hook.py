@@ -15,13 +15,13 @@ import msgspec
 from msgspec import Meta
 
 from tessera.wake import states
-from tessera.wake.deliveries import Delivery
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import frame
-from tessera.wake.processes import is_running
-from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.states import Result
+from tessera.wake.storage.deliveries import Delivery
+from tessera.wake.storage.rows import EndpointRow, MessageRow
+from tessera.wake.system.processes import is_running
 
 
 class HookTarget(msgspec.Struct, frozen=True):

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from tessera.wake import states
-from tessera.wake.deliveries import Delivery
-from tessera.wake.rows import MessageRow
 from tessera.wake.states import Result
+from tessera.wake.storage.deliveries import Delivery
+from tessera.wake.storage.rows import MessageRow
 
 
 @dataclass(frozen=True, slots=True)

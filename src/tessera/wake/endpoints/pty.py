@@ -11,11 +11,11 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from tessera.wake import states
-from tessera.wake.deliveries import Delivery
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.limits import LEASE_MS, WRITE_US
-from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.states import Result
+from tessera.wake.storage.deliveries import Delivery
+from tessera.wake.storage.rows import EndpointRow, MessageRow
 
 READY_SECONDS = 3.0
 WRITE_SECONDS = WRITE_US / 1e6

@@ -10,14 +10,14 @@ Why: docs/decisions/messages.md#native-channels-first
 from __future__ import annotations
 
 from tessera.wake import states
-from tessera.wake.deliveries import Delivery
 from tessera.wake.endpoints.hook import owner_liveness
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.message_text import frame
-from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.sessions.session import Session
 from tessera.wake.states import Result
+from tessera.wake.storage.deliveries import Delivery
+from tessera.wake.storage.rows import EndpointRow, MessageRow
 
 
 class SessionEndpoint:

@@ -20,11 +20,11 @@ from typing import Final
 import msgspec
 
 from tessera.core.runtime import Runtime
-from tessera.wake import foreground, states
-from tessera.wake.deliveries import Delivery
+from tessera.wake import states
 from tessera.wake.endpoints import screen_analysis
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.endpoints.screen_analysis import PromptStyle, Screen
+from tessera.wake.endpoints.typing_attempt import Action, Snapshot, TypingAttempt
 from tessera.wake.limits import (
     ENTER_PAUSES_US,
     PLAIN_LINE_BYTES_MAX,
@@ -34,9 +34,10 @@ from tessera.wake.limits import (
     TMUX_SECONDS_MAX,
 )
 from tessera.wake.message_text import frame, one_line
-from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.states import Result
-from tessera.wake.typing_attempt import Action, Snapshot, TypingAttempt
+from tessera.wake.storage.deliveries import Delivery
+from tessera.wake.storage.rows import EndpointRow, MessageRow
+from tessera.wake.system import foreground
 
 _PANE_FORMAT: Final = (
     "seen #{pane_id} #{pane_pid} #{pid} #{start_time} #{pane_dead} #{pane_in_mode} #{pane_input_off} "

@@ -9,12 +9,13 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.wake import deliveries, endpoint_registry, states, transitions
+from tessera.wake import states
 from tessera.wake.limits import ATTEMPTS_DEFAULT, SECOND_MS, SESSION_ACK_SECONDS
-from tessera.wake.processes import is_running
-from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.sessions.session import Found, Session
-from tessera.wake.store import Transaction
+from tessera.wake.storage import deliveries, endpoint_registry, transitions
+from tessera.wake.storage.rows import EndpointRow, MessageRow
+from tessera.wake.storage.store import Transaction
+from tessera.wake.system.processes import is_running
 
 # The fields of a session that its endpoint stores as its target.
 _TARGET_FIELDS = ("program", "session_id", "pid", "started", "home", "folder")

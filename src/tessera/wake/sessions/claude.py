@@ -23,11 +23,11 @@ from tessera.agent_programs.claude import CLAUDE
 from tessera.wake import states
 from tessera.wake.errors import Forbidden
 from tessera.wake.limits import SOCKET_SECONDS_MAX
-from tessera.wake.processes import started
 from tessera.wake.sessions.session import Session, Status
 from tessera.wake.sessions.transcripts import delivered_ids, last_lines
-from tessera.wake.socket import check_peer
 from tessera.wake.states import Result
+from tessera.wake.system.processes import started
+from tessera.wake.system.socket import check_peer
 
 PROGRAM: Final = CLAUDE.name
 home_of: Final = CLAUDE.config_directory

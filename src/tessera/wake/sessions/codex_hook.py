@@ -15,14 +15,14 @@ import psutil
 
 from tessera.agent_programs.codex import CODEX
 from tessera.core.runtime import Runtime
-from tessera.wake import gita_registry
 from tessera.wake.client import Client
-from tessera.wake.foreground import SHELLS
+from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SESSION_ACK_SECONDS
-from tessera.wake.processes import started
-from tessera.wake.program_names import program_name
-from tessera.wake.run_terminal import ENDPOINT_VARIABLE
 from tessera.wake.sessions import running_programs
+from tessera.wake.system.foreground import SHELLS
+from tessera.wake.system.processes import started
+from tessera.wake.system.program_names import program_name
+from tessera.wake.terminals.run_terminal import ENDPOINT_VARIABLE
 
 PATH_CHARS_MAX: Final = 2_000  # Keeps the registration within its size limit.
 _ONE_RUN: Final = frozenset({"exec", "e"})  # Codex drops messages queued for these subcommands.

@@ -15,7 +15,7 @@ from typing import Any, Final
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.wake.delay_reasons import explained
-from tessera.wake.gita_registry import Registry
+from tessera.wake.gita.gita_registry import Registry
 from tessera.wake.sessions import binding, running_programs
 from tessera.wake.sessions.programs import PROGRAMS
 from tessera.wake.sessions.session import Found, Program, Session

@@ -27,10 +27,10 @@ from tessera.agent_programs.opencode import OPENCODE
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX, SOCKET_SECONDS_MAX
 from tessera.wake.message_text import mentioned
-from tessera.wake.processes import started
 from tessera.wake.sessions import running_programs
 from tessera.wake.sessions.session import Session, Status
 from tessera.wake.states import Result
+from tessera.wake.system.processes import started
 
 PROGRAM: Final = OPENCODE.name
 home_of: Final = OPENCODE.config_directory

@@ -14,10 +14,10 @@ from typing import Final
 import psutil
 
 from tessera.mcp.holder import Activity
-from tessera.wake.program_names import program_name
 from tessera.wake.sessions import claude, codex, running_programs
 from tessera.wake.sessions.codex_server import ServerError, connected
 from tessera.wake.sessions.session import Session
+from tessera.wake.system.program_names import program_name
 
 # Programs that may stand between an agent and its MCP server. Any other parent is itself the client.
 _LAUNCHERS: Final = frozenset({"sh", "bash", "dash", "zsh", "uv", "uvx"})

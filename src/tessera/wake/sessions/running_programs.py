@@ -9,8 +9,8 @@ from contextlib import suppress
 
 import psutil
 
-from tessera.wake.program_names import program_name
 from tessera.wake.sessions import confinement
+from tessera.wake.system.program_names import program_name
 
 
 def processes(program: str) -> list[psutil.Process]:

@@ -19,7 +19,7 @@ from tessera.features.alerts.detection import DetectorState, detect
 from tessera.features.alerts.rules_file import Channel, Rule, Rules
 from tessera.features.queue.limits.stalled import STALLED_SECONDS
 from tessera.features.upkeep.doctor import contents
-from tessera.service.pages.attention import AttentionCache
+from tessera.service.pages.monitoring.attention import AttentionCache
 from tessera.surface import SURFACE
 from tessera.testing import World
 from tests.features.queue.limits.scene import Scene

@@ -6,7 +6,7 @@ import pytest
 
 from tessera.swarm.config import Budget
 from tessera.swarm.runners.agent_limits.approvals import Approvals
-from tessera.swarm.runners.spending import request_for_more
+from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.testing import temporary_store
 from tests.features.queue.waits.family import Family
 from tests.support.harness import StoreHarness

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import tessera
 from tessera.swarm.attestation.verification import verify
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.launching.programs import TESSERA
 from tests.swarm.project import IDENTITY
 from tests.system.released.fixtures import unpack
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tessera.core import compare_and_set
 from tessera.core.errors import NotFound
-from tessera.core.timestamps import rfc3339
+from tessera.core.operations import compare_and_set
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.data.files.models import BucketInfo, ObjectMeta
 from tessera.features.data.files.rows import BucketRow, ObjectRow
 from tessera.features.data.records import erased_versions

@@ -9,13 +9,13 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from tessera.core import key_prefixes
 from tessera.core.limits import DESCRIPTION_BYTES_MAX
 from tessera.core.models import ListNames
-from tessera.core.paging import page_of
+from tessera.core.operations import key_prefixes
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.text_sizes import check_text_size
-from tessera.core.timestamps import rfc3339
+from tessera.core.text.text_sizes import check_text_size
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.data.files import stored_blobs

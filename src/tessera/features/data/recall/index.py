@@ -14,7 +14,6 @@ from functools import partial
 
 import msgspec
 
-from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import (
     CATCH_UP_BYTES_MAX,
@@ -25,6 +24,7 @@ from tessera.core.limits import (
 )
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.runtime import Runtime
+from tessera.core.text import text_sizes
 from tessera.features.data.files.rows import BucketRow, ChunkRow, ObjectRow
 from tessera.features.data.files.stored_blobs import Publication
 from tessera.features.data.recall import plain_text, similarity

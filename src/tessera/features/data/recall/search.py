@@ -13,14 +13,15 @@ from typing import TypeVar
 import msgspec
 from msgspec import Raw
 
-from tessera.core import lenient, text_slices
 from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
+from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.limits import RECORD_BYTES_MAX, SIMILARITY_CANDIDATES_MAX, VERSIONS_SHOWN_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
-from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.text import text_slices
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.data.files import buckets, stored_blobs

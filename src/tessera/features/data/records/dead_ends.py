@@ -8,10 +8,11 @@ Why: docs/decisions/keys.md#dead-ends-belong-to-their-queue
 
 from __future__ import annotations
 
-from tessera.core import key_prefixes, text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_BYTES_MAX
 from tessera.core.names import TOMBSTONES
+from tessera.core.operations import key_prefixes
+from tessera.core.text import text_sizes
 from tessera.features.access.grants import Caller
 from tessera.features.data.records.models import ListRecords
 from tessera.features.data.records.rows import RecordRow, RecordSizeRow

@@ -8,13 +8,13 @@ Reading a feed that does not exist is not an error, because readers often start 
 
 from __future__ import annotations
 
-from tessera.core import text_sizes
 from tessera.core.canonical_json import canonical
 from tessera.core.limits import PAGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from tessera.core.models import ListNames, raw
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.text import text_sizes
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.data.records.models import (

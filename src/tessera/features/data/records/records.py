@@ -7,14 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tessera.core import compare_and_set, key_prefixes, text_sizes
-from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import DETAIL_CHARS_MAX, PAGE_BYTES_MAX, RECORD_BYTES_MAX
 from tessera.core.models import ListNames
-from tessera.core.paging import page_of
+from tessera.core.operations import compare_and_set, key_prefixes
+from tessera.core.operations.batch_outcomes import only, result_or_error
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
+from tessera.core.text import text_sizes
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.data.records import dead_ends, versions

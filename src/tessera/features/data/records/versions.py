@@ -11,7 +11,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden
 from tessera.core.models import raw
 from tessera.core.names import REFLEXES, RESERVED_STORE_PREFIX, TOMBSTONES
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.data.recall import index
 from tessera.features.data.records import erased_versions
 from tessera.features.data.records.models import RecordVersion

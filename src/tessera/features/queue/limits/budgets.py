@@ -14,18 +14,20 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core import label_text, old_markers
+from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import DAY_SECONDS, DELAY_SECONDS_MAX, SECOND_US
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
-from tessera.core.timestamps import rfc3339
-from tessera.features.queue import lineages, stored_questions, tasks, transitions
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.queue.limits.label_budgets import LabelBudgets, waiting_tasks
 from tessera.features.queue.limits.rows import BudgetRow
 from tessera.features.queue.models import Question
+from tessera.features.queue.parking import stored_questions
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import lineages, tasks, transitions
 from tessera.features.queue.waits import suspensions, wakes
 from tessera.storage.port import Transaction
 

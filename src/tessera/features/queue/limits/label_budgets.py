@@ -15,12 +15,11 @@ from msgspec.structs import asdict
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
 from tessera.features.queue.limits import named_budgets
 from tessera.features.queue.limits.models import (
     AskBudgets,
@@ -33,6 +32,7 @@ from tessera.features.queue.limits.models import (
 from tessera.features.queue.limits.rows import BudgetRow, BudgetRuleRow
 from tessera.features.queue.limits.shared_limits import require_admin_of_all_queues
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks
 from tessera.features.queue.waits import suspensions, wakes
 from tessera.storage.port import Transaction
 

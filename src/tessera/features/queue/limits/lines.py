@@ -14,10 +14,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.limits import PAGE_DEFAULT, SECOND_US
-from tessera.features.queue import tasks
 from tessera.features.queue.limits.rows import Place
 from tessera.features.queue.models import StepUsage
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks
 from tessera.features.queue.waits import suspensions, wakes
 from tessera.storage.port import Transaction
 

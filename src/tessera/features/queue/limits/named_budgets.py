@@ -17,13 +17,14 @@ from msgspec.structs import replace
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import instant_us, rfc3339
+from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import handover, tasks
+from tessera.features.queue.jobs.token_counts import tokens_in
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.limits.models import Budget, CheckBudget
 from tessera.features.queue.limits.rows import BudgetRow
-from tessera.features.queue.token_counts import tokens_in
+from tessera.features.queue.state import tasks
 from tessera.storage.port import Transaction
 
 _PERIOD_CHARS: Final = {"total": 0, "month": len("2026-01"), "day": len("2026-01-31")}  # of a timestamp

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
+from tessera.core.text import label_text
 from tessera.features.queue.limits.label_budgets import rule_names
 from tessera.features.queue.limits.rows import BudgetRow
 from tessera.features.queue.rows import TaskRow

@@ -7,15 +7,14 @@ from __future__ import annotations
 
 from msgspec import Struct, structs
 
-from tessera.core import text_sizes
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.limits import REASON_BYTES_MAX, SECOND_US, WORKER_PAUSE_SECONDS_MAX
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.text import text_sizes
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import tasks
 from tessera.features.queue.limits import lines, reservations, resources, waiting
 from tessera.features.queue.limits.resources import TOGETHER
 from tessera.features.queue.limits.rows import LimitStateRow
@@ -33,6 +32,7 @@ from tessera.features.queue.models import (
     QueueLimit,
 )
 from tessera.features.queue.rows import QueueRow, TaskRow
+from tessera.features.queue.state import tasks
 from tessera.storage.port import Transaction
 
 

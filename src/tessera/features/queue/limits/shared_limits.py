@@ -8,9 +8,9 @@ from __future__ import annotations
 import sys
 
 from tessera.core.errors import Forbidden, NotFound
-from tessera.core.paging import page_of
+from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue.limits import lines, shared_usage

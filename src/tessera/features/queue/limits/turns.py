@@ -15,8 +15,8 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core import label_text
 from tessera.core.canonical_json import json_text
+from tessera.core.text import label_text
 from tessera.features.queue.limits.resources import INSIDE
 from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction

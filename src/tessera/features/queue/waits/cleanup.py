@@ -19,9 +19,9 @@ from tessera.core.canonical_json import json_text, step_hash
 from tessera.core.limits import SECOND_US, STEP_OVERHEAD_BYTES, TITLE_CHARS_MAX
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import DEAD, LEASED
-from tessera.features.queue import briefs, removed_tasks, tasks
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.transitions import NewTask
+from tessera.features.queue.state import briefs, removed_tasks, tasks
+from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
 _DETAIL: Final = json_text({"type": "cancelled"})

@@ -11,12 +11,13 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DONE, ENDED
-from tessera.core.timestamps import rfc3339_or_none
+from tessera.core.times.timestamps import rfc3339_or_none
 from tessera.features.access.grants import Caller
-from tessera.features.queue import split, tasks
-from tessera.features.queue.cancel import plan_cancellation, write_cancellation
-from tessera.features.queue.lineages import Lineages
+from tessera.features.queue.creating import split
+from tessera.features.queue.finishing.cancel import plan_cancellation, write_cancellation
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks
+from tessera.features.queue.state.lineages import Lineages
 from tessera.features.queue.waits.models import UpdateWaits, WaitGroup
 from tessera.features.queue.waits.rows import MemberRow
 from tessera.storage.port import Transaction

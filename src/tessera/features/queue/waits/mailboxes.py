@@ -15,11 +15,12 @@ from tessera.core.models import raw
 from tessera.core.names import STOP_MAILBOX
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, STATE_WORDS
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import input_schema, lineages, schema_text, tasks
+from tessera.features.queue.parking import input_schema, schema_text
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import lineages, tasks
 from tessera.features.queue.waits import suspensions, wakes
 from tessera.features.queue.waits.models import (
     ListTaskMessages,

@@ -7,15 +7,16 @@ from types import SimpleNamespace
 
 from msgspec import structs
 
-from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import QUESTION_SECONDS_MAX, REASON_BYTES_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, INPUT
+from tessera.core.text import text_sizes
 from tessera.features.access.grants import Caller
-from tessera.features.queue import event_log, input_schema, schema_text, stored_questions, tasks, transitions
+from tessera.features.queue.parking import input_schema, schema_text, stored_questions
 from tessera.features.queue.rows import QuestionRow, TaskRow
+from tessera.features.queue.state import event_log, tasks, transitions
 from tessera.features.queue.waits import suspensions
 from tessera.features.queue.waits.models import WaitQuestion
 from tessera.features.queue.waits.rows import KeyedQuestion

@@ -12,11 +12,13 @@ from tessera.core.limits import DELAY_SECONDS_MAX
 from tessera.core.models import raw
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
-from tessera.core.timestamps import rfc3339
+from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import Caller
-from tessera.features.queue import cancelled_jobs, event_log, leases, tasks, transitions
+from tessera.features.queue.jobs import cancelled_jobs
+from tessera.features.queue.leasing import leases
 from tessera.features.queue.limits import budgets, lines
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import event_log, tasks, transitions
 from tessera.features.queue.waits import reasons, suspensions
 from tessera.features.queue.waits.groups import GroupChanges
 from tessera.features.queue.waits.mailboxes import Mailboxes

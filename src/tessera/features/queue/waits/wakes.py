@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tessera.core.states import READY, WAITING
-from tessera.features.queue import tasks, transitions
 from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.state import tasks, transitions
 from tessera.storage.port import Transaction
 
 

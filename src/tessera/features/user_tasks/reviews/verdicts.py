@@ -6,7 +6,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from tessera.core import lenient
+from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest
 from tessera.features.user_tasks.reviews import diffs
 from tessera.features.user_tasks.reviews.display import one_line

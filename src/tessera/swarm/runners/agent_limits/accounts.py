@@ -8,9 +8,9 @@ from typing import Final
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import SECOND_US, WORKER_PAUSE_SECONDS_MAX
-from tessera.core.paging import all_pages
+from tessera.core.operations.paging import all_pages
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import instant_us
+from tessera.core.times.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.swarm.runners.agent_limits.approvals import QUEUE
 

@@ -15,11 +15,11 @@ from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import DAY_SECONDS, SECOND_US, TITLE_CHARS_MAX
 from tessera.core.purposes import Subject
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import instant_us, rfc3339
+from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
 from tessera.swarm.config import Budget
 from tessera.swarm.permissions.rules import ALLOW, ANSWER_SCHEMA
-from tessera.swarm.runners.spending import reached_limit
+from tessera.swarm.runners.costs.spending import reached_limit
 
 QUEUE: Final = "agent-limits"  # also holds the pauses of accounts
 _KIND: Final = "budget"

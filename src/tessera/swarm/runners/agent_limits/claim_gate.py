@@ -13,7 +13,7 @@ from tessera.swarm.config import Budget
 from tessera.swarm.runners.agent_limits import failure_streak
 from tessera.swarm.runners.agent_limits.accounts import Accounts
 from tessera.swarm.runners.agent_limits.approvals import Approvals
-from tessera.swarm.runners.choices import choices_of
+from tessera.swarm.runners.launching.choices import choices_of
 from tessera.swarm.spec import WorkerSpec
 
 POLL_SECONDS: Final = 1.0  # how long a decision is reused, unless the worker polls more often

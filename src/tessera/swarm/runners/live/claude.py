@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from tessera.features.queue.token_counts import TOKENS
+from tessera.features.queue.jobs.token_counts import TOKENS
 from tessera.swarm.runners.live.activity import Activity, JsonLinesTail, Screen
 from tessera.swarm.runners.live.events import Events
 from tessera.wake.sessions import claude

@@ -18,16 +18,16 @@ from tessera.library import Tessera
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.permissions.rules import Request
-from tessera.swarm.runners import task_prompt
-from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.ending import Ending
+from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.swarm.runners.handler import Settings, TaskHandler
 from tessera.swarm.runners.live.session import LiveSession
 from tessera.swarm.runners.live.task import POLL_SECONDS, RESPONSE_SECONDS, SCREEN_LINES, LiveTask
-from tessera.swarm.runners.reports import Report
-from tessera.swarm.runners.spending import request_for_more
-from tessera.swarm.runners.usage_limits import ProgramError
+from tessera.swarm.runners.permissions.approvals import Approvals
+from tessera.swarm.runners.prompts import task_prompt
+from tessera.swarm.runners.turns.ending import Ending
+from tessera.swarm.runners.turns.reports import Report
+from tessera.swarm.runners.turns.usage_limits import ProgramError
 from tessera.worker import Context
 
 EXPIRY_SECONDS: Final = 60  # between empty claims, which make the store process expired leases and timers

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core.atomic_write import atomic_write
+from tessera.core.system.atomic_write import atomic_write
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.processes import strays
 

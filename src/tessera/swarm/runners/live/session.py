@@ -13,14 +13,16 @@ from typing import Final
 from tessera import agent_programs
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
-from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.processes import caches, strays
+from tessera.swarm.runners.agent_tools.tools import ToolSocket
 from tessera.swarm.runners.handler import Settings
+from tessera.swarm.runners.launching.program_access import program_access, user_environment
 from tessera.swarm.runners.live import listing, own_modules
 from tessera.swarm.runners.live.activity import Activity
 from tessera.swarm.runners.live.events import Event
@@ -28,8 +30,6 @@ from tessera.swarm.runners.live.inbox import Inbox
 from tessera.swarm.runners.live.launch import COMMANDS, LaunchOptions
 from tessera.swarm.runners.live.relay_client import RelayClient, RelayError
 from tessera.swarm.runners.live.terminal import Terminal
-from tessera.swarm.runners.program_access import program_access, user_environment
-from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, SetupFailed

@@ -11,16 +11,16 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.core.old_markers import SESSION_ENDING
 from tessera.swarm.lifecycle.tasks import is_held
-from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.ending import Ending
+from tessera.swarm.runners.costs.task_costs import ModelJob
 from tessera.swarm.runners.handler import Settings, progress_line
 from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.session import LiveSession
-from tessera.swarm.runners.mailbox import Mailbox
-from tessera.swarm.runners.reports import Report
-from tessera.swarm.runners.task_costs import ModelJob
-from tessera.swarm.runners.usage_limits import ProgramError, limited_until
+from tessera.swarm.runners.prompts import task_prompt
+from tessera.swarm.runners.prompts.mailbox import Mailbox
+from tessera.swarm.runners.turns.ending import Ending
+from tessera.swarm.runners.turns.reports import Report
+from tessera.swarm.runners.turns.usage_limits import ProgramError, limited_until
 from tessera.swarm.transcript import recording
 from tessera.wake.message_text import mentioned
 from tessera.worker import Context

@@ -14,14 +14,14 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
-from tessera.core.temporary_directories import TemporaryDirectory, sweep
+from tessera.core.system.child_process import ChildProcess
+from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
 from tessera.swarm.git.state_directory import state_home
 from tessera.swarm.processes import strays
 from tessera.swarm.processes.launcher import Launcher
-from tessera.wake.processes import started
+from tessera.wake.system.processes import started
 
 POLL_SECONDS: Final = 0.05
 TMUX_VARIABLES: Final = ("TMUX", "TMUX_PANE")  # these identify the tmux session that the user is in

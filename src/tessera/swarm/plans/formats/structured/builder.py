@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from tessera.core.safe_text import shortened
+from tessera.core.text.safe_text import shortened
 from tessera.swarm.plans import references, vocabulary
 from tessera.swarm.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
 

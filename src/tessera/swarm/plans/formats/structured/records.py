@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from io import StringIO
 from typing import Any, Final
 
+from tessera.core.documents.json_documents import documents
 from tessera.core.errors import InvalidRequest
-from tessera.core.json_documents import documents
 from tessera.swarm.plans.model import Place
 
 _STRING: Final = r'"(?>(?:[^"\\]++|\\.)*)"'

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
-from tessera.core.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, read_rows
+from tessera.core.documents.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, read_rows
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.swarm.plans.model import Item, Place, Plan

@@ -1,0 +1,1 @@
+"""Read API keys, and keep secrets out of displayed text."""

@@ -1,0 +1,1 @@
+"""Read, write and edit JSON, TOML and CSV documents."""

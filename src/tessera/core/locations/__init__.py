@@ -1,0 +1,1 @@
+"""Find a store, from its URL or from the current directory."""

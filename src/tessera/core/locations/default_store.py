@@ -1,0 +1,56 @@
+"""Find the store that is used when neither an argument nor TESSERA_STORE names one."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Final
+
+from tessera.core.locations.repository_store import STATE, recorded, repository_of
+from tessera.core.locations.store_paths import DEFAULT_STORE
+from tessera.core.locations.worktree_owner import git_directory_of_owner
+
+_SWARM_FILE: Final = "swarm.toml"
+
+
+def of_repository() -> str | None:
+    """Return the store to use in place of `./tessera.db`, in a repository that has recorded one.
+
+    Return None anywhere else, and if `./tessera.db` exists. A `tessera.db` next to `swarm.toml` takes
+    precedence in its whole checkout, so that a swarm keeps its tasks.
+    """
+    if os.path.lexists(DEFAULT_STORE):
+        return None
+    try:
+        here = Path.cwd()
+    except OSError:  # the current directory was deleted
+        return None
+    repository = repository_of(here)
+    if repository is None or git_directory_of_owner(here):  # a swarm's agent controls its worktree's files
+        return None
+    location = recorded(repository)
+    of_swarm = repository.root / DEFAULT_STORE
+    if location and os.path.lexists(of_swarm) and os.path.exists(repository.root / _SWARM_FILE):
+        return os.path.realpath(of_swarm)
+    return location
+
+
+def of_swarm(path: str) -> str:
+    """Locate the default store file, whose relative path is `path`.
+
+    Look in the current directory first. Inside a git repository that has a `swarm.toml`, look next in the
+    repository's root, and then in `.git/tessera`.
+
+    `tessera up` keeps its store in `.git/tessera` and links to it from the root. The last lookup finds the
+    store even if `git clean` has deleted that link.
+    """
+    here = directory = os.getcwd()
+    while not os.path.exists(path) and directory != os.path.dirname(directory):
+        if all(os.path.exists(os.path.join(directory, name)) for name in (_SWARM_FILE, ".git")):
+            usual = os.path.join(directory, path)
+            real = os.path.join(directory, ".git", STATE, path)
+            if not os.path.lexists(usual) and os.path.exists(real):
+                return os.path.normpath(real)
+            return path if directory == here else os.path.normpath(usual)
+        directory = os.path.dirname(directory)
+    return path

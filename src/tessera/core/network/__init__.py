@@ -1,0 +1,1 @@
+"""HTTP conventions that clients and servers share."""

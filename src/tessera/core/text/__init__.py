@@ -1,0 +1,1 @@
+"""Decode, measure, escape and format text."""

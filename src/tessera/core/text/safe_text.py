@@ -1,0 +1,56 @@
+"""Parse, escape and truncate untrusted text."""
+
+from __future__ import annotations
+
+from typing import Any
+
+
+def json_value(text: str) -> Any:
+    """Parse exactly one JSON document. Raises `ValueError` or `RecursionError` if it is invalid.
+
+    Unlike `json.loads`, this rejects NaN and infinity.
+    """
+    import json  # imported lazily: a claim does not need it
+
+    from tessera.core.documents.exact_json import reject_constant
+
+    return json.loads(text, parse_constant=reject_constant)
+
+
+def visible(text: str) -> str:
+    """Escape control, bidirectional and other unprintable characters, except newlines.
+
+    A zero-width joiner is kept inside an emoji.
+    """
+    return "".join(
+        char
+        if char.isprintable() or char == "\n" or _joins_emoji(text, at)
+        else char.encode("unicode_escape").decode()
+        for at, char in enumerate(text)
+    )
+
+
+def _joins_emoji(text: str, at: int) -> bool:
+    around = text[at - 1 : at] + text[at + 1 : at + 2] if text[at] == "\u200d" else ""
+    return len(around) == 2 and all(
+        "\u2600" <= char <= "\u2bff" or char == "\ufe0f" or "\U0001f300" <= char <= "\U0001faff"
+        for char in around
+    )
+
+
+def shortened(text: str, width: int) -> str:
+    """Collapse text to one printable line of at most `width` characters."""
+    line = visible(" ".join(text.split()))
+    return line if len(line) <= width else line[: width - 1] + "…"
+
+
+def last_lines(text: str, chars: int) -> str:
+    """Return the last whole lines of `text` that fit in `chars` characters.
+
+    If anything was cut, the result starts with "[earlier output omitted]". If even the last line is too long,
+    only the end of that line is kept.
+    """
+    if len(text) <= chars:
+        return text
+    lines = text[-chars - 1 :].partition("\n")[2]
+    return f"[earlier output omitted]\n{lines if lines.strip() else f'…{text[-chars:]}'}"

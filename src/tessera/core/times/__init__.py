@@ -1,0 +1,1 @@
+"""Parse, format and measure times and durations. The clock itself is in `core/runtime.py`."""

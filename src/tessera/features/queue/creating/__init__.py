@@ -1,0 +1,1 @@
+"""Create tasks, by enqueueing them or by splitting a leased task."""

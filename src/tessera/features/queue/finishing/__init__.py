@@ -1,0 +1,1 @@
+"""End tasks, and apply the consequences to their relatives."""

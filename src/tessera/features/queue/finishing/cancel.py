@@ -1,0 +1,126 @@
+"""The `cancel` operation, which ends a task and its unfinished descendants."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidState
+from tessera.core.limits import REASON_BYTES_MAX
+from tessera.core.runtime import Runtime
+from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATE_WORDS
+from tessera.core.text import text_sizes
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.queue.finishing import dependencies, target_moves
+from tessera.features.queue.finishing.dependencies import Waiter
+from tessera.features.queue.jobs import cancelled_jobs
+from tessera.features.queue.limits import budget_questions, reservations, task_groups
+from tessera.features.queue.models import Cancel, TaskView
+from tessera.features.queue.rows import Descendant, TaskRow
+from tessera.features.queue.state import label_index, tasks, transitions
+from tessera.features.queue.waits import cleanup
+from tessera.storage.port import Transaction
+
+
+class Cancellation(Struct, frozen=True):
+    """A planned cancellation.
+
+    The tasks in `roots` and their unfinished descendants will be cancelled. `waiters` are other tasks, which
+    will stop waiting for the cancelled ones.
+    """
+
+    roots: list[TaskRow]
+    under: dict[int, list[Descendant]]  # descendants by the root's serial
+    family: dict[int, TaskRow | Descendant]  # roots and descendants by serial
+    waiters: list[Waiter]
+    running: dict[int, int]  # number of running model jobs by task serial
+    cleanups: dict[int, cleanup.Cleanup] = {}  # by the cancelled task's serial
+
+
+def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -> TaskView:
+    """Cancel an unfinished task and its unfinished descendants in one transaction.
+
+    Tasks that depend on a cancelled task treat it as finished. Running model jobs (LLM calls) are asked to
+    stop. A cancelled durable task gets a clean-up task, which runs its `finally` blocks.
+    """
+    text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
+    task = tasks.writable_task(tx, caller, request.task_id)
+    grants.require_effect_class(caller, task.effect)
+    if task.state in ENDED:
+        raise InvalidState(f"the task is already {STATE_WORDS[task.state]}")
+    target_moves.require_not_moving(tx, task)
+    planned = plan_cancellation(tx, [task])
+    view = tasks.view(tx, caller, transitions.cancelled(task, tx.now, request.reason))
+    runtime.reach("cancel.read")
+
+    write_cancellation(tx, planned, request.reason, caller.key_id)
+    runtime.reach("cancel.written")
+    return view
+
+
+def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
+    """Plan the cancellation of unfinished tasks and their descendants.
+
+    If `rows` contains both a task and its descendant, only the ancestor goes into the plan's `roots`. The
+    descendant is cancelled along with it.
+    """
+    under = {
+        row.serial: tx.all("unfinished_under", serial=row.serial) if row.children else [] for row in rows
+    }
+    below = {task.serial for descendants in under.values() for task in descendants}
+    roots = [row for row in rows if row.serial not in below]
+    family: dict[int, TaskRow | Descendant] = {
+        task.serial: task for row in roots for task in under[row.serial]
+    }
+    # Skip needless lookups: a descendant's parent is cancelled too, and a task that was never leased has no
+    # model jobs.
+    named = [row.serial for row in roots]
+    awaited = sorted([*named, *(task.serial for task in family.values() if task.dependents)])
+    ever_leased = sorted([*named, *(task.serial for task in family.values() if task.fencing_token)])
+    family |= {row.serial: row for row in roots}
+    waiters = [task for task in dependencies.awaiting(tx, awaited) if task.task.serial not in family]
+    if waiters and any(row.pending_deps for row in roots):
+        waiters = dependencies.keeping_turns(tx, waiters, named)
+    return Cancellation(
+        roots, under, family, waiters, cancelled_jobs.running(tx, ever_leased), cleanup.plan(tx, family)
+    )
+
+
+def write_cancellation(
+    tx: Transaction, planned: Cancellation, reason: str, key_id: str | None, **data: object
+) -> None:
+    """Cancel the tasks in `planned`, and unblock the tasks that were waiting for them."""
+    for row in planned.roots:
+        tasks.move(tx, row, transitions.cancelled(row, tx.now, reason), "cancelled", key_id, **data)
+        if planned.under[row.serial]:
+            cancel_under(tx, key_id, planned.under[row.serial], reason, root=row.task_id)
+    serials = [row.serial for row in planned.roots]
+    serials += [task.serial for row in planned.roots for task in planned.under[row.serial]]
+    cleanup.write(
+        tx, [planned.cleanups[each] for each in serials if each in planned.cleanups], reason, key_id
+    )
+    cancelled_jobs.request_stop(tx, planned.running, planned.family, key_id)
+    budget_questions.pass_on(tx, planned.family.values())
+    dependencies.release(tx, planned.waiters)
+
+
+def cancel_under(
+    tx: Transaction, key_id: str | None, under: list[Descendant], reason: str, root: str
+) -> None:
+    """Cancel descendant tasks with bulk SQL statements, and record one event for each task."""
+    tx.write("cancel_tasks", serials=json_text([task.serial for task in under]), reason=reason, now=tx.now)
+    label_index.save(tx, under, CANCELLED)
+    if leased := [task.serial for task in under if task.state == LEASED]:
+        tx.write("end_leases", serials=json_text(leased))
+        task_groups.freed(tx, [task for task in under if task.state == LEASED])
+    reservations.withdraw(tx, [task for task in under if task.state == READY])
+    for (queue, state), number in Counter((task.queue, task.state) for task in under).items():
+        tx.count(queue, state, CANCELLED, number)
+    data = json_text({"under": root})
+    for task in under:
+        token = task.fencing_token or None
+        tx.event("cancelled", task.queue, task.task_id, task.worker, token, key_id, data)

@@ -1,0 +1,1 @@
+"""Model jobs: the LLM calls that a worker makes while it holds a lease."""

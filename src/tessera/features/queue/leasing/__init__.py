@@ -1,0 +1,1 @@
+"""Check, renew, release and expire leases."""

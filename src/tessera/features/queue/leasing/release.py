@@ -1,0 +1,40 @@
+"""The `release` operation, which gives up a lease without counting a failure."""
+
+from __future__ import annotations
+
+from tessera.core.runtime import Runtime
+from tessera.features.access.grants import Caller
+from tessera.features.queue.jobs import cancelled_jobs
+from tessera.features.queue.leasing import leases
+from tessera.features.queue.limits import queue_limits
+from tessera.features.queue.models import Release, TaskView
+from tessera.features.queue.state import tasks, transitions
+from tessera.storage.port import Transaction
+
+
+def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release) -> TaskView:
+    """End a live lease without counting a failure.
+
+    The task becomes ready again, immediately or after a delay. Its running LLM calls are asked to stop.
+
+    After hitting a provider's rate limit, set `pause_seconds` to also pause other tasks that use the same
+    resources. If this task uses no resources, tasks of the same `kind` are paused. A longer pause that is
+    already in effect is kept.
+    """
+    queue_limits.check_pause_length(caller, request.pause_seconds)
+    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
+    released = transitions.released(task, tx.now, request.delay_seconds)
+    view = tasks.view(tx, caller, released)
+    running = cancelled_jobs.running(tx, [task.serial])
+    pauses = []
+    if request.pause_seconds:
+        things = queue_limits.pause_targets(task, request.resource)
+        pauses = queue_limits.planned(tx, queue, things, request.pause_seconds, None, may_shorten=False)
+    runtime.reach("release.read")
+
+    tasks.move(tx, task, released, "released", caller.key_id)
+    if pauses:
+        queue_limits.write(tx, caller, queue, pauses)
+    cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
+    runtime.reach("release.written")
+    return view

@@ -1,0 +1,1 @@
+"""Make a task wait for input, and resume it with the answer."""

@@ -1,0 +1,1 @@
+"""Read-only operations on queues, tasks, results and events."""

@@ -1,0 +1,270 @@
+"""Read-only operations on queues, tasks, results and events."""
+
+from __future__ import annotations
+
+from msgspec import UNSET, Raw, to_builtins
+from msgspec.structs import replace
+
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_BRIEFS_BYTES_MAX, PAGE_MAX, PARKED_COUNTED_MAX, SECOND_US
+from tessera.core.models import NULL, ListNames, Nothing, raw
+from tessera.core.names import EVENT_TYPES, VERSION
+from tessera.core.operations.paging import page_of
+from tessera.core.runtime import Runtime
+from tessera.core.states import STATE_NUMBER, STATES
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import rfc3339
+from tessera.features.access import grants
+from tessera.features.access.grants import Caller
+from tessera.features.queue.define_queue import shown
+from tessera.features.queue.leasing import leases
+from tessera.features.queue.limits import stalled, waiting
+from tessera.features.queue.models import (
+    AskBacklog,
+    AskCounts,
+    AskTask,
+    Backlog,
+    Counts,
+    Event,
+    Events,
+    Health,
+    ListEvents,
+    ListTasks,
+    QueueCounts,
+    QueueHealth,
+    Queues,
+    Result,
+    Results,
+    TaskRef,
+    Tasks,
+    TaskView,
+)
+from tessera.features.queue.rows import (
+    BacklogRow,
+    CountsRow,
+    EventRow,
+    HealthRow,
+    OutlookRow,
+    QueueRow,
+    StoredResultRow,
+    TaskRow,
+)
+from tessera.features.queue.state import briefs, label_index, lineages, removed_endings, stored_results
+from tessera.features.queue.state import tasks as task_rows
+from tessera.features.queue.state.removed_tasks import was_removed
+from tessera.features.queue.waits.reasons import wait_reasons
+from tessera.storage.port import Transaction
+
+
+def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Queues:
+    """List queues and their settings, sorted by name.
+
+    A queue that belongs to a workspace (a tenant) is visible only to that tenant's API keys and to admin
+    keys.
+    """
+    sight = grants.workspace_filter(caller)
+    rows: list[QueueRow] = tx.all(
+        "queues_page", after=request.after or "", workspace_id=sight, limit=request.limit + 1
+    )
+    page, after = page_of(rows, request.limit, "name")
+    return Queues(queues=shown(tx, page), next=after)
+
+
+def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) -> TaskView:
+    """Get one task. With `follow`, if the task was requeued, get its latest replacement instead."""
+    try:
+        row = task_rows.readable_task(tx, caller, request.task_id)
+    except NotFound as error:
+        if (
+            request.follow
+            and was_removed(error)
+            and (ending := removed_endings.of_task(tx, caller, request.task_id))
+        ):
+            error.extra[removed_endings.FIELD] = to_builtins(ending)
+        raise
+    if request.follow:
+        row = lineages.current(tx, row)
+        grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)
+    reasons = wait_reasons(tx, [row])
+    view = replace(task_rows.view(tx, caller, row), wait_reason=reasons.get(row.serial))
+    if request.original and task_rows.shows_brief(caller, row):
+        return replace(view, brief=briefs.before_edits(tx, row) or view.brief)
+    return view
+
+
+def tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTasks) -> Tasks:
+    """List tasks in the queues that the caller can access, oldest first.
+
+    A page may have fewer than `limit` tasks if their inputs (`brief`) are large. Check `next` for more.
+    """
+    rows = page_of_tasks(tx, caller, request)
+    page: list[TaskView] = []
+    size = 0
+    reasons = wait_reasons(tx, rows)
+    for row in rows[: request.limit]:
+        page.append(replace(task_rows.view(tx, caller, row), wait_reason=reasons.get(row.serial)))
+        size += len(bytes(page[-1].brief))
+        if size > PAGE_BRIEFS_BYTES_MAX:
+            break
+    return Tasks(tasks=page, next=page[-1].task_id if len(page) < len(rows) else None)
+
+
+def page_of_tasks(tx: Transaction, caller: Caller, request: ListTasks) -> list[TaskRow]:
+    """Return the rows for a page of tasks, plus one extra row if there is a next page."""
+    after = 0 if not request.after else task_rows.get_task(tx, caller, request.after).serial
+    queues = task_rows.covered(tx, caller, request.queue)
+    labels = label_text.of_filter(request.labels)
+    size = request.limit + 1
+    if not labels and request.state is request.kind is queues is None:
+        return tx.all("tasks_page", after=after, limit=size)
+    states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
+    lanes = dict(queues=queues, kind=request.kind, effect=None, states=json_text([*states]))
+    if not labels:
+        return tx.all("tasks_page_of", after=after, limit=size, **lanes)
+    found: list[TaskRow] = []
+    while rows := label_index.candidates(tx, labels, lanes, after, size, oldest_first=True):
+        found += [row for row in rows if label_text.has_all(row.labels, labels)]
+        if len(found) > request.limit or len(rows) < size:
+            break
+        after = rows[-1].serial
+        size = PAGE_MAX
+    return found[: request.limit + 1]
+
+
+def results(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Results:
+    """List all results submitted for a task, oldest first.
+
+    A corrupt result has a null output and an error that reports the corruption.
+    """
+    row = task_rows.readable_task(tx, caller, request.task_id)
+    return Results(results=[_result(row, result) for result in tx.all("results_of", serial=row.serial)])
+
+
+def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts) -> Counts:
+    """Get the task counts of every queue.
+
+    With `recount`, also count the task rows in the same snapshot, and compare the result with the stored
+    counts.
+    """
+    visible = {queue.name for queue in task_rows.visible_queues(tx, caller)}
+    stored = _by_queue(tx.all("counts"), visible)
+    as_of = rfc3339(tx.now)
+    if not request.recount:
+        return Counts(as_of=as_of, queues=stored)
+    counted = _by_queue(tx.all("recount"), visible)
+    return Counts(as_of=as_of, queues=stored, recount=counted, agree=stored == counted)
+
+
+def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBacklog) -> Backlog:
+    """Count a queue's unfinished tasks. Without `outlook`, only suspended tasks add to the cost."""
+    queue = task_rows.accessible_queue(tx, caller, request.name)
+    row: BacklogRow = tx.one("backlog", queue=queue.queue, now=tx.now, parked_max=PARKED_COUNTED_MAX)
+    held_back = waiting.held_back(tx, queue)
+    needs = waiting.needing_effects(tx, caller, queue) if row.ready else {}
+    counts = Backlog(
+        queue.name,
+        row.ready,
+        row.leased,
+        row.waiting - row.parked,
+        row.parked,
+        held_back,
+        needs or UNSET,
+        suspended=row.suspended,
+    )
+    if not request.outlook:
+        return counts
+    if queue.paused:
+        return replace(counts, needs_person=row.ready + row.waiting, upcoming={})
+    lanes: list[OutlookRow] = tx.all("outlook", queue=queue.queue, limit=PARKED_COUNTED_MAX)
+    upcoming: dict[str, int] = {}
+    for lane in lanes:
+        has_kind = caller.kinds is None or lane.kind in caller.kinds
+        if lane.upcoming and has_kind and (caller.effects is None or lane.effect in caller.effects):
+            upcoming[lane.kind] = upcoming.get(lane.kind, 0) + lane.upcoming
+    return replace(counts, needs_person=sum(lane.blocked for lane in lanes), upcoming=upcoming)
+
+
+def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Health:
+    """Report the health of the store and its queues. No API key is required."""
+    reaped = tx.one("reaper_last_run")
+    visible = task_rows.visible_queues(tx, caller)
+    rows: dict[str, HealthRow] = {row.name: row for row in tx.all("health", now=tx.now)}
+    stalled_names = stalled.stalled_queues(tx, visible, rows)
+    return Health(
+        db_ok=tx.writable,
+        version=VERSION,
+        time=rfc3339(tx.now),
+        reaper_last_run=None if reaped is None else rfc3339(reaped.value),
+        queues={
+            queue.name: _health(tx, queue, rows[queue.name], queue.name in stalled_names)
+            for queue in visible
+            if queue.name in rows
+        },
+    )
+
+
+def events(tx: Transaction, runtime: Runtime, caller: Caller, request: ListEvents) -> Events:
+    """List the events after a given `seq`."""
+    grants.require_admin(caller)
+    return Events(
+        events=[event(row) for row in tx.all("events_after", after=request.after, limit=request.limit)]
+    )
+
+
+def _by_queue(rows: list[CountsRow], visible: set[str]) -> dict[str, QueueCounts]:
+    return {
+        row.name: QueueCounts(**{state: getattr(row, state) for state in STATES})
+        for row in rows
+        if row.name in visible
+    }
+
+
+def _health(tx: Transaction, queue: QueueRow, row: HealthRow, is_stalled: bool) -> QueueHealth:
+    oldest = waiting.oldest_ready_at(tx, queue, row)
+    return QueueHealth(
+        **{state: getattr(row, state) for state in STATES},
+        oldest_ready_age_seconds=None if oldest is None else (tx.now - oldest) / SECOND_US,
+        expired_leases=row.expired_leases,
+        stalled=is_stalled,
+        suspended=row.suspended,
+    )
+
+
+def _result(task: TaskRow, row: StoredResultRow) -> Result:
+    ok = bool(row.ok)
+    output = NULL
+    error = None if row.error is None else row.error.decode(errors="replace")
+    if row.output == stored_results.REMOVED_OUTPUT:
+        error = stored_results.REMOVED
+    elif not stored_results.is_intact(task.task_id, row.fencing_token, ok, row.output, row.error, row.sha256):
+        error = stored_results.DAMAGED
+    else:
+        output = Raw(row.output)
+    return Result(
+        result_id=leases.result_id(row.result),
+        task_id=task.task_id,
+        fencing_token=row.fencing_token,
+        worker=row.worker,
+        ok=ok,
+        output=output,
+        error=error,
+        sha256=row.sha256,
+        idempotency_key=row.idempotency_key,
+        submitted_at=rfc3339(row.submitted_at),
+    )
+
+
+def event(row: EventRow) -> Event:
+    """Convert an event row to its API model."""
+    return Event(
+        seq=row.seq,
+        at=rfc3339(row.at),
+        type=EVENT_TYPES[row.type],
+        queue=row.queue,
+        task_id=row.task_id,
+        worker=row.worker,
+        fencing_token=row.fencing_token,
+        key_id=row.key_id,
+        data=raw(row.data),
+    )

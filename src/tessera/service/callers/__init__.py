@@ -1,0 +1,1 @@
+"""Authenticate callers, and limit the rate of their requests."""

@@ -1,0 +1,1 @@
+"""Requests, responses and routes, independent of the server that carries them."""

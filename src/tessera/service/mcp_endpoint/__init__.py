@@ -1,0 +1,1 @@
+"""Serve MCP tools over HTTP, at `/mcp`."""

@@ -1,0 +1,1 @@
+"""Sign-in and sessions of the web UI."""

@@ -1,0 +1,140 @@
+"""Signing in to the web UI with an API key or a link, and signing out."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from http import HTTPStatus
+
+from tessera.core.errors import InvalidRequest, Unauthorized
+from tessera.core.limits import SESSION_SECONDS
+from tessera.core.locations.store_urls import DEFAULT_STORE, default_store_path
+from tessera.features.access import sign_in_links
+from tessera.features.access.grants import Caller
+from tessera.features.access.key_lookup import digest
+from tessera.service.http.exchange import Pairs
+from tessera.service.http.responses import Response
+from tessera.service.pages.access import local_peers
+from tessera.service.pages.page_request import PageActions, PageRequest, redirect, render
+
+_BEARER = (b"www-authenticate", b"Bearer")
+_GUEST = "sign-in"
+_NO_COOKIE = (
+    "Your browser did not send the sign-in cookie. Enable cookies and try again. "
+    "Behind a proxy with an edge secret, signing in also requires HTTPS."
+)
+
+
+def _is_default(store: str) -> bool:
+    """Return True if commands in the current directory find `store` without `--store`."""
+    try:
+        return os.path.realpath(store) == os.path.realpath(default_store_path(DEFAULT_STORE))
+    except InvalidRequest:  # the repository's record of its store is damaged
+        return False
+
+
+class SignIn:
+    """Handlers for signing in to `/admin` and `/work`."""
+
+    def __init__(self, actions: PageActions, store: str) -> None:
+        self._actions = actions
+        # The form is public, so it says only whether the command needs `--store`, and never its value.
+        self._needs_store = not _is_default(store)
+
+    def show_form(
+        self, request: PageRequest, form_error: str | None = None, status: int = HTTPStatus.UNAUTHORIZED
+    ) -> Response:
+        """Show the sign-in form, optionally with an error message."""
+        secret = request.cookies.get(_GUEST) or self._actions.sessions.guest_secret()
+        more: Pairs = [request.cookies.header(_GUEST, secret, SESSION_SECONDS)]
+        if status == HTTPStatus.UNAUTHORIZED:
+            more.append(_BEARER)
+        request.session = None
+        request.prefix = ""
+        token = self._actions.sessions.guest_token(secret)
+        wanted = request.path if request.http.method == "GET" else request.form_value("next")
+        if from_link := status == HTTPStatus.OK:
+            wanted = request.fields.get("next", "/")
+        may_resume = request.lacks_prefix and request.http.method == "GET" and not from_link
+        return render(
+            request,
+            "sign_in.html",
+            status,
+            more,
+            scripts=from_link or may_resume,
+            resumed_path=request.path if may_resume else "",
+            from_link=from_link,
+            form_error=form_error,
+            guest_token=token,
+            needs_store=self._needs_store,
+            wanted=wanted if sign_in_links.is_page(wanted) else "",
+        )
+
+    async def show_link(self, request: PageRequest) -> Response:
+        """Show the page that a sign-in link opens. Loading it does not use up the link."""
+        self._actions.load_session(request)
+        return self.show_form(request, status=HTTPStatus.OK)
+
+    def session_expired(self, request: PageRequest) -> Response:
+        """End a session whose API key is no longer valid, and show the sign-in form.
+
+        A script's request is refused but leaves the session, so that the user's next page gives the reason.
+        """
+        if request.http.headers.get(b"sec-fetch-dest") != b"empty":
+            self._actions.sessions.end(request.secret)
+        return self.show_form(request, "Your API key has expired or been revoked, so nothing was changed.")
+
+    async def sign_in(self, request: PageRequest) -> Response:
+        """Handle the sign-in form and start a session, replacing the browser's current session.
+
+        The form's `key` field holds either an API key or a sign-in link.
+        """
+        guest = request.cookies.get(_GUEST)
+        request.session = None
+        if guest is None:
+            return self.show_form(request, _NO_COOKIE, HTTPStatus.FORBIDDEN)
+        self._actions.check_form(request, self._actions.sessions.guest_token(guest))
+        secret = request.form_value("key").strip()
+        try:
+            caller, name, identity = await self._authenticate(request, secret)
+        except Unauthorized as error:
+            return self.show_form(request, error.detail)
+        self._actions.sessions.end(request.secret)
+        is_browser = request.http.headers.get(b"origin") is not None  # browsers send it with every POST
+        request.prefix = self._actions.sessions.new_prefix() if is_browser else ""
+        session = self._actions.sessions.start(caller, identity, name, request.prefix)
+        request.http.caller = caller
+        wanted = request.form_value("next")
+        return redirect(
+            wanted if sign_in_links.is_page(wanted) else request.area,
+            [
+                request.cookies.header("session", session, SESSION_SECONDS),
+                request.cookies.header(_GUEST, "", 0),
+            ],
+        )
+
+    async def _authenticate(self, request: PageRequest, secret: str) -> tuple[Caller, str | None, str]:
+        """Authenticate `secret`, which is an API key or a sign-in link.
+
+        Returns the caller, the caller's display name, and a hash that is shared by all sessions of the same
+        API key.
+        """
+        engine = self._actions.engine
+        token = secret.rpartition("#")[2]
+        if not token.startswith(sign_in_links.PREFIX):
+            caller = await self._actions.keys.caller(secret, request.address)
+            return caller, await engine.read(self._actions.key_name_query, caller, None), digest(secret)
+        ends = request.http.exchange.endpoints
+        uids = await engine.compute(partial(local_peers.uids, ends.client_port, ends.server_port))
+        try:
+            caller, name = await engine.submit(sign_in_links.redeem, sign_in_links.Redemption(token, uids))
+        except Unauthorized:
+            self._actions.keys.throttle(token, request.address)
+            raise
+        return caller, name, digest(str(caller.key_id))
+
+    async def sign_out(self, request: PageRequest) -> Response:
+        """End the session and clear its cookie."""
+        self._actions.sessions.end(request.secret)
+        request.prefix = ""
+        return redirect(request.area, [request.cookies.header("session", "", 0)])

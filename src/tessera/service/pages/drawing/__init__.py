@@ -1,0 +1,1 @@
+"""The geometry and colours of charts, timelines and graphs."""

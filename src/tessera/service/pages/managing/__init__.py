@@ -1,0 +1,1 @@
+"""The pages for API keys, limits, schedules, retention and stored data."""

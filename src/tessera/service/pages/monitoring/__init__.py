@@ -1,0 +1,1 @@
+"""The pages that show the state of queues and workers, and their costs."""

@@ -1,0 +1,225 @@
+"""The summary of what needs attention: dead tasks, open questions, stalled queues and expired leases.
+
+The summary's totals appear in the navigation bar of every page.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from http import HTTPStatus
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera import models
+from tessera.core.documents.decoding_errors import nearest
+from tessera.core.errors import NotFound, TesseraError
+from tessera.core.limits import ATTENTION_CACHE_SECONDS, PARKED_SHOWN_MAX, SECOND_US
+from tessera.core.models import Nothing
+from tessera.core.states import STATES
+from tessera.core.times.timestamps import rfc3339
+from tessera.features.access import grants
+from tessera.features.access.guard import Guarded
+from tessera.features.queue.limits.stalled import STALLED_SECONDS
+from tessera.features.queue.reading import dashboard_queries
+from tessera.features.triage.queue_stats import resolved_dead
+from tessera.features.triage.root_causes import root_causes
+from tessera.features.user_tasks.names import with_landings
+from tessera.service.http.responses import Response
+from tessera.service.pages.page_request import PageActions, PageRequest, render
+
+CALLERS_MAX: Final = 1_000  # maximum number of cached summaries
+PARKED = Guarded(dashboard_queries.parked, None)
+QUEUES = Guarded(dashboard_queries.every_queue, None)
+TITLES = Guarded(dashboard_queries.task_titles, None)
+LABELS = Guarded(dashboard_queries.task_labels, None)
+ROOT_CAUSES = Guarded(root_causes, None)
+SETTLED_DEAD = Guarded(resolved_dead, None)
+
+
+class StalledQueue(Struct, frozen=True):
+    """A queue whose ready tasks are not being claimed."""
+
+    name: str
+    ready: int
+    seconds: float
+    paused: bool
+
+
+class Attention(Struct, frozen=True):
+    """The problems that the web UI highlights, such as dead tasks, open questions and stalled queues.
+
+    It includes only what the signed-in user's API key may see.
+    """
+
+    failures: list[models.FailureGroup]
+    more_failures: bool
+    questions: dashboard_queries.ParkedTasks
+    open_questions: list[models.Question]  # non-blocking questions, whose workers keep running
+    stalled_queues: list[StalledQueue]
+    lapsed_workers: list[models.WorkerView]
+    busy_workers: list[models.WorkerView]
+    paused: set[str]
+    health: models.Health  # dead counts exclude requeued and dismissed tasks
+    as_of: str
+    swarms: tuple[str, ...] = ()  # the names of the swarms that the key can see
+
+    @property
+    def dead(self) -> int:
+        """The number of dead tasks that have not been requeued or dismissed."""
+        return sum(group.count for group in self.failures)
+
+    @property
+    def question_count(self) -> int:
+        """The number of open questions."""
+        return len(self.questions.tasks) + len(self.open_questions)
+
+    @property
+    def total(self) -> int:
+        """The number of items that need attention.
+
+        The navigation bar shows this number as a badge. It equals the sum of the counts in the headings of
+        the overview page.
+        """
+        return self.dead + self.question_count + len(self.stalled_queues) + len(self.lapsed_workers)
+
+
+class AttentionCache:
+    """Caches, for a short time, the summary of what needs attention. Each API key has its own entry."""
+
+    def __init__(self, actions: PageActions) -> None:
+        self._actions = actions
+        self._cache: dict[str | None, tuple[int, str, Attention]] = {}
+
+    def invalidate(self, request: PageRequest) -> None:
+        """Forget the user's cached summary of what needs attention. Call this after the user acts."""
+        self._cache.pop(request.caller.key_id, None)
+
+    async def page(
+        self, request: PageRequest, template: str, status: int = HTTPStatus.OK, **context: Any
+    ) -> Response:
+        """Render a page in a thread, because rendering a large page would block the event loop.
+
+        The template gets two variables in addition to `context`. `attention` is the summary for the
+        navigation bar. `now` is the current time, unless `context` already sets it.
+        """
+        attention = await self.summary(request)
+        context.setdefault("now", rfc3339(self._actions.runtime.now_us()))
+        rendering = partial(render, request, template, status, attention=attention, **context)
+        return await self._actions.engine.compute(rendering)
+
+    async def summary(self, request: PageRequest, *, refresh: bool = False) -> Attention:
+        """Return what needs attention in the signed-in user's queues. `refresh` bypasses the cache."""
+        now_us = self._actions.runtime.elapsed_us()
+        at_us, version, cached = self._cache.get(request.caller.key_id, (0, "", None))
+        refresh = refresh or version != request.version
+        if cached is not None and not refresh and now_us - at_us < ATTENTION_CACHE_SECONDS * SECOND_US:
+            await self._actions.read(request, self._actions.key_name_query, None)
+            return cached
+        found = await self._load(request)
+        if len(self._cache) >= CALLERS_MAX:
+            self._cache.clear()
+        self._cache[request.caller.key_id] = now_us, request.version, found
+        return found
+
+    async def suggest_queue(self, request: PageRequest, error: TesseraError) -> TesseraError:
+        """Improve a `NotFound` error for a misspelled queue by suggesting a similar queue name.
+
+        Only queues that the signed-in user can access are suggested. If there is nothing to suggest, `error`
+        is returned unchanged.
+        """
+        name = request.path_params.get("queue") or request.fields.get("queue")
+        if not isinstance(error, NotFound) or not name:
+            return error
+        queues = (await self.summary(request)).health.queues
+        similar = None if name in queues else nearest(name, list(queues))
+        return error if similar is None else NotFound(f"no queue {name}: did you mean {similar}?")
+
+    async def open_questions(
+        self, request: PageRequest, queue: str | None, parked: dashboard_queries.ParkedTasks
+    ) -> list[models.Question]:
+        """Return the open questions that the signed-in user may answer, except those shown in `parked`.
+
+        Either the worker kept running after it asked, or the task waits for several answers.
+        """
+        params = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
+        found: models.Questions = await self._actions.read(request, "questions", params)
+        shown = {(task.task_id, task.parks) for task in parked.tasks}
+        return [
+            candidate
+            for candidate in found.questions
+            if (candidate.park is None or candidate.awaited)
+            and (candidate.task_id, candidate.park) not in shown
+            and _may_answer(request, candidate)
+        ]
+
+    async def _load(self, request: PageRequest) -> Attention:
+        failures: models.FailureGroups = await self._actions.read(request, "failures", models.AskFailures())
+        questions: dashboard_queries.ParkedTasks = await self._actions.read(
+            request, PARKED, dashboard_queries.AskParked()
+        )
+        workers: models.Workers = await self._actions.read(request, "workers", models.AskWorkers())
+        health: models.Health = await self._actions.read(request, "health", Nothing())
+        queues: list[models.QueueConfig] = await self._actions.read(request, QUEUES, Nothing())
+        paused = {queue.name for queue in queues if queue.paused}
+        settled: dict[str, int] = await self._actions.read(request, SETTLED_DEAD, None)
+        covered = {
+            name: queue
+            for name, queue in shown_counts(health.queues, settled).items()
+            if grants.sees_queue(request.caller, name)
+        }
+        stalled_queues = [
+            StalledQueue(name, queue.ready, queue.oldest_ready_age_seconds, name in paused)
+            for name, queue in covered.items()
+            if queue.oldest_ready_age_seconds is not None
+            and (queue.stalled or (name in paused and queue.oldest_ready_age_seconds >= STALLED_SECONDS))
+        ]
+        return Attention(
+            failures=failures.failures,
+            more_failures=failures.next is not None,
+            questions=questions,
+            open_questions=await self.open_questions(request, None, questions),
+            stalled_queues=sorted(stalled_queues, key=lambda queue: -queue.seconds),
+            paused=paused,
+            lapsed_workers=[
+                worker
+                for worker in workers.workers
+                if worker.lapsed_at
+                and not (worker.tasks or worker.has_recovered)
+                and not (workers.alive or {}).get(worker.worker)
+            ],
+            busy_workers=[worker for worker in workers.workers if worker.tasks],
+            health=replace(health, queues=covered),
+            as_of=failures.as_of,
+            swarms=tuple(with_landings(covered)),
+        )
+
+
+def shown_counts(
+    queues: dict[str, models.QueueHealth], settled: dict[str, int]
+) -> dict[str, models.QueueHealth]:
+    """Return each queue's health, with suspended tasks as waiting and only the dead ones that need attention.
+
+    `settled` holds the number of dead tasks that were requeued or dismissed, keyed by queue name.
+    """
+    return {
+        name: replace(queue.as_shown(), dead=max(0, queue.dead - settled.get(name, 0)))
+        for name, queue in queues.items()
+    }
+
+
+def totals_by_state(queues: dict[str, models.QueueHealth]) -> dict[str, int]:
+    """Return the number of tasks in each state, summed over the queues."""
+    return {state: sum(getattr(queue, state) for queue in queues.values()) for state in STATES}
+
+
+def _may_answer(request: PageRequest, question: models.Question) -> bool:
+    """Return True if the signed-in user's API key may answer the question.
+
+    The key must have access to the task's kind. Unless it is an admin key, it must also differ from the key
+    that the worker used to ask.
+    """
+    caller = request.caller
+    covered = caller.kinds is None or question.kind in caller.kinds
+    return covered and (caller.admin or caller.key_id != question.asked_key)

@@ -1,0 +1,1 @@
+"""The built-in HTTP server, and the adapter for ASGI servers."""

@@ -1,0 +1,1 @@
+"""Turn an agent's finished work into a checked commit and a task result."""

@@ -1,0 +1,180 @@
+"""Commit an agent's finished work, push it for other machines, and build the task's output."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import msgspec
+
+from tessera.core.limits import CHECKPOINT_BYTES_MAX
+from tessera.features.user_tasks.calls import call_in
+from tessera.swarm import blockers
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.gates.inspection import Inspection
+from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.lifecycle import delivery, sharing
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.origin import origin_in
+from tessera.swarm.lifecycle.work import (
+    Returned,
+    Work,
+    fitted,
+    output_for,
+    shortened_answer,
+    split_brief,
+    stored_output,
+    title_of,
+    work_in,
+)
+from tessera.swarm.plans.identity import source_in
+from tessera.swarm.runners.checkpoint import Checkpoint, Finished
+from tessera.swarm.runners.committing import authorship, commit_check, ignored_files
+from tessera.swarm.runners.committing.commit_hooks import Rejected, RunCommand
+from tessera.swarm.runners.committing.finishing import commit_work
+from tessera.swarm.transcript import recording
+from tessera.worker import Context
+
+CHECKPOINT_RESERVE_BYTES: Final = 1_000  # for the short fields that finishing adds
+
+
+def finish(
+    repository: Repository,
+    worktree: Worktree,
+    context: Context,
+    saved: Checkpoint,
+    answer: str,
+    run: RunCommand,
+    say: Callable[[str], object],
+) -> None:
+    """Commit a finished agent's changes, and copy the commit to a branch in the user's repository.
+
+    The commit and the agent's final `answer` are recorded in `saved`, the task's checkpoint. If other
+    machines need it, the commit is also pushed.
+
+    Raise `Failed` if the changes are rejected. Raise `Blocked` for a problem on this
+    machine, such as a full disk.
+    """
+    lease = context.lease
+    title = title_of(context.handover.title, lease.brief) or lease.task_id
+    call = call_in(lease.brief)
+    saved.answer = saved.report = None
+    room = max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
+    place = saved.worktree
+    saved.answer = fitted(answer, room)  # the message gets the other half
+    saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
+    message = authorship.message(context, saved, title, answer)
+    try:
+        if call.is_read_only:
+            worktree.repair_link()
+            worktree.git.run("reset", "--quiet", "--hard", place.base)
+            worktree.git.run("clean", "--quiet", "-ffd")
+        else:
+            message = commit_work(repository, worktree, saved, context, message, run, say)
+        commit = worktree.head()
+        if not saved.includes and repository.checkout.git.is_ancestor(commit, HEADS + repository.target):
+            commit = place.base  # the agent has only pulled in what others landed meanwhile
+        if commit != place.base:
+            saved.worktree = msgspec.structs.replace(
+                place, branch=repository.branches.publish(place.branch, commit)
+            )
+    except Rejected:
+        saved.rejected = worktree.head()
+        saved.save(context)
+        raise
+    except (GitError, OSError) as error:
+        if repository.is_disk_full(error):
+            raise Blocked(Kind.SETUP, repository.explain_worktree_error(error)) from error
+        raise
+    blockers.resolve(context)
+    if commit != place.base:
+        _share(repository, context, place.base, commit, title, say)
+    if not call.is_read_only and (warning := ignored_files.warning(worktree, place.base, commit)):
+        say(f"warning: {title}: {warning}")
+        context.note(recording.of(context).redact(warning))
+    saved.finished = Finished(saved.answer, commit, fitted(message, room), saved.outcome)
+    saved.answer = None
+    saved.save(context)
+    saved.finished = Finished(shortened_answer(answer), commit, message, saved.outcome)
+
+
+def output(repository: Repository, context: Context, saved: Checkpoint, *, lands: bool) -> dict[str, Any]:
+    """Build the output of a finished task: the agent's answer, branch, commit and diff.
+
+    If `lands` is True, also enqueue a task that merges the branch, or has a task without changes accepted.
+    """
+    assert saved.finished is not None
+    store = context.store
+    lease = context.lease
+    place = saved.worktree
+    finished = saved.finished
+    title = title_of(context.handover.title, lease.brief) or lease.task_id
+    returned = split_brief(lease.brief)[1]
+    has_pull_request = lands and returned is not None and returned.pull_request is not None
+    if finished.commit == place.base and not has_pull_request:  # a landing has to conclude a merged one
+        ticks = repository.landing.tick and source_in(lease.brief)
+        matters = finished.outcome == "done" or ticks or returned or origin_in(lease.brief)
+        if lands and matters and not delivery.is_exempt(store, store.task(lease.task_id)):
+            _enqueue_landing(context)
+        elif lands and ticks:
+            landing_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, place.base)
+        return {"answer": finished.answer, "branch": None, "outcome": finished.outcome}
+    git = repository.clone.git
+    includes = tuple(commit for commit in saved.includes if git.is_ancestor(commit, finished.commit))
+    work = Work(
+        place.branch, finished.commit, place.base, tuple(saved.other_bases), includes, finished.message
+    )
+    if lands:
+        _enqueue_landing(context)
+    return output_for(
+        git, work, finished.answer, recording.of(context).redact if repository.landing.gates else str
+    ) | ({"justification": saved.justification} if saved.justification else {})
+
+
+def resubmit(context: Context, returned: Returned) -> dict[str, Any]:
+    """Enqueue another landing for the latest work of an earlier round, and return that work's output."""
+    store = context.store
+    lease = context.lease
+    earlier = reversed(landing_tasks.lineage_of(store, store.task(lease.task_id)))
+    outputs = filter(work_in, (stored_output(store, task.task_id) for task in earlier))
+    _enqueue_landing(context)
+    work = {name: getattr(returned, name) for name in Work.__struct_fields__}
+    return next(outputs, None) or {"answer": returned.summary, **work}
+
+
+def _enqueue_landing(context: Context) -> None:
+    store = context.store
+    lease = context.lease
+    title = title_of(context.handover.title, lease.brief) or lease.task_id
+    landing_tasks.enqueue_landing(
+        store, lease.queue, lease.task_id, title, commit_check.alone_of(store, lease.task_id)
+    )
+
+
+def _share(
+    repository: Repository, context: Context, base: str, commit: str, title: str, say: Callable[[str], object]
+) -> None:
+    """Push `commit` to the configured remote if other machines need it, unless the gates find a secret.
+
+    A failed push only prints a warning, because this machine can still merge the commit.
+    """
+    if repository.remote is not None:
+        store = context.store
+        lease = context.lease
+        push = repository.lands_elsewhere or sharing.has_other_machines(store, repository, [lease.queue])
+        gates = Inspection(repository.clone.git, recording.of(context).redactor)
+        if repository.landing.gates and gates.secrets(base, commit):
+            if push:
+                say(
+                    f"warning: only this machine can land '{title}', because its commits may contain a secret"
+                )
+            return
+        try:
+            sharing.offer(repository, lease.task_id, commit, push=push)
+        except GitError as error:
+            say(
+                f"warning: only this machine can land '{title}', because the push of its work failed: {error}"
+            )

@@ -1,0 +1,1 @@
+"""Count what an agent spends, and compare it with budgets."""

@@ -1,0 +1,113 @@
+"""Record a task's cost while its agent works.
+
+The cost is saved incrementally, so that it is not lost if an attempt crashes or times out.
+
+An agent reports a running total for its session, and a session can be resumed under a new lease. Each lease
+therefore records only the increase.
+"""
+
+from __future__ import annotations
+
+import threading
+from contextlib import suppress
+
+from msgspec import Struct
+
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import Forbidden, NotFound, TesseraError
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_pages
+from tessera.core.text.money import total_text
+from tessera.features.queue.jobs.token_counts import tokens_in
+from tessera.library import Tessera
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.worker import Context
+from tessera.worker.agent_runs import AgentRun, register
+
+
+class Used(Struct, frozen=True):
+    """An amount of usage, in dollars and tokens."""
+
+    usd: float = 0
+    tokens: int = 0
+    unpriced: int = 0  # the calls that `usd` leaves out
+
+    @property
+    def dollars(self) -> str:
+        """The cost as text, marked if it is partial."""
+        return total_text(f"${self.usd:,.2f}", self.unpriced)
+
+    def plus(self, run: AgentRun) -> Used:
+        """Return these totals plus the cost and tokens of the agent run `run`."""
+        return Used(
+            self.usd + (run.cost_usd or 0),
+            self.tokens + tokens_in(json_text(run.usage)),
+            self.unpriced + (run.cost_usd is None),
+        )
+
+
+class ModelJob:
+    """Saves the total tokens and cost of one agent run to the store, as one entry in the task's costs.
+
+    Errors from the store are ignored, so that they do not interrupt the agent.
+    """
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._job_id: str | None = None
+        self._recorded: object = None
+        self._lock = threading.Lock()
+
+    def note(self, run: AgentRun, status: str = "in_progress") -> None:
+        """Record the tokens and cost of `run` so far.
+
+        The first call creates the record and needs a valid lease. Later calls update it, even after the lease
+        has ended.
+        """
+        store = self._context.store
+        state = (status, dict(run.usage), run.cost_usd)
+        cost_usd = run.cost_usd
+        if cost_usd is None and self._context.lease.has_budget is True:
+            cost_usd = _list_price(run, has_ended=status != "in_progress")
+        with self._lock, suppress(TesseraError):
+            if state != self._recorded:
+                self._job_id = self._job_id or register(store, self._context.lease, run)
+                store.update_job(self._job_id, status=status, usage=run.usage, cost_usd=cost_usd)
+                self._recorded = state
+
+
+def _list_price(run: AgentRun, *, has_ended: bool) -> float | None:
+    """Price a run whose program reports only tokens, as Codex does, so that a workflow's budget counts it."""
+    from tessera.durable.costs import prices
+
+    total = run.usage.get("total_tokens", 0)
+    output = run.usage.get("output_tokens", 0)
+    # An unfinished turn has only the sum of its requests' context sizes, nearly all of which is cached.
+    cached = run.usage.get("cached_read_tokens", 0) if "output_tokens" in run.usage else total
+    usd = prices.usd(run.model, input_tokens=total - output, output_tokens=output, cache_read_tokens=cached)
+    if usd is None and total and has_ended:
+        prices.warn_of_unpriced(run.model)
+    return usd
+
+
+def used_by(store: Tessera, task_id: str, session: str = "") -> Used:
+    """Return the cost and tokens of all attempts at a task, or only those of the given `session`."""
+    pages = all_pages(store.jobs, task_id, limit=PAGE_MAX)
+    jobs = [job for page in pages for job in page.jobs if job.job_id.startswith(session)]
+    return Used(
+        sum(job.cost_usd or 0 for job in jobs),
+        sum(tokens_in(json_text(job.usage)) for job in jobs),
+        sum(job.cost_usd is None for job in jobs),
+    )
+
+
+def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
+    """Return the dollars and tokens spent on a queue's tasks, including the reviews of their work."""
+    costs = [store.costs(queue, since)]
+    with suppress(Forbidden, NotFound):  # nothing lands, or the key is only for the tasks
+        costs.append(store.costs(landing_tasks.queue_for(queue), since))
+    return Used(
+        sum(each.total_usd for each in costs),
+        sum(each.tokens for each in costs),
+        sum(each.unpriced for each in costs),
+    )

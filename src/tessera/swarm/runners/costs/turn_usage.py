@@ -1,0 +1,175 @@
+"""Count the tokens and cost of an agent's turn, and detect the LLM provider's usage limit errors.
+
+Malformed usage reports from the agent program are ignored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct, structs
+
+from tessera.core.documents import lenient
+from tessera.swarm.permissions.rules import Request
+from tessera.swarm.runners.launching.programs import Program
+from tessera.swarm.runners.turns.usage_limits import MESSAGE_CHARS_MAX, LimitSignal
+from tessera.worker.agent_runs import AgentRun
+
+# The fields of an error's data in which the adapters classify it, and the values that mean a limit.
+_LIMIT_ERRORS: Final = {
+    "codexErrorInfo": ("usageLimitExceeded", "rateLimitExceeded"),
+    "errorKind": ("rate_limit", "billing_error"),
+}
+_Amount = Annotated[float, Meta(ge=0, le=1e12)]
+_Count = Annotated[int, Meta(ge=0)]
+
+
+class _PromptUsage(Struct, rename="camel"):
+    """The tokens of one prompt, in the agent's response to it."""
+
+    total_tokens: _Count
+    input_tokens: _Count
+    output_tokens: _Count
+    thought_tokens: _Count | None = None
+    cached_read_tokens: _Count | None = None
+    cached_write_tokens: _Count | None = None
+
+
+class _ModelRequest(Struct):
+    """The usage of one LLM request, as reported by Tessera's opencode plugin (`opencode_usage.js`)."""
+
+    usd: _Amount
+    tokens: Annotated[dict[Annotated[str, Meta(max_length=40)], _Amount], Meta(max_length=10)]
+
+
+class _OpencodeLimit(Struct, rename="camel"):
+    """A report from Tessera's opencode plugin that it stopped the agent at a usage limit."""
+
+    message: str
+    resets_at: _Amount
+
+
+class _ClaudeLimit(Struct, rename="camel"):
+    """The state of a Claude subscription's usage limit."""
+
+    status: str
+    resets_at: _Amount | None = None
+    is_using_overage: bool = False  # paid usage continues beyond the limit
+
+
+class TurnUsage:
+    """Counts the tokens and cost of an agent's turn, from its Agent Client Protocol messages.
+
+    Attributes:
+        run: The model, and the usage of the turn so far.
+        updated: An `asyncio.Event` that is set when `run` may have changed.
+        limit: The usage limit that the program has reported reaching, if any.
+        has_stopped_at_limit: True if the turn was cut short by that limit.
+    """
+
+    def __init__(self, program: Program, over_budget: Callable[[AgentRun], Request | None]) -> None:
+        """Start counting usage for `program`.
+
+        `over_budget` is called whenever the usage changes. If the task's budget is spent, it returns a
+        request for a person to approve more spending. Otherwise it returns None.
+        """
+        self._over_budget = over_budget
+        self._session_usd = 0.0  # the session's total cost, as last reported
+        self._step_tokens = 0  # of the latest model request, until they are counted
+        self._reports_requests = False  # exact figures arrive for each request, so others are ignored
+        self.run = AgentRun("", program.model or program.name)
+        self._ended = self.run.usage  # of the prompts that have ended; a refusal can lead to another
+        self._reported: _PromptUsage | None = None  # in the response to the latest prompt
+        self.updated = asyncio.Event()
+        self.has_stopped_at_limit = False
+        self.limit: LimitSignal | None = None
+
+    async def begin(self, session_id: str, session_usd: float) -> None:
+        """Start tracking the usage of an agent session. `session_usd` is what it has already cost."""
+        self.run.session = session_id
+        self._session_usd = session_usd
+
+    async def observe(self, update: Any) -> Request | None:
+        """Add the tokens and cost from one Agent Client Protocol `session/update` notification.
+
+        If the task's budget is now spent, return a request for a person to approve more spending.
+        """
+        before = self.run.usage, self.run.cost_usd
+        if update.session_update == "usage_update":
+            self._read_update(update)
+        elif update.session_update == "tool_call" and self._step_tokens:
+            self._count_step()
+        if (self.run.usage, self.run.cost_usd) == before:
+            return None
+        self.updated.set()
+        return self._over_budget(self.run)
+
+    def read_response(self, message: Any) -> None:
+        """Remember the usage in a JSON-RPC message, if it is the response to a prompt.
+
+        Agent programs send this field, but the SDK's model of the response omits it since version 1.2.
+        """
+        result = lenient.convert(message, dict, key="result") or {}
+        if "stopReason" in result:
+            self._reported = lenient.convert(result, _PromptUsage, key="usage")
+
+    async def end(self) -> None:
+        """Record the final usage of a prompt, if the agent's response reported it."""
+        if self._reported is not None and not self._reports_requests:
+            reported = structs.asdict(self._reported).items()
+            total = {name: count + self._ended.get(name, 0) for name, count in reported if count is not None}
+            if total["total_tokens"] >= self.run.usage.get("total_tokens", 0):
+                self.run.usage = total
+        self._ended = self.run.usage
+
+    def limit_behind(self, error: BaseException | None) -> LimitSignal | None:
+        """Return the usage limit that caused `error`, or None if the agent program signalled no limit."""
+        data = getattr(error, "data", None)
+        if isinstance(data, dict) and any(data.get(name) in kinds for name, kinds in _LIMIT_ERRORS.items()):
+            return self.limit or LimitSignal()
+        return self.limit
+
+    def _read_update(self, update: Any) -> None:
+        meta = update.field_meta or {}
+        self.run.model = lenient.convert(meta.get("_claude/model"), str) or self.run.model
+        if request := lenient.convert(meta.get("_tessera/request"), _ModelRequest):
+            self._count_request(request)
+        elif stop := lenient.convert(meta.get("_tessera/limit"), _OpencodeLimit):
+            self.limit = LimitSignal(stop.resets_at, stop.message[:MESSAGE_CHARS_MAX])
+            self.has_stopped_at_limit = True
+        elif state := lenient.convert(meta.get("_claude/rateLimit"), _ClaudeLimit):
+            is_reached = state.status == "rejected" and not state.is_using_overage
+            self.limit = LimitSignal(state.resets_at) if is_reached else None
+        elif not self._reports_requests:
+            self._step_tokens = update.used
+            if update.cost is not None and update.cost.currency == "USD":
+                self._count_cost(lenient.convert(update.cost.amount, _Amount))
+
+    def _count_request(self, request: _ModelRequest) -> None:
+        self._reports_requests = True
+        tokens = Counter({name: round(count) for name, count in request.tokens.items()})
+        tokens["total_tokens"] = tokens.total()
+        self.run.usage = dict(Counter(self.run.usage) + tokens)
+        if request.usd:  # 0 means that opencode does not know the model's price
+            self.run.cost_usd = (self.run.cost_usd or 0) + request.usd
+
+    def _count_step(self) -> None:
+        """Add the estimated tokens of the latest LLM request to the running total.
+
+        The exact total is not known until the agent's whole turn has ended.
+        """
+        self.run.usage = {"total_tokens": self.run.usage.get("total_tokens", 0) + self._step_tokens}
+        self._step_tokens = 0
+
+    def _count_cost(self, session_usd: float | None) -> None:
+        """Add the increase in the session's total cost, `session_usd`, to this turn's cost.
+
+        If the total has decreased, the agent program has reset its counter, so the whole new total is added.
+        """
+        if session_usd is not None:
+            more = round(session_usd - self._session_usd, 9)
+            self.run.cost_usd = (self.run.cost_usd or 0) + (more if more >= 0 else session_usd)
+            self._session_usd = session_usd

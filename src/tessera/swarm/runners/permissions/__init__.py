@@ -1,0 +1,1 @@
+"""Decide an agent's permission requests, and remember people's answers."""

@@ -1,0 +1,1 @@
+"""Compose an agent's prompts."""

@@ -1,0 +1,80 @@
+"""Read people's messages and changed instructions for a running task.
+
+Delivery is at least once: a message moves from the checkpoint's `sent` to `heard` only when the agent has
+reached an outcome with it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
+
+from tessera.core.errors import RateLimited, Unavailable
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_pages
+from tessera.features.queue.models import Note
+from tessera.features.user_tasks.related_tasks import steps_of
+from tessera.swarm.lifecycle.tasks import attempts_of
+from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.worker import Context
+
+POLL_SECONDS: Final = 1.0
+
+
+@dataclass
+class Mailbox:
+    """The messages for one attempt. Methods block unless they are async."""
+
+    context: Context
+    saved: Checkpoint
+
+    @cached_property
+    def _task_ids(self) -> set[str]:
+        store = self.context.store
+        rounds = attempts_of(store.task(self.context.lease.task_id))
+        return {
+            step.task.task_id
+            for task_id in {rounds[0], rounds[-1]}  # a hashed id does not lead back to the first round
+            for step in steps_of(lambda name, follow: store.task(name, follow=follow), task_id)
+        }
+
+    def unread(self) -> list[Note]:
+        """Return the messages that the agent has not heard, from all rounds and requeues, oldest first."""
+        notes = (
+            note
+            for task_id in self._task_ids
+            for page in all_pages(self.context.store.notes, task_id=task_id, limit=PAGE_MAX)
+            for note in page.notes
+            if note.kind == "message" and note.note_id not in self.saved.heard
+        )
+        return sorted(notes, key=lambda note: note.created_at)
+
+    def take(self) -> list[str]:
+        """Return the unsent instructions and messages as paragraphs of a prompt, and mark them as sent."""
+        new = self._unsent()
+        self.saved.sent = [*self.saved.sent, *new]
+        return list(new.values())
+
+    def has_unsent(self) -> bool:
+        """Return True if there is something to take. Return False while the store is unavailable."""
+        with suppress(Unavailable, RateLimited):
+            return bool(self._unsent())
+        return False
+
+    async def watch(self, interrupt: Callable[[], Awaitable[None]]) -> None:
+        """Call `interrupt` at each poll that finds something to take. Run until cancelled."""
+        while True:
+            await asyncio.sleep(POLL_SECONDS)
+            if await asyncio.to_thread(self.has_unsent):
+                await interrupt()
+
+    def _unsent(self) -> dict[str, str]:
+        texts = {
+            f"{entry.kind} {entry.version}": f"# Instructions\n\n{entry.text}"
+            for entry in self.context.store.handover(self.context.lease.task_id).instructions
+        } | {note.note_id: f"# Message from {note.worker}\n\n{note.text}" for note in self.unread()}
+        return {key: text for key, text in texts.items() if key not in self.saved.sent}

@@ -1,0 +1,1 @@
+"""Decide whether a task may start, and prepare its worktree."""

@@ -1,0 +1,107 @@
+"""Choose the agent program and model for each task, and report switches to and from fallbacks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from tessera.core.errors import NotFound
+from tessera.swarm.config import Agents
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.work import Cause, split_brief
+from tessera.swarm.runners.agent_limits import AgentLimits
+from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.launching.choices import Choice, choices_of, pick
+from tessera.worker import Context
+
+
+class Chooser:
+    """Chooses each task's agent program and model: the worker's first choice, or a fallback."""
+
+    def __init__(self, limits: AgentLimits, resumes: Sequence[Agents], say: Callable[[str], object]) -> None:
+        """Create a chooser for one worker.
+
+        Args:
+            limits: Provides the agent programs and models to choose from, and the state of their usage
+                limits.
+            resumes: The `[[agents]]` settings of other workers, whose interrupted tasks this worker may
+                resume.
+            say: Prints a message for the user.
+        """
+        self._accounts = limits.accounts
+        self._own = limits.choices
+        self._known = [*self._own, *(choice for block in resumes for choice in choices_of(block))]
+        self._say = say
+        self._has_left_first_choice = False  # because its account was paused
+
+    def choice_of(self, saved: Checkpoint) -> Choice | None:
+        """Return the agent program and model with which to continue the attempt in `saved`.
+
+        Prefer the attempt's exact settings, and otherwise any settings with the same agent program. Return
+        None if this worker is not configured for that program.
+        """
+        same_program = [choice for choice in self._known if choice.name == saved.program]
+        exact = [choice for choice in same_program if choice.key == saved.choice]
+        return next(iter(exact or same_program), None)
+
+    def choose(self, context: Context, resumed: Checkpoint | None, title: str) -> Choice | None:
+        """Choose the agent program and model for a claimed task. Return None if all are at a usage limit.
+
+        To continue an attempt, pass its checkpoint as `resumed`. The attempt keeps its program and model if
+        they are still usable. The choice is recorded in `resumed`.
+        """
+        paused = self._accounts.paused()
+        current = None if resumed is None else self.choice_of(resumed)
+        if resumed is not None and current is not None and current.account not in paused:
+            resumed.use(current)
+            return current
+        retries = self._retries(context)
+        chosen = pick(self._own, retries, paused)
+        planned = pick(self._own, retries, ())
+        if chosen is None or planned is None:
+            return None
+        first = self._own[0]
+        if resumed is not None:
+            self._say(f"switching from {current or resumed.program} to {chosen}: {title} (usage limit)")
+            # A session keeps its model, so only a new one returns to the program's default.
+            if current is None or current.runs != chosen.runs or (current.model and not chosen.model):
+                resumed.session = resumed.continues = ""
+            resumed.use(chosen)
+        elif chosen != planned:
+            self._say(f"switching from {planned} to {chosen}: {title} (usage limit)")
+        elif chosen != first:
+            reason = "the last attempt failed" if context.lease.failures else "its work was sent back"
+            self._say(f"falling back to {chosen}: {title} ({reason})")
+        elif self._has_left_first_choice:
+            self._say(f"switching back to {first}: {title} (the usage limit has reset)")
+        if chosen == first or first.account in paused:
+            self._has_left_first_choice = chosen != first
+        return chosen
+
+    def seconds_until_available(self, account: str, pause_seconds: float) -> float:
+        """Return how many seconds a task must wait after an LLM provider account hits its usage limit.
+
+        `account` is paused for `pause_seconds`. The wait is shorter if a fallback account is available
+        sooner.
+        """
+        paused = self._accounts.paused()
+        if account not in paused:  # the pause was not recorded, so the next lease would not switch
+            return pause_seconds
+        others = (paused.get(choice.account, 0) for choice in self._own if choice.account != account)
+        return min([pause_seconds, *others])
+
+    def _retries(self, context: Context) -> int:
+        """Count how often a task has failed, plus how often the merge queue has rejected its work.
+
+        The count includes earlier tasks for the same work, because each rejection creates a new task.
+        """
+        lease = context.lease
+        store = context.store
+        retries = lease.failures
+        if len(self._own) > 1 and (returned := split_brief(lease.brief)[1]) is not None:
+            retries -= sum(cause != Cause.MERGE_QUEUE for cause in returned.causes)
+            for task_id in landing_tasks.attempts_of(store.task(lease.task_id))[:-1]:
+                retries += 1
+                with suppress(NotFound):  # deleted after its retention period
+                    retries += store.task(task_id).failures
+        return retries

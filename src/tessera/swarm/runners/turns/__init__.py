@@ -1,0 +1,1 @@
+"""Watch an agent's turn, and decide how it ended."""

@@ -1,0 +1,1 @@
+"""Read and edit the registry of repositories that the `gita` tool keeps."""

@@ -1,0 +1,1 @@
+"""How agents and bridges report their activity, and acknowledge wake-up prompts."""

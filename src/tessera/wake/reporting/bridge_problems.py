@@ -1,0 +1,36 @@
+"""The files in which running bridges report to `tessera wake doctor` why they cannot wake an agent."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tessera.core.system.atomic_write import atomic_write
+
+AGE_SECONDS_MAX: Final = 120  # a bridge rewrites its file in every pass, so an older file has no bridge
+
+
+def path(directory: Path, bridge: str) -> Path:
+    """Return the file of the bridge that `bridge` identifies."""
+    return directory / f"problems-{hashlib.sha256(bridge.encode()).hexdigest()[:16]}.txt"
+
+
+def save(file: Path, problems: list[str]) -> None:
+    """Replace a bridge's problems. They are also in its log, so a full disk is ignored."""
+    with suppress(OSError):
+        if problems:
+            with atomic_write(file, sync=False) as opened:
+                opened.write("\n".join(problems).encode())
+        else:
+            file.unlink()
+
+
+def current(directory: Path, now_seconds: float) -> Iterator[str]:
+    """Yield the problems of all bridges."""
+    for file in sorted(directory.glob("problems-*.txt")):
+        with suppress(FileNotFoundError):
+            if now_seconds - file.stat().st_mtime < AGE_SECONDS_MAX:
+                yield from file.read_text(encoding="utf-8").splitlines()

@@ -1,0 +1,75 @@
+"""The `tessera wake mcp` server, which lets a sandboxed agent acknowledge wake-up prompts."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Raw, Struct
+
+from tessera.core.documents.decoding_errors import expected
+from tessera.mcp import stdio
+from tessera.mcp.protocol import INVALID_PARAMS, Fault, Result, Server
+from tessera.wake.client import Client
+from tessera.wake.errors import WakeError
+
+_ID: Final = r"^m_[0-9a-f]{16}$"
+_NOTE_CHARS_MAX: Final = 512
+_TOOL: Final[dict[str, Any]] = {
+    "name": "wake_ack",
+    "description": "Acknowledge that you have read a wake. Returns whether it was already acknowledged.",
+    "inputSchema": {
+        "type": "object",
+        "properties": {
+            "message_id": {"type": "string", "pattern": _ID, "description": "The id in the wake's header."},
+            "note": {
+                "type": "string",
+                "default": "",
+                "maxLength": _NOTE_CHARS_MAX,
+                "description": "Optional note for the sender.",
+            },
+        },
+        "required": ["message_id"],
+    },
+    "outputSchema": {"type": "object", "additionalProperties": True},
+}
+
+
+class _Ack(Struct, frozen=True):
+    """The arguments of the `wake_ack` tool."""
+
+    message_id: Annotated[str, Meta(pattern=_ID)]
+    note: Annotated[str, Meta(max_length=_NOTE_CHARS_MAX)] = ""
+
+
+def serve(client: Client) -> None:
+    """Run the MCP server that lets agents acknowledge wake-up prompts, until stdin is closed."""
+    server = Server(
+        "tessera-wake",
+        "Tessera wake",
+        "Acknowledge each [Tessera wake m_…] once.",
+        lambda: Raw(msgspec.json.encode([_TOOL])),
+    )
+
+    async def call(name: str, arguments: dict[str, Any]) -> Result:
+        if name != _TOOL["name"]:
+            raise Fault(INVALID_PARAMS, "unknown tool: call tools/list to see the available tools")
+        try:
+            ack = msgspec.convert(arguments, _Ack)
+        except msgspec.ValidationError as error:
+            why, field = expected(error, _Ack)
+            return Result(f"invalid_request: {field and field + ': '}{why}", is_error=True)
+        return await asyncio.to_thread(_acknowledge, client, ack)
+
+    asyncio.run(stdio.serve(server, call))
+
+
+def _acknowledge(client: Client, ack: _Ack) -> Result:
+    try:
+        response = client.call("ack", message_id=ack.message_id, source="mcp", note=ack.note or None)
+    except WakeError as error:
+        return Result(f"{error.code}: {error.detail}", is_error=True)
+    result = {"message_id": ack.message_id, "state": response["state"], "already": response["already"]}
+    text = msgspec.json.encode(result)
+    return Result(text.decode(), Raw(text))

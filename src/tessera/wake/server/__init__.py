@@ -1,0 +1,1 @@
+"""The wake service's process: its connections, request handlers and dispatcher."""

@@ -1,0 +1,336 @@
+"""The dispatcher, which delivers wake-up prompts to each agent in the order they were sent.
+
+Each endpoint (registered agent session) has at most one writer, a background task that delivers its prompts.
+`Dispatcher.step` does the work that is due and starts the writers. The daemon calls `step` after each send
+and on a timer, and tests call it with a fake clock.
+
+Deadlines are wall-clock times. When the wall clock and the monotonic clock diverge, all open deadlines shift
+by the difference. A clock change or a suspended laptop therefore does not make a delivery time out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import msgspec
+
+from tessera.core.loggers import get_logger
+from tessera.core.runtime import Runtime
+from tessera.wake import states
+from tessera.wake.endpoints.file import FileEndpoint
+from tessera.wake.endpoints.hook import HookEndpoint, owner_liveness
+from tessera.wake.endpoints.protocol import ALIVE, Endpoint, Liveness
+from tessera.wake.endpoints.pty import PtyEndpoint, WrapperConnection
+from tessera.wake.endpoints.session import SessionEndpoint
+from tessera.wake.endpoints.tmux import TmuxEndpoint
+from tessera.wake.errors import Storage
+from tessera.wake.limits import (
+    BLOCKED_US,
+    CHECK_US,
+    DELIVERIES_MAX,
+    FRESH_US,
+    JUMP_US,
+    PUT_BACK_US,
+    RECHECK_US,
+    SWEEP_US,
+    TTL_MS,
+    WRITE_US,
+)
+from tessera.wake.protocol import Ack
+from tessera.wake.sessions.live_sessions import LiveSessions
+from tessera.wake.states import Result
+from tessera.wake.storage import deliveries, endpoint_registry
+from tessera.wake.storage.deliveries import Delivery
+from tessera.wake.storage.rows import EndpointRow, MessageRow
+from tessera.wake.storage.store import Transaction
+
+log = get_logger("tessera.wake")
+Run = Callable[..., Awaitable[Any]]
+
+
+class WriterGate:
+    """Tells the code that types a wake-up prompt into an agent's session whether it may continue.
+
+    Call `typing()` before writing the text and `typed()` afterwards, to record progress. Stop if either
+    returns False, because this attempt has lost its exclusive right to deliver the prompt. Also stop if
+    `late()` returns True, because time has run out.
+    """
+
+    def __init__(self, run: Run, runtime: Runtime, delivery: Delivery) -> None:
+        self._run = run
+        self._runtime = runtime
+        self._delivery = delivery
+        self._end = runtime.elapsed_us() + WRITE_US
+
+    async def typing(self) -> bool:
+        has_lease = await self._note("typing")
+        self._runtime.reach("wake.typing")
+        return has_lease
+
+    async def typed(self) -> bool:
+        has_lease = await self._note("typed")
+        self._runtime.reach("wake.typed")
+        return has_lease
+
+    async def _note(self, phase: str) -> bool:
+        message_id = self._delivery.message.message_id
+        lease_id = self._delivery.lease_id
+        return await self._run(deliveries.note_phase, message_id, lease_id, phase)
+
+    def late(self) -> bool:
+        return self._runtime.elapsed_us() >= self._end
+
+
+class Dispatcher:
+    """Delivers the wake-up prompts that are due, using one background task per agent session.
+
+    The constructor's `run` argument runs a function in a database transaction.
+    """
+
+    def __init__(self, run: Run, runtime: Runtime, sessions: LiveSessions) -> None:
+        self._run = run
+        self._sessions = sessions
+        self._runtime = runtime
+        self.on_writer_done: Callable[[], None] = lambda: None  # Called when a writer finishes.
+        self.wrappers: dict[str, WrapperConnection] = {}  # The connections of pty endpoints.
+        self._writers: dict[str, asyncio.Task[None]] = {}
+        self._not_before: dict[str, int] = {}  # Endpoint -> earliest next write, on the monotonic clock.
+        self._checked: dict[str, int] = {}  # Endpoint -> time of its last liveness check.
+        self._blocked: dict[str, int] = {}  # Endpoint -> time a hook reported a permission prompt.
+        self._swept_at: int | None = None
+        self._clock_offset: int | None = None  # Wall clock minus monotonic clock.
+
+    async def step(self) -> None:
+        """Expire overdue deliveries, recheck the agent sessions, and start the deliveries that are due."""
+        await self._watch_clock()
+        now = self._runtime.elapsed_us()
+        if self._swept_at is None or now - self._swept_at >= SWEEP_US:
+            self._swept_at = now
+            await self._acknowledge_taken()
+            await self._run(deliveries.sweep)
+            await self.refresh(age_us=CHECK_US)
+        for due in await self._run(lambda tx: tx.all("due_endpoints", now=tx.now)):
+            if due.endpoint_id in self._writers or len(self._writers) >= DELIVERIES_MAX:
+                continue
+            if now >= self._not_before.get(due.endpoint_id, 0):
+                self._not_before.pop(due.endpoint_id, None)
+                self._writers[due.endpoint_id] = asyncio.create_task(self._write_all(due.endpoint_id))
+
+    async def idle(self) -> None:
+        """Wait until all background delivery tasks have finished."""
+        while self._writers:
+            await asyncio.gather(*self._writers.values())
+
+    async def soon(self) -> float:
+        """Return how many seconds the delivery loop should sleep before its next pass.
+
+        The sleep ends when the next prompt or retry is due, and is capped so that timeouts are noticed
+        promptly.
+        """
+        now = self._runtime.elapsed_us()
+        next_at = min(self._not_before.values(), default=now + SWEEP_US)
+        next_due = await self._run(lambda tx: tx.one("next_due").value)
+        if next_due is not None:
+            ahead = next_due * 1_000 - self._runtime.now_us()
+            if ahead > 0:
+                next_at = min(next_at, now + ahead)
+        return max(0.001, min(SWEEP_US, next_at - now) / 1e6)
+
+    def forget(self, endpoint_id: str) -> None:
+        """Clear the cached status and backoff of an endpoint (agent session), so the next poll checks it."""
+        self._checked.pop(endpoint_id, None)
+        self._not_before.pop(endpoint_id, None)
+
+    async def _acknowledge_taken(self) -> None:
+        """Mark a delivered prompt as acknowledged once it shows up in the agent's transcript."""
+        waiting: dict[str, list[str]] = {}
+        for wake in await self._run(lambda tx: tx.all("awaiting")):
+            waiting.setdefault(wake.endpoint_id, []).append(wake.message_id)
+        for endpoint_id, message_ids in waiting.items():
+            session = self._sessions.of_endpoint(endpoint_id)
+            if session is None:
+                continue
+            for message_id in await self._sessions.programs[session.program].taken(session, message_ids):
+                ack = Ack(message_id=message_id, source="session", by=session.program)
+                await self._run(deliveries.acknowledge, ack)
+
+    def record_hook_event(self, endpoint_id: str, hook_event: str) -> None:
+        """Note an event that an agent reported, and recheck soon whether its session can take a prompt.
+
+        The event `permission` marks the agent as waiting for its user's approval. Any other event clears that
+        mark.
+        """
+        self._blocked.pop(endpoint_id, None)
+        if hook_event == "permission":
+            self._blocked[endpoint_id] = self._runtime.elapsed_us()
+        self.forget(endpoint_id)
+
+    def _was_just_blocked(self, row: EndpointRow) -> bool:
+        """Return True if an agent reported a moment ago that it is showing a permission dialog.
+
+        Agents do not report when the dialog closes, so the report expires after `BLOCKED_US`. It applies only
+        to sessions that receive prompts by simulated typing.
+        """
+        at = self._blocked.get(row.endpoint_id)
+        typed_into = row.kind in ("tmux", "pty") and self._sessions.of_endpoint(row.endpoint_id) is None
+        return typed_into and at is not None and self._runtime.elapsed_us() - at < BLOCKED_US
+
+    async def refresh(self, repo: str | None = None, age_us: int = FRESH_US) -> None:
+        """Recheck the liveness of all endpoints (registered agent sessions), or only those in `repo`.
+
+        An endpoint that was checked within the last `age_us` microseconds is skipped.
+        """
+        await (self._sessions.scan_briefly(age_us) if age_us else self._sessions.scan(0))
+        now = self._runtime.elapsed_us()
+        rows = [
+            row
+            for row in await self._run(lambda tx: tx.all("open_endpoints"))
+            if now - self._checked.get(row.endpoint_id, now - age_us) >= age_us
+            and (repo is None or repo in row.repo_names)
+        ]
+        for row in rows:
+            self._checked[row.endpoint_id] = now
+        await asyncio.gather(*map(self._check, rows))
+
+    def _just_checked(self, endpoint_id: str) -> bool:
+        at = self._checked.get(endpoint_id)
+        return at is not None and self._runtime.elapsed_us() - at < FRESH_US
+
+    async def _check(self, row: EndpointRow) -> Liveness:
+        try:
+            liveness = await self._endpoint(row).identify()
+            if liveness is ALIVE and row.owner_pid is not None and row.kind != "hook":
+                liveness = await owner_liveness(row)
+        except msgspec.ValidationError:
+            liveness = Liveness(states.GONE, "target_unreadable")
+        except Storage:
+            raise
+        except Exception as error:
+            liveness = Liveness(states.STALE, _error_reason(error, row))
+        if (
+            row.kind in ("pty", states.FOUND_KIND)
+            and liveness.state == states.STALE
+            and self._away_too_long(row)
+        ):
+            liveness = Liveness(states.GONE, "did_not_come_back")
+        if liveness.state != row.state:
+            await self._run(endpoint_registry.set_liveness, row.endpoint_id, liveness.state, liveness.reason)
+        return liveness
+
+    def _away_too_long(self, row: EndpointRow) -> bool:
+        return row.away_since is not None and self._runtime.now_us() // 1_000 - row.away_since > TTL_MS
+
+    def _endpoint(self, row: EndpointRow) -> Endpoint:
+        session = self._sessions.of_endpoint(row.endpoint_id)
+        if session is not None or row.kind == states.FOUND_KIND:
+            return SessionEndpoint(row, session, self._sessions)
+        if row.kind == "tmux":
+            return TmuxEndpoint(row, self._runtime)
+        if row.kind == "pty":
+            return PtyEndpoint(row, self.wrappers)
+        return HookEndpoint(row) if row.kind == "hook" else FileEndpoint(row)
+
+    async def _write_all(self, endpoint_id: str) -> None:
+        """Deliver an agent session's wake-up prompts in order, until one of them has to wait."""
+        try:
+            while await self._write_one(endpoint_id):
+                pass
+        except Storage as error:
+            log.warning("delivery postponed by a message store error: %s", error.detail)
+            self._not_before[endpoint_id] = self._runtime.elapsed_us() + RECHECK_US
+        except Exception:
+            log.exception("unexpected error during a delivery")
+            self._not_before[endpoint_id] = self._runtime.elapsed_us() + PUT_BACK_US
+        finally:
+            del self._writers[endpoint_id]
+            self.on_writer_done()
+
+    async def _write_one(self, endpoint_id: str) -> bool:
+        """Try to deliver the next wake-up prompt that is queued for an agent session.
+
+        Return True if the following prompt can be tried immediately.
+        """
+        row, head = await self._run(_next, endpoint_id)
+        if row is None or head is None:
+            return False
+        liveness = Liveness(row.state, row.reason)
+        endpoint = self._endpoint(row)
+        if row.state not in states.ENDED and not self._just_checked(endpoint_id):
+            liveness = await self._check(row)
+        if liveness.state == states.LIVE:
+            reason = states.BLOCKED if self._was_just_blocked(row) else await _ready(endpoint, row, head)
+            if reason is None and row.kind in ("tmux", "pty") and not isinstance(endpoint, SessionEndpoint):
+                # An agent with its own message channel may have just started in this terminal.
+                await self._sessions.scan(FRESH_US)
+                endpoint = self._endpoint(row)
+                reason = await _ready(endpoint, row, head) if isinstance(endpoint, SessionEndpoint) else None
+            elif reason == "session_not_found":
+                await self._sessions.scan_briefly(FRESH_US)
+            if reason is not None:  # The endpoint may be unready because it is gone.
+                liveness = await self._check(row)
+        else:
+            reason = liveness.reason or liveness.state
+        if liveness.state in states.ENDED:
+            return False  # Its wakes wait for a replacement without using an attempt.
+        if reason is not None:
+            await self._run(deliveries.defer, head.message_id, reason)
+            self._not_before[endpoint_id] = self._runtime.elapsed_us() + RECHECK_US
+            return False
+        delivery = await self._run(deliveries.claim, head.message_id)
+        if delivery is None:
+            return False
+        try:
+            result = await endpoint.write(delivery, WriterGate(self._run, self._runtime, delivery))
+        except Storage:
+            raise
+        except Exception as error:
+            result = Result(states.STAGED, _error_reason(error, row))
+        if result.outcome == states.NOT_READY and result.reason != "too_long_for_one_line":
+            reason = result.reason or result.outcome
+            await self._run(deliveries.put_back, head.message_id, delivery.lease_id, reason)
+            self._not_before[endpoint_id] = self._runtime.elapsed_us() + PUT_BACK_US
+            return False
+        await self._run(deliveries.report, head.message_id, delivery.lease_id, result.outcome, result.reason)
+        return True
+
+    async def _watch_clock(self) -> None:
+        """Adjust pending deadlines if the wall clock has jumped relative to the monotonic clock.
+
+        Otherwise a clock change or system sleep could make a deadline expire early and use up a delivery
+        attempt.
+        """
+        offset = self._runtime.now_us() - self._runtime.elapsed_us()
+        jump = 0 if self._clock_offset is None else offset - self._clock_offset
+        if self._clock_offset is None or abs(jump) > JUMP_US:
+            self._clock_offset = offset
+        if abs(jump) > JUMP_US:
+            log.warning("the clock jumped by %.1f seconds; shifting open deadlines", jump / 1e6)
+            await self._run(deliveries.shift, jump // 1_000)
+
+
+async def _ready(endpoint: Endpoint, row: EndpointRow, message: MessageRow) -> str | None:
+    """Return why the agent session `endpoint` cannot receive `message` now, or None if it can.
+
+    An exception during the check is returned as a reason, so that other sessions are unaffected.
+    """
+    try:
+        return await endpoint.ready(message)
+    except Exception as error:
+        return _error_reason(error, row)
+
+
+def _error_reason(error: Exception, row: EndpointRow) -> str:
+    """Turn an unexpected exception into a reason code that explains why delivery failed.
+
+    Also log the exception, unless it only means that tmux is not installed.
+    """
+    if isinstance(error, FileNotFoundError) and error.filename == "tmux":
+        return "tmux_missing"
+    log.error("unexpected error on endpoint %s; will retry", row.name, exc_info=error)
+    return f"unforeseen: {type(error).__name__}: {error}"
+
+
+def _next(tx: Transaction, endpoint_id: str) -> tuple[EndpointRow | None, MessageRow | None]:
+    return tx.one("endpoint", endpoint_id=endpoint_id), tx.one("head", endpoint_id=endpoint_id, now=tx.now)

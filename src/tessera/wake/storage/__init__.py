@@ -1,0 +1,1 @@
+"""The database of wake-up prompts and endpoints, and the operations on it."""

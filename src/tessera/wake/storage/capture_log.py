@@ -1,0 +1,145 @@
+"""The capture file: a JSON Lines log of every wake-up prompt that the service has accepted.
+
+`tessera wake replay` resends the prompts in such a file.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import mmap
+import os
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from tessera.core.canonical_json import json_text
+from tessera.core.documents import lenient
+from tessera.wake.storage.rows import MessageRow
+from tessera.wake.storage.store import Transaction
+
+REPLAY_CLIENT = "tamq-replay"
+PAGE = 200
+
+
+class _CapturedLine(msgspec.Struct):
+    """The `message_id` field of one line in the JSON Lines log of wake-up prompts."""
+
+    message_id: str
+
+
+class Capture:
+    """The JSON Lines file that logs every accepted wake-up prompt, for `tessera wake replay`.
+
+    The file may lag behind the database after a crash or a full disk, and catches up later.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def newest_first(self) -> Iterator[str]:
+        """Yield the ids of the logged wake-up prompts, newest first, skipping unrecognized lines."""
+        if not self.path.exists() or not self.path.stat().st_size:
+            return
+        with self.path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
+            end = len(text)
+            while end > 0:
+                start = text.rfind(b"\n", 0, end) + 1
+                message_id = _message_id(text[start:end])
+                if message_id is not None:
+                    yield message_id
+                end = start - 1
+
+    def end_line(self) -> None:
+        """Repair the end of the file by removing a truncated last line or adding a missing newline."""
+        if not self.path.exists() or not self.path.stat().st_size:
+            return
+        with self.path.open("r+b") as file:
+            with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
+                start = text.rfind(b"\n") + 1
+                rest = text[start:]
+            if _message_id(rest) is not None:
+                file.seek(0, os.SEEK_END)
+                file.write(b"\n")
+            elif rest:
+                file.truncate(start)
+
+    def append(self, rows: list[MessageRow]) -> None:
+        """Append `rows` to the log of wake-up prompts. If writing fails, nothing is appended.
+
+        The file is readable only by its owner.
+        """
+        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
+        descriptor = os.open(self.path, flags, 0o600)
+        try:
+            os.fchmod(descriptor, 0o600)
+            size = os.fstat(descriptor).st_size
+            data = b"".join(msgspec.json.encode(_line(row)) + b"\n" for row in rows)
+            try:
+                while data:
+                    data = data[os.write(descriptor, data) :]
+            except OSError:
+                os.ftruncate(descriptor, size)
+                raise
+        finally:
+            os.close(descriptor)
+
+
+def _message_id(line: bytes) -> str | None:
+    """Return the `message_id` field of a JSON line, or None if the line is invalid or lacks it."""
+    captured = lenient.decode(line, _CapturedLine)
+    return captured.message_id if captured else None
+
+
+def newest_known(tx: Transaction, message_ids: Iterable[str]) -> int:
+    """Return the sequence number of the newest prompt in `message_ids` that is stored, or 0.
+
+    `message_ids` must be ordered newest first.
+    """
+    rows = (tx.one("message", message_id=message_id) for message_id in message_ids)
+    return next((row.seq for row in rows if row is not None), 0)
+
+
+def missing(tx: Transaction, after: int) -> list[MessageRow]:
+    """Return a page of the wake-up prompts numbered above `after`, to append to the capture file."""
+    filters = ("target_repo", "endpoint_id", "client_id", "correlation_id", "updated_after", "states")
+    return tx.all("history_up", after=after, before=2**62, limit=PAGE, **dict.fromkeys(filters))
+
+
+def _line(row: MessageRow) -> dict[str, Any]:
+    return {
+        "v": 1,
+        "message_id": row.message_id,
+        "client_id": row.client_id,
+        "idempotency_key": row.idempotency_key,
+        "correlation_id": row.correlation_id,
+        "sender_repo": row.sender_repo,
+        "target_repo": row.target_repo,
+        "provenance": row.provenance,
+        "metadata": msgspec.Raw(row.metadata.encode()),
+        "body": row.body,
+        "created_at": row.created_at,
+    }
+
+
+def replay_of(line: dict[str, Any], originals: dict[str, str]) -> dict[str, Any]:
+    """Build the `send` request that resends a wake-up prompt from one line of the prompt log.
+
+    The idempotency key is the logged prompt's id, or a digest of its content if the line has no id. If the
+    line is itself a resend, the original prompt's id is used, so that no duplicate is created.
+
+    Pass the same `originals` dict for every line. This function uses it to map resends to their originals.
+
+    Raises `KeyError` or `TypeError` if the line does not describe a prompt.
+    """
+    content = {name: line[name] for name in ("sender_repo", "target_repo", "body")}
+    content["metadata"] = line.get("metadata") or {}
+    optional = {name: line[name] for name in ("correlation_id", "provenance") if line.get(name) is not None}
+    key = message_id = line.get("message_id")
+    if line.get("client_id") == REPLAY_CLIENT and isinstance(line.get("idempotency_key"), str):
+        key = originals.get(line["idempotency_key"], line["idempotency_key"])
+        originals[str(message_id)] = key
+    if not isinstance(key, str) or not key:
+        key = f"sha256:{hashlib.sha256(json_text(content).encode()).hexdigest()}"
+    return {**content, **optional, "client_id": REPLAY_CLIENT, "idempotency_key": key}

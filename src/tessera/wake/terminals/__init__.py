@@ -1,0 +1,1 @@
+"""Run an agent in a pseudo-terminal, and type into it when that is safe."""
