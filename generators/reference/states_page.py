@@ -35,7 +35,8 @@ def _task_states() -> str:
             "",
             "Every state transition of a task, and the events that it writes to the event log. A waiting",
             f"task also has a `wait_reason`: {', '.join(f'`{reason}`' for reason in states.WAIT_REASONS)}.",
-            "A durable task that waits only for `messages` or for its `budget` is ready, with that reason.",
+            "A suspended durable task can also be `ready`, with the reason `timer` (it sleeps), `messages`,",
+            "`budget` or `limit:RESOURCE` (a step waits for that limit).",
             "The database stores states as numbers, in this order from 0: "
             f"{', '.join(f'`{name}`' for name in states.STATES)}.",
             "",

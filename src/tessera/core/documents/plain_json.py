@@ -1,6 +1,6 @@
 """Convert dataclasses, models, dates and other Python objects to plain JSON values.
 
-Pydantic is slow to import and optional. A value can only be a Pydantic object if the caller has imported
+Pydantic is slow to import. A value can only be a Pydantic object if the caller has imported
 Pydantic, so this module looks it up in `sys.modules`.
 """
 
