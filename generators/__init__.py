@@ -11,6 +11,7 @@ from typing import Final
 
 # In the order in which they run. A generator may depend on the output of those before it.
 GENERATORS: Final = (
+    "schemas",
     "public_models",
     "typed_arguments",
     "async_client",

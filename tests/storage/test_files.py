@@ -23,14 +23,16 @@ SCHEMA_OF = "select type, name, tbl_name, sql from sqlite_schema where name not 
 
 
 def shape(connection: apsw.Connection) -> list[object]:
-    """Return a schema's tables, columns and indexes, for comparison."""
+    """Return a schema's tables, columns, indexes, foreign keys and rows, for comparison."""
     tables = [row[0] for row in connection.execute("select name from sqlite_schema where type = 'table'")]
     columns = {table: list(connection.execute(f"pragma table_xinfo({table})")) for table in sorted(tables)}
     flags = sorted(connection.execute("select name, ncol, wr, strict from pragma_table_list"))
     indexes = sorted(
         connection.execute("select sql from sqlite_schema where type = 'index' and sql not null")
     )
-    return [columns, flags, indexes]
+    references = {table: list(connection.execute(f"pragma foreign_key_list({table})")) for table in tables}
+    rows = {table: list(connection.execute(f"select * from {table}")) for table in tables}
+    return [columns, flags, indexes, references, rows]
 
 
 def test_a_migrated_schema_matches_a_new_one() -> None:

@@ -29,7 +29,11 @@ SHAPES = (
     "select viewname, definition from pg_views where schemaname = current_schema() order by 1",
     "select proname, prosrc from pg_proc where pronamespace = current_schema()::regnamespace order by 1",
     "select version, name from migrations order by 1",
-    "select name, description from buckets order by 1",
+    "select conname, pg_get_constraintdef(oid) from pg_constraint "
+    "where connamespace = current_schema()::regnamespace order by 1",
+    "select * from meta where name <> 'store_id' order by 1",
+    "select tablename, query_to_xml('table ' || tablename, true, false, '')::text from pg_tables "
+    "where schemaname = current_schema() and tablename not in ('meta', 'migrations') order by 1",
 )
 
 
@@ -52,6 +56,7 @@ def test_migrations_and_schema_agree(postgres: str, dsn: str, tmp_path: Path) ->
     first = tmp_path / "first"
     directory.mkdir()
     (directory / f"{version:04}_{name}.sql").write_text(text)
+    (tmp_path / f"{version:04}_replaced.sql").touch()
     first.write_text(f"-- Version {version} of the store\n{text}")
     whole = schema.SCHEMA
     with database(postgres) as old, pytest.MonkeyPatch.context() as patch:

@@ -24,7 +24,7 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-_STRING_OR_COMMENT = r"'[^']*'|--.*"
+STRING_OR_COMMENT = r"'[^']*'|--.*"
 
 
 class Rule(Struct, frozen=True):
@@ -39,7 +39,7 @@ class Rule(Struct, frozen=True):
         if self.keyword not in sql:
             return sql
         return re.sub(
-            f"{self.pattern}|(?P<skipped>{_STRING_OR_COMMENT})",
+            f"{self.pattern}|(?P<skipped>{STRING_OR_COMMENT})",
             lambda found: found["skipped"] or found.expand(self.replacement),
             sql,
         )

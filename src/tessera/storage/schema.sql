@@ -1,7 +1,6 @@
--- Version 31 of the SQLite and D1 schema. A new store gets this file plus the later migrations in
--- `storage/migrations/`. An older store gets the migrations it lacks. Times are integer microseconds since the Unix
--- epoch. States, effects, wait reasons and event types are indexes into the tuples in states.py and names.py. A
--- task's integer `serial` is internal; `task_id` is its public id.
+-- Version 43 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
+-- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
 create table migrations (
   version integer primary key,
@@ -14,15 +13,6 @@ create table meta (
   name text primary key,
   value any
 ) strict, without rowid;
-
--- Tenants. A workspace's queues are visible only to its own API keys and to admin keys. Its claims are decided by an
--- ordered log, in which ids appear as commitments derived from `secret`.
-create table workspaces (
-  workspace_id text primary key,
-  name text not null,
-  secret text not null,
-  created_at integer not null
-) strict;
 
 create table queues (
   queue integer primary key,
@@ -38,7 +28,9 @@ create table queues (
   workspace_id text references workspaces,
   limited integer not null default 0, -- 1: its tasks use resources; 2: queue or kind limits; 3: exclusive locks
   -- The number of crashes in a row after which a task is dead. With 0, each crash counts as a failure instead.
-  max_crashes integer not null default 0
+  max_crashes integer not null default 0,
+  -- 1 once the budget of a queue, task or family belongs to the queue. The steps of other queues skip the search.
+  has_budgets integer not null default 0
 ) strict;
 
 -- Task counts per queue, updated in the same transaction as each state change.
@@ -93,19 +85,38 @@ create table tasks (
   requeued_from integer references tasks,
   requirement integer references requirements,
   cancel_at integer,
-  uses text, -- a JSON array of resources, each prefixed with a mode mark (see queue/resources.py), or null
-  -- The task's last expired lease and its number of crashes, as JSON (see features/queue/lapses.py).
+  -- A JSON array of resources, each prefixed with a mode mark (see queue/limits/resources.py), or null.
+  uses text,
+  -- The task's last expired lease and its number of crashes, as JSON (see queue/lapses.py).
   lapse text,
-  budget text
+  budget text,
+  -- A task's labels, in the format of core/label_text.py.
+  labels text
 ) strict;
-
 create index tasks_due on tasks (queue, due) where due is not null;
 create index tasks_of_parent on tasks (parent, state) where parent is not null;
 create index tasks_requeued_from on tasks (requeued_from) where requeued_from is not null;
+-- Lists a queue's parked tasks, longest parked first, without scanning other tasks.
 create index tasks_parked on tasks (queue, updated_at) where state = 2 and wait_reason = 2;
 create index tasks_ready_to_win on tasks (requirement, priority desc, created_at, task_id)
   where state = 0 and due is null and requirement is not null;
-create index tasks_in_lane on tasks (lane, state, serial); -- for listing by state, kind and queue
+-- Lets task lists filter by state, kind or queue without scanning other tasks.
+create index tasks_in_lane on tasks (lane, state, serial);
+-- Queued tasks that are cancelled automatically at `cancel_at`.
+create index tasks_expiring on tasks (queue, cancel_at) where cancel_at is not null and state in (0, 2);
+-- The ready indexes contain only claimable tasks, so a claim costs the same at any queue depth. Ready tasks with the
+-- same lane, priority and resources form a group, and claims scan groups, not tasks.
+create index tasks_ready_in_lane on tasks (lane, priority desc, created_at, task_id)
+  where state = 0 and due is null and uses is null;
+create index tasks_ready_in_queue on tasks (queue, priority desc, created_at, task_id)
+  where state = 0 and due is null and uses is null;
+create index tasks_ready_in_group on tasks (lane, uses, priority, created_at, task_id)
+  where state = 0 and due is null and uses is not null;
+create index tasks_of_budget on tasks (budget) where budget is not null;
+-- The ready tasks that people see as waiting until they are `due`: their last lease ended with a suspension, for a timer,
+-- a message, a budget or a limit. That attempt was no failure, so the index can omit delayed starts and most backoffs.
+create index tasks_suspended on tasks (queue, due, lane, attempts, failures, serial)
+  where state = 0 and due is not null and attempts > failures;
 
 -- Active leases. A task has a row here exactly while its state is `leased`.
 create table leases (
@@ -118,103 +129,19 @@ create table leases (
   claimed_at integer not null,
   expires_at integer not null,
   hard_expires_at integer not null,
-  renewed_from integer -- the fencing token that this lease replaced, which identifies a retry after a lost response
+  -- A lease may replace an earlier one of the same holder. `renewed_from` is the earlier fencing token, which
+  -- identifies a retry after a lost response.
+  renewed_from integer
 ) strict;
 create index leases_expiring on leases (queue, expires_at);
 create index leases_claimed_under on leases (claim_key) where claim_key is not null;
 
--- A workspace's roles. Agents hold roles, and each role has a topic in the ordered log.
-create table roles (
-  workspace_id text not null references workspaces,
-  role_id text not null,
-  name text not null,
-  topic_id text not null unique,
-  lease_seconds integer,
-  accounts text not null,
-  primary key (workspace_id, role_id)
-) strict;
-
-create table agents (
-  workspace_id text not null references workspaces,
-  agent_id text not null,
-  role_ids text not null,
-  capabilities text not null,
-  active integer not null,
-  primary key (workspace_id, agent_id)
-) strict;
-
--- The role and capabilities that a task requires. A claim reads the first task of each requirement that its agent
--- meets.
-create table requirements (
-  requirement integer primary key,
-  queue integer not null references queues,
-  role_id text not null,
-  capabilities text not null,
-  unique (queue, role_id, capabilities)
-) strict;
-
--- Attempts to win a task, reserved before their message goes to the ordered log and decided afterwards.
--- `fencing_token` is the token that the lease would get; with the task, it identifies the contest. `after_sequence`
--- is the topic's last sequence number at the time of the reservation.
-create table claims (
-  claim_id text primary key,
-  workspace_id text not null references workspaces,
-  serial integer not null references tasks,
-  fencing_token integer not null,
-  role_id text not null,
-  agent_id text not null,
-  key_id text,
-  target text not null,
-  lease_seconds integer not null,
-  idempotency_sha256 text not null,
-  state integer not null,
-  reserved_at integer not null,
-  settled_at integer,
-  event_id text,
-  message text not null,
-  topic_id text not null,
-  after_sequence integer not null,
-  sequence_number integer,
-  consensus_timestamp text,
-  running_hash text,
-  transaction_id text,
-  proof_status text
-) strict;
-create index claims_reserved on claims (reserved_at) where state = 0;
-create index claims_contesting on claims (serial, fencing_token);
-create index claims_in_topic on claims (topic_id, sequence_number) where sequence_number is not null;
-
--- Stored claim-next responses, replayed for retries with the same idempotency key.
-create table claim_requests (
-  workspace_id text not null references workspaces,
-  agent_id text not null,
-  target text not null,
-  idempotency_sha256 text not null,
-  body_sha256 text not null,
-  claim_id text,
-  answer text,
-  until integer not null,
-  primary key (workspace_id, agent_id, target, idempotency_sha256)
-) strict;
-create index claim_requests_until on claim_requests (until);
-
--- A workspace's usage of the ordered log.
-create table usage_events (
-  event_id text primary key,
-  workspace_id text not null references workspaces,
-  claim_id text not null references claims,
-  agent_id text not null,
-  type text not null,
-  at integer not null
-) strict;
-create index usage_events_of_workspace on usage_events (workspace_id, at);
-
 -- Task inputs, kept apart from the frequently updated task row. The hash is verified before a brief is returned.
--- `traceparent` is the W3C trace context of the enqueue.
 create table briefs (
   serial integer primary key references tasks,
   sha256 text not null,
   brief text not null,
+  -- The trace context of the enqueue, propagated for the task's lifetime.
   traceparent text,
   title text
 ) strict;
@@ -222,7 +149,8 @@ create table briefs (
 create table task_deps (
   dependency integer not null references tasks,
   dependent integer not null references tasks,
-  is_child integer not null default 0, -- 1: the dependency is a child that a requeued parent inherited
+  -- 1: the dependent is a requeued parent, and the dependency is a child that it inherited. The child keeps its own parent.
+  is_child integer not null default 0,
   primary key (dependency, dependent)
 ) strict, without rowid;
 create index task_deps_of on task_deps (dependent);
@@ -293,87 +221,18 @@ create table jobs (
   cost_usd real,
   created_at integer not null,
   updated_at integer not null,
-  worker text, -- the worker that registered the job
-  uncounted integer not null default 1, -- the number of changes since the statistics last counted the job
-  counted_queue integer, -- this column and the next two hold what was counted
+  -- The worker that registered a model job. An expired or released lease leaves no result to read the name from.
+  worker text,
+  -- `uncounted` is the number of changes to a job since it was last counted. The next three columns hold what was counted.
+  uncounted integer not null default 1,
+  counted_queue integer,
   counted_usd real,
   counted_tokens integer
 ) strict;
 create index jobs_of_task on jobs (serial);
 create index jobs_uncounted on jobs (uncounted, job) where uncounted > 0;
-
--- Notes on a task, or on a queue if `serial` is null.
-create table notes (
-  note integer primary key,
-  note_id text not null unique,
-  queue integer not null references queues,
-  serial integer references tasks,
-  worker text,
-  key_id text,
-  text text not null,
-  created_at integer not null
-) strict;
-create index notes_of_task on notes (serial, note) where serial is not null;
-create index notes_of_queue on notes (queue, note) where serial is null;
-
--- Questions from lease holders, with their answers. The answer to a park's question is its input in `task_inputs`.
-create table questions (
-  question integer primary key,
-  question_id text not null unique,
-  serial integer not null references tasks,
-  queue integer not null references queues,
-  park integer,
-  fencing_token integer not null,
-  worker text,
-  key_id text,
-  text text not null,
-  answer_schema text,
-  asked_at integer not null,
-  answer text,
-  answered_by text,
-  answer_key text,
-  answered_at integer,
-  -- A question of `update_waits` has a `wait_key` and holds its own answer. It is withdrawn once it is no longer listed.
-  wait_key text,
-  expires_at integer,
-  is_withdrawn integer not null default 0
-) strict;
-create index questions_of_task on questions (serial, question);
-create unique index questions_by_key on questions (serial, wait_key) where wait_key is not null;
-create index questions_listed on questions (serial, is_withdrawn, question);
-create index questions_open on questions (queue, question) where answered_at is null and is_withdrawn = 0;
-
--- The progress that a task's last attempt reported, and the checkpoint from which the next attempt can resume.
-create table progress (
-  serial integer primary key references tasks,
-  fencing_token integer not null,
-  line text,
-  fraction real,
-  told_at integer,
-  checkpoint text,
-  saved_at integer
-) strict;
-
--- Instructions for the workers of a queue, or of one task kind. The latest version applies.
-create table instructions (
-  queue integer not null references queues,
-  kind text not null,
-  version integer not null,
-  text text not null,
-  key_id text,
-  created_at integer not null,
-  primary key (queue, kind, version)
-) strict, without rowid;
-
--- The version of the instructions that each worker last received.
-create table instructions_shown (
-  queue integer not null references queues,
-  worker text not null,
-  kind text not null,
-  version integer not null,
-  shown_at integer not null,
-  primary key (queue, worker, kind)
-) strict, without rowid;
+-- For the costs of a period.
+create index jobs_by_time on jobs (created_at, job);
 
 create table events (
   seq integer primary key,
@@ -386,6 +245,9 @@ create table events (
   key_id text,
   data text
 ) strict;
+-- The only events with text from a task: `message_sent` names a mailbox, and the `enqueued` of a rerun names a step.
+create index events_with_text on events (task_id) where (type = 52 and data is not null) or data like '{"from_step":%';
+create index reruns_by_original on events (data ->> 'rerun_of') where data like '{"from_step":%';
 
 -- All versions of all records. `record_heads` points to the latest.
 create table records (
@@ -396,6 +258,10 @@ create table records (
   created_at integer not null,
   primary key (store, key, version)
 ) strict, without rowid;
+-- The tombstones of each queue, for API keys that are limited to some queues. With `=` instead of `glob`, SQLite would
+-- prepare every query on `records` again whenever its `store` parameter is bound.
+create index dead_ends_by_queue on records ((case when json_valid(value) then value ->> 'queue' end), key)
+where store glob 'negative.knowledge';
 
 create table record_heads (
   store text not null,
@@ -409,8 +275,10 @@ create table blobs (
   sha256 text primary key,
   size integer not null,
   created_at integer not null,
+  -- Blobs in chunks, buckets, objects with every version.
   upload text,
-  stands_alone integer not null default 1 -- 1: stored directly, so it outlives the object versions that use it
+  -- A blob that was stored directly is kept even after the object versions that use it are removed.
+  stands_alone integer not null default 1
 ) strict;
 
 -- Uploads in progress: the data staged so far, and when cleanup may remove it.
@@ -451,6 +319,7 @@ create table objects (
   created_at integer not null,
   primary key (bucket, key, version)
 ) strict, without rowid;
+create index objects_by_blob on objects (sha256);
 
 create table object_heads (
   bucket integer not null references buckets,
@@ -475,6 +344,102 @@ create table feed_items (
   primary key (feed, cursor)
 ) strict, without rowid;
 
+-- Tenants. A workspace's queues are visible only to its own API keys and to admin keys. Its claims are decided by an
+-- ordered log, in which ids appear as commitments derived from `secret`.
+create table workspaces (
+  workspace_id text primary key,
+  name text not null,
+  secret text not null,
+  created_at integer not null
+) strict;
+
+-- A workspace's roles. Agents hold roles, and each role has a topic in the ordered log.
+create table roles (
+  workspace_id text not null references workspaces,
+  role_id text not null,
+  name text not null,
+  topic_id text not null unique,
+  lease_seconds integer,
+  accounts text not null,
+  primary key (workspace_id, role_id)
+) strict;
+
+create table agents (
+  workspace_id text not null references workspaces,
+  agent_id text not null,
+  role_ids text not null,
+  capabilities text not null,
+  active integer not null,
+  primary key (workspace_id, agent_id)
+) strict;
+
+-- The role and capabilities that a task requires. A claim reads the first task of each requirement that its agent
+-- meets.
+create table requirements (
+  requirement integer primary key,
+  queue integer not null references queues,
+  role_id text not null,
+  capabilities text not null,
+  unique (queue, role_id, capabilities)
+) strict;
+
+-- Attempts to win a task, reserved before their message goes to the ordered log and decided afterwards.
+-- `fencing_token` is the token that the lease would get; with the task, it identifies the contest. `after_sequence`
+-- is the topic's last sequence number at the time of the reservation.
+create table claims (
+  claim_id text primary key,
+  workspace_id text not null references workspaces,
+  serial integer not null references tasks,
+  fencing_token integer not null,
+  role_id text not null,
+  agent_id text not null,
+  key_id text,
+  target text not null,
+  lease_seconds integer not null,
+  idempotency_sha256 text not null,
+  state integer not null,
+  reserved_at integer not null,
+  settled_at integer,
+  event_id text,
+  message text not null,
+  topic_id text not null,
+  after_sequence integer not null,
+  sequence_number integer,
+  consensus_timestamp text,
+  running_hash text,
+  transaction_id text,
+  proof_status text
+) strict;
+create index claims_reserved on claims (reserved_at) where state = 0;
+create index claims_contesting on claims (serial, fencing_token);
+create index claims_in_topic on claims (topic_id, sequence_number) where sequence_number is not null;
+create index claims_pending on claims (topic_id, sequence_number) where proof_status = 'pending';
+
+-- Stored claim-next responses, replayed for retries with the same idempotency key.
+create table claim_requests (
+  workspace_id text not null references workspaces,
+  agent_id text not null,
+  target text not null,
+  idempotency_sha256 text not null,
+  body_sha256 text not null,
+  claim_id text,
+  answer text,
+  until integer not null,
+  primary key (workspace_id, agent_id, target, idempotency_sha256)
+) strict;
+create index claim_requests_until on claim_requests (until);
+
+-- A workspace's usage of the ordered log.
+create table usage_events (
+  event_id text primary key,
+  workspace_id text not null references workspaces,
+  claim_id text not null references claims,
+  agent_id text not null,
+  type text not null,
+  at integer not null
+) strict;
+create index usage_events_of_workspace on usage_events (workspace_id, at);
+
 -- The ordered log of lite claims: the store's position in each topic, and the messages of locally hosted topics.
 -- Consensus times are nanoseconds since the Unix epoch, and unique across all topics.
 create table topics (
@@ -484,10 +449,7 @@ create table topics (
   consensus_ns integer not null,
   running_hash blob not null
 ) strict;
-
 create index topics_latest on topics (consensus_ns);
-
-create index claims_pending on claims (topic_id, sequence_number) where proof_status = 'pending';
 
 create table topic_messages (
   topic integer not null references topics,
@@ -526,11 +488,98 @@ create index reflexes_by_text on reflexes (text) where warns = 0;
 -- for vowels.
 create virtual table nouns_words using fts5 (title, text, content = '', contentless_delete = 1,
   tokenize = "unicode61 remove_diacritics 2 categories 'L* N* Co Mn Mc'");
-insert into nouns_words (nouns_words, rank) values ('rank', 'bm25(4.0, 1.0)');
+
 create virtual table reflexes_words using fts5 (step, dead_end, content = '', contentless_delete = 1,
   tokenize = "unicode61 remove_diacritics 2 categories 'L* N* Co Mn Mc'");
+
 create virtual table reflexes_parts using fts5 (step, dead_end, content = '', contentless_delete = 1,
   tokenize = 'trigram');
+
+-- Notes on a task, or on a queue if `serial` is null.
+create table notes (
+  note integer primary key,
+  note_id text not null unique,
+  queue integer not null references queues,
+  serial integer references tasks,
+  worker text,
+  key_id text,
+  text text not null,
+  created_at integer not null,
+  kind text,
+  subject text
+) strict;
+create index notes_of_task on notes (serial, note) where serial is not null;
+create index notes_of_queue on notes (queue, note) where serial is null;
+-- Lets a queue's notes and questions be paged without scanning those of other queues.
+create index notes_in_queue on notes (queue, note);
+create index notes_declared on notes (queue) where kind is not null;
+
+-- Questions from lease holders, with their answers. The answer to a park's question is its input in `task_inputs`.
+create table questions (
+  question integer primary key,
+  question_id text not null unique,
+  serial integer not null references tasks,
+  queue integer not null references queues,
+  park integer,
+  fencing_token integer not null,
+  worker text,
+  key_id text,
+  text text not null,
+  answer_schema text,
+  asked_at integer not null,
+  answer text,
+  answered_by text,
+  answer_key text,
+  answered_at integer,
+  -- A question of `update_waits` has a `wait_key` and holds its own answer. It is withdrawn once it is no longer listed.
+  wait_key text,
+  expires_at integer,
+  is_withdrawn integer not null default 0,
+  -- What a question is for, and what it is about, as JSON (see core/purposes.py). `closed_as` is 'answered' or 'withdrawn'
+  -- once a question that has a purpose is closed. Earlier releases leave these columns null (see core/old_markers.py).
+  purpose text,
+  subject text,
+  closed_as text
+) strict;
+create index questions_of_task on questions (serial, question);
+create index questions_in_queue on questions (queue, question);
+create unique index questions_by_key on questions (serial, wait_key) where wait_key is not null;
+create index questions_listed on questions (serial, is_withdrawn, question);
+create index questions_open on questions (queue, question) where answered_at is null and is_withdrawn = 0;
+-- These find the rows that an older export format cannot hold.
+create index questions_declared on questions (queue) where coalesce(subject, closed_as) is not null;
+
+-- The progress that a task's last attempt reported, and the checkpoint from which the next attempt can resume.
+create table progress (
+  serial integer primary key references tasks,
+  fencing_token integer not null,
+  line text,
+  fraction real,
+  told_at integer,
+  checkpoint text,
+  saved_at integer
+) strict;
+
+-- Instructions for the workers of a queue, or of one task kind. The latest version applies.
+create table instructions (
+  queue integer not null references queues,
+  kind text not null,
+  version integer not null,
+  text text not null,
+  key_id text,
+  created_at integer not null,
+  primary key (queue, kind, version)
+) strict, without rowid;
+
+-- The version of the instructions that each worker last received.
+create table instructions_shown (
+  queue integer not null references queues,
+  worker text not null,
+  kind text not null,
+  version integer not null,
+  shown_at integer not null,
+  primary key (queue, worker, kind)
+) strict, without rowid;
 
 -- Alerts, such as an unanswered question, tasks that died of one cause, or a stalled queue. `subject` identifies the
 -- problem, for deduplication. `details` is a JSON object with the message's content, and `outcome` is how the alert
@@ -553,6 +602,7 @@ create table alert_tasks (
   serial integer not null references tasks,
   primary key (alert_id, serial)
 ) strict, without rowid;
+create index alert_tasks_of_task on alert_tasks (serial);
 
 -- An alert's delivery state per channel. `sends` and `ends` count alert and resolution messages before they are sent,
 -- so a message that may have arrived is never resent as the first. `sent_at` is when the last one was sent, or null
@@ -588,10 +638,6 @@ create table unique_keys (
 ) strict, without rowid;
 create index unique_keys_of_task on unique_keys (serial);
 
--- Lets a queue's notes and questions be paged without scanning those of other queues.
-create index notes_in_queue on notes (queue, note);
-create index questions_in_queue on questions (queue, question);
-
 -- Recurring schedules. `task` holds the fields of the task to create. `settled_at` and `next_at` are wall-clock
 -- times, which can go backwards, unlike the store's own timestamps.
 create table schedules (
@@ -610,9 +656,9 @@ create table schedules (
   last_task_id text
 ) strict, without rowid;
 create index schedules_of_queue on schedules (queue, next_at);
-
--- Queued tasks that are cancelled automatically at `cancel_at`.
-create index tasks_expiring on tasks (queue, cancel_at) where cancel_at is not null and state in (0, 2);
+-- Find a queue's due schedules without reading those that are paused or not due.
+create index schedules_by_slot on schedules (queue, next_at, name) where paused = 0;
+create index schedules_by_settling on schedules (queue, settled_at, name) where paused = 0;
 
 -- The values before each edit of a queued task, for undo. The brief and title are stored only if they changed.
 create table task_edits (
@@ -628,18 +674,11 @@ create table task_edits (
   sha256 text not null,
   brief text,
   title text,
-  attempts integer -- the task's attempts at the time of the edit, if known
+  -- The task's attempts at the time of an edit; null for earlier edits. After a later claim, the task's start time comes
+  -- from a backoff or a release, and undoing the edit must not reset it.
+  attempts integer
 ) strict;
 create index task_edits_of_task on task_edits (serial, edit);
-
--- The ready indexes contain only claimable tasks, so a claim costs the same at any queue depth. Ready tasks with the
--- same lane, priority and resources form a group, and claims scan groups, not tasks.
-create index tasks_ready_in_lane on tasks (lane, priority desc, created_at, task_id)
-  where state = 0 and due is null and uses is null;
-create index tasks_ready_in_queue on tasks (queue, priority desc, created_at, task_id)
-  where state = 0 and due is null and uses is null;
-create index tasks_ready_in_group on tasks (lane, uses, priority, created_at, task_id)
-  where state = 0 and due is null and uses is not null;
 
 -- Claims consider a group only while `held` is null. It is '' if the group has no ready task, or the name of the
 -- resource that blocks its next task. An operation that may unblock the group resets it to null, which is always
@@ -652,11 +691,16 @@ create table task_groups (
   uses text not null,
   turn integer not null, -- when the group was last served; the least recent goes first
   held text,
+  -- A group that waits for a lock has `held` set to the resource's name, `*` and a mode mark, and is ordered by its
+  -- first task's rank.
   rank text,
   unique (lane, priority, uses)
 ) strict;
 create index task_groups_open on task_groups (lane, priority desc, turn, task_group) where held is null;
 create index task_groups_held on task_groups (queue, held, priority desc, turn) where held > '';
+-- A group that waits for a lock has `held` set to the resource's name, `*` and a mode mark, and is ordered by its
+-- first task's rank.
+create index task_groups_in_line on task_groups (queue, held, rank) where held > '' and rank is not null;
 
 -- Configured limits for a queue (no kind or resource), a task kind or a resource. A name that ends in `*` applies to
 -- each resource with that prefix.
@@ -688,6 +732,7 @@ create table limit_states (
 ) strict, without rowid;
 create index limit_states_due on limit_states (queue, due) where due is not null;
 create index limit_states_more on limit_states (queue, resource) where more = 1;
+create index limit_states_of_resource on limit_states (resource) where resource > '';
 
 -- Configured retention periods. `what` is tasks, outputs, events, items, records or objects. `name` is a queue, feed,
 -- store or bucket, or `*` for the default.
@@ -732,6 +777,8 @@ create table removed_keys (
   key blob primary key,
   leaf integer not null references removed_tasks
 ) strict, without rowid;
+-- An export reads the idempotency keys of removed tasks by leaf.
+create index removed_keys_of_leaf on removed_keys (leaf);
 
 -- The model costs of removed tasks. `day` is in days since the Unix epoch. An empty worker means unknown.
 create table removed_costs (
@@ -762,9 +809,6 @@ create table receipt_nodes (
   primary key (level, place)
 ) strict, without rowid;
 
-create index objects_by_blob on objects (sha256);
-create index alert_tasks_of_task on alert_tasks (serial);
-
 -- The unique key that a task was enqueued with. `unique_keys` forgets it once another task takes the key, but a requeue
 -- still needs it.
 create table task_keys (
@@ -778,10 +822,6 @@ create table missing_inputs (
   serial integer primary key references tasks
 ) strict;
 
--- Find a queue's due schedules without reading those that are paused or not due.
-create index schedules_by_slot on schedules (queue, next_at, name) where paused = 0;
-create index schedules_by_settling on schedules (queue, settled_at, name) where paused = 0;
-
 -- Links from an imported task to a dependency or inherited child that comes later in the export. The end of the import
 -- moves them to task_deps. `is_counted` is 1 if the task's pending_deps or pending_children already includes the link.
 create table import_links (
@@ -793,9 +833,6 @@ create table import_links (
   primary key (serial, other_id)
 ) strict, without rowid;
 
--- An export reads the idempotency keys of removed tasks by leaf.
-create index removed_keys_of_leaf on removed_keys (leaf);
-
 -- The exclusive locks that ready tasks need. A task does not start before an earlier one that needs a conflicting lock.
 create table lock_requests (
   task_id text not null,
@@ -805,10 +842,6 @@ create table lock_requests (
   primary key (task_id, marked)
 ) strict, without rowid;
 create index lock_requests_in_order on lock_requests (lane, marked, rank);
-
--- A group that waits for a lock has `held` set to the resource's name, `*` and a mode mark, and is ordered by its
--- first task's rank.
-create index task_groups_in_line on task_groups (queue, held, rank) where held > '' and rank is not null;
 
 -- What happened during each attempt at a task. A task's entries form one stream of bytes, in which an entry has `size`
 -- bytes and ends at `position`; a gap is text that was omitted. `number` counts an attempt's entries from 1. `used` is
@@ -868,6 +901,8 @@ create table step_blobs (
   primary key (serial, sha256)
 ) strict, without rowid;
 create index step_blobs_by_upload on step_blobs (upload);
+-- Erasing a blob looks for the steps that have the same content.
+create index step_blobs_by_hash on step_blobs (sha256);
 
 -- Resources whose limits and pauses apply across all queues. A name that ends in `*` applies to each resource with
 -- that prefix. The usage of such a resource is the sum of its rows in `limit_states`.
@@ -877,18 +912,17 @@ create table shared_limits (
   per_minute integer,
   tokens_per_minute integer
 ) strict, without rowid;
-create index limit_states_of_resource on limit_states (resource) where resource > '';
 
 -- The queues that wait for their turn on a shared resource.
 create table shared_turns (
   resource text not null primary key,
-  waiting text not null -- a JSON array of `Turn` (see features/queue/limits/shared_usage.py)
+  waiting text not null -- a JSON array of `Turn` (see limits/shared_usage.py)
 ) strict, without rowid;
 
 -- Totals per bucket of time. `span` is the bucket's length in seconds, and `start` is in seconds since the Unix epoch.
 -- `detail` says what a row is broken down by besides its queue: 1 for worker, 2 for model, 3 for both. `opened` is the
 -- change in the number of unfinished tasks, `names` the number of rows by worker under this one, and `waits` and `runs`
--- are histograms (see features/statistics/histograms.py).
+-- are histograms (see statistics/histograms.py).
 create table statistics (
   span integer not null,
   detail integer not null,
@@ -942,22 +976,13 @@ create table statistics_changes (
   cost_usd real not null
 ) strict;
 
--- The built-in buckets. They have no creation time of their own.
-insert into buckets (name, description) values
-  ('nouns', 'What there is: facts, documents, summaries'),
-  ('verbs', 'What can be done: scripts, prompts, procedures'),
-  ('kits', 'What belongs together: tools and templates'),
-  ('cases', 'What happened: examples and their outcomes'),
-  ('provisions', 'What work starts from: inputs and settings'),
-  ('traces', 'What work leaves behind: logs and transcripts');
-
 -- The tasks that use `update_waits`, which can run while they have unfinished children. If `suspended_attempt` equals
 -- the task's `attempts`, its last lease ended with a suspension, and `needs_cleanup` is what the worker declared then.
 create table task_waits (
   serial integer primary key references tasks,
   suspended_attempt integer,
   needs_cleanup integer not null,
-  -- What a suspended task waits for, if that is a mailbox or its budget, as JSON (see features/queue/waits/suspensions.py).
+  -- What a suspended task waits for, if that is a mailbox or its budget, as JSON (see waits/suspensions.py).
   awaited text
 ) strict;
 
@@ -1011,9 +1036,15 @@ create table budgets (
   allowed_tokens integer,
   spent_usd real not null,
   spent_tokens integer not null,
-  question_id text
+  question_id text,
+  -- A budget covers a workflow, whose tasks name it, or the queue, task or family `name`, which belongs to `queue`.
+  -- It counts the costs whose timestamp starts with `period`, such as a date.
+  scope text not null default 'workflow',
+  name text,
+  queue integer,
+  period text not null default ''
 ) strict, without rowid;
-create index tasks_of_budget on tasks (budget) where budget is not null;
+create index budgets_by_name on budgets (name, scope) where name is not null;
 
 -- The steps that count against a shared limit: those that are running, and those of the last minute.
 create table permits (
@@ -1024,6 +1055,112 @@ create table permits (
   started_at integer not null,
   ended_at integer,
   tokens integer,
+  -- A worker holds a permit until this time, even if the lease ends while the step's thread is still running.
+  held_until integer,
   primary key (resource, permit)
 ) strict, without rowid;
 create index permits_by_name on permits (permit);
+-- A step counts the running permits of its resource without reading all that were returned in the last minute.
+create index permits_by_end on permits (resource, ended_at);
+
+-- The places of the tasks whose steps wait for a shared limit (see limits/lines.py). `due_at` is when the task should ask
+-- again. `is_waiting` is 0 while another limit blocks the step.
+create table places (
+  resource text not null,
+  serial integer not null,
+  permit text not null,
+  tenant text not null,
+  priority integer not null,
+  turn integer not null,
+  joined_at integer not null,
+  due_at integer not null,
+  is_waiting integer not null,
+  primary key (serial, resource)
+) strict, without rowid;
+create index places_in_order on places (resource, priority desc, turn, joined_at, serial);
+create index places_of_tenant on places (resource, tenant, turn);
+create index places_by_due on places (due_at);
+
+-- One row for each label of a task, as KEY=VALUE, with a copy of the task's lane and state (see queue/label_index.py).
+create table task_labels (
+  serial integer not null references tasks,
+  label text not null,
+  lane integer not null,
+  state integer not null,
+  primary key (serial, label)
+) strict, without rowid;
+create index tasks_by_label on task_labels (label, lane, state, serial);
+
+-- The amounts of the budgets of labels. `name` is KEY=VALUE, or KEY for each value that has no rule of its own.
+create table budget_rules (
+  name text not null primary key,
+  usd real,
+  tokens integer,
+  per text not null
+) strict, without rowid;
+
+-- The daily costs of removed tasks with labels. `removed_costs` has those of the others.
+create table removed_label_costs (
+  day integer not null,
+  queue integer not null references queues,
+  worker text not null,
+  model text not null,
+  jobs integer not null,
+  unpriced integer not null,
+  cost_usd real not null,
+  labels text not null,
+  primary key (day, queue, worker, model, labels)
+) strict, without rowid;
+
+create view suspended_tasks as
+select t.serial, t.queue, t.lane, t.due from tasks t
+where t.state = 0 and t.due is not null and t.attempts > t.failures
+  and t.attempts = (select w.suspended_attempt from task_waits w where w.serial = t.serial);
+
+-- A queue's settings that are not columns of `queues`, such as `turns_by`, as a JSON object.
+create table queue_settings (
+  queue integer primary key references queues,
+  settings text not null
+) strict;
+
+-- The tasks that applications have enqueued in their own transactions, until they enter their queues (see features/inbox).
+-- `action` is what remains to be done: 'enqueue', then 'fail' or 'cancel' because of `problem`. It is null if nothing can be.
+create table inbox (
+  number integer primary key,
+  task_id text not null,
+  payload text not null,
+  key_id text,
+  created_at integer not null,
+  action text default 'enqueue',
+  problem text
+) strict;
+
+-- When a worker last announced itself with an API key that was about to expire. An idle worker leaves no other trace.
+create table key_uses (
+  key_id text primary key,
+  used_at integer not null
+) strict, without rowid;
+
+-- The last version of each erased record or object, by a hash of its name (see features/data/records/erased_versions.py).
+create table erased_versions (
+  name_hash text not null primary key,
+  version integer not null
+) strict, without rowid;
+
+-- Whom the remains of a removed task belong to, so that erasing still finds them (see features/retention/owners.py).
+create table removed_owners (
+  task_id text not null,
+  owner text not null,
+  primary key (task_id, owner)
+) strict, without rowid;
+create index removed_of_owner on removed_owners (owner, task_id);
+
+-- The built-in buckets. They have no creation time of their own.
+insert into buckets (name, description) values
+  ('nouns', 'What there is: facts, documents, summaries'),
+  ('verbs', 'What can be done: scripts, prompts, procedures'),
+  ('kits', 'What belongs together: tools and templates'),
+  ('cases', 'What happened: examples and their outcomes'),
+  ('provisions', 'What work starts from: inputs and settings'),
+  ('traces', 'What work leaves behind: logs and transcripts');
+insert into nouns_words (nouns_words, rank) values ('rank', 'bm25(4.0, 1.0)');

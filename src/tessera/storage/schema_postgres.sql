@@ -1,6 +1,6 @@
--- Version 11 of the schema for PostgreSQL 15 or newer. A new store gets this file plus the later migrations. An older
--- store gets the migrations it lacks. Tables and columns match `schema.sql` except where noted. Text compares
--- bytewise, as on SQLite. There are no foreign keys: operations check references, and `tessera verify` audits them.
+-- Version 43 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Tables and columns match `schema.sql`, which explains more of them, except where noted.
+-- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
 create table migrations (
   version bigint primary key,
@@ -15,14 +15,6 @@ create table meta (
   words text
 ) with (fillfactor = 50);
 
--- Tenants. A workspace's queues are visible only to its own API keys and to admin keys.
-create table workspaces (
-  workspace_id text collate "C" primary key,
-  name text not null,
-  secret text not null,
-  created_at bigint not null
-);
-
 create table queues (
   queue bigint primary key,
   name text collate "C" not null unique,
@@ -34,7 +26,12 @@ create table queues (
   backoff_cap_seconds bigint not null,
   weight bigint not null,
   paused bigint not null,
-  workspace_id text collate "C"
+  workspace_id text collate "C",
+  limited bigint not null default 0, -- 1: its tasks use resources; 2: queue or kind limits; 3: exclusive locks
+  -- The number of crashes in a row after which a task is dead. With 0, each crash counts as a failure instead.
+  max_crashes bigint not null default 0,
+  -- 1 once the budget of a queue, task or family belongs to the queue. The steps of other queues skip the search.
+  has_budgets bigint not null default 0
 );
 
 -- A queue's counts are the sums of its slots. Each transaction updates a random slot, which avoids lock contention
@@ -93,20 +90,39 @@ create table tasks (
   last_error text,
   cancel_reason text,
   requeued_from bigint,
-  requirement bigint
+  requirement bigint,
+  cancel_at bigint,
+  -- A JSON array of resources, each prefixed with a mode mark (see queue/limits/resources.py), or null.
+  uses text collate "C",
+  -- The task's last expired lease and its number of crashes, as JSON (see queue/lapses.py).
+  lapse text,
+  budget text collate "C",
+  -- A task's labels, in the format of core/label_text.py.
+  labels text collate "C"
 ) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
-
-create index tasks_ready_in_lane on tasks (lane, priority desc, created_at, task_id)
-  where state = 0 and due is null;
-create index tasks_ready_in_queue on tasks (queue, priority desc, created_at, task_id)
-  where state = 0 and due is null;
 create index tasks_due on tasks (queue, due) where due is not null;
 create index tasks_of_parent on tasks (parent, state) where parent is not null;
 create index tasks_requeued_from on tasks (requeued_from) where requeued_from is not null;
 create index tasks_parked on tasks (queue, updated_at) where state = 2 and wait_reason = 2;
 create index tasks_ready_to_win on tasks (requirement, priority desc, created_at, task_id)
   where state = 0 and due is null and requirement is not null;
-create index tasks_in_lane on tasks (lane, state, serial); -- for listing by state, kind and queue
+-- Lets task lists filter by state, kind or queue without scanning other tasks.
+create index tasks_in_lane on tasks (lane, state, serial);
+-- Queued tasks that are cancelled automatically at `cancel_at`.
+create index tasks_expiring on tasks (queue, cancel_at) where cancel_at is not null and state in (0, 2);
+-- The ready indexes contain only claimable tasks, so a claim costs the same at any queue depth. Ready tasks with the
+-- same lane, priority and resources form a group, and claims scan groups, not tasks.
+create index tasks_ready_in_lane on tasks (lane, priority desc, created_at, task_id)
+  where state = 0 and due is null and uses is null;
+create index tasks_ready_in_queue on tasks (queue, priority desc, created_at, task_id)
+  where state = 0 and due is null and uses is null;
+create index tasks_ready_in_group on tasks ((lane + 0), md5(uses), priority, created_at, task_id)
+  where state = 0 and due is null and uses is not null;
+create index tasks_of_budget on tasks (budget) where budget is not null;
+-- The ready tasks that people see as waiting until they are `due`: their last lease ended with a suspension, for a timer,
+-- a message, a budget or a limit. That attempt was no failure, so the index can omit delayed starts and most backoffs.
+create index tasks_suspended on tasks (queue, due, lane, attempts, failures, serial)
+  where state = 0 and due is not null and attempts > failures;
 
 create table leases (
   serial bigint primary key,
@@ -117,7 +133,10 @@ create table leases (
   claim_key text collate "C",
   claimed_at bigint not null,
   expires_at bigint not null,
-  hard_expires_at bigint not null
+  hard_expires_at bigint not null,
+  -- A lease may replace an earlier one of the same holder. `renewed_from` is the earlier fencing token, which
+  -- identifies a retry after a lost response.
+  renewed_from bigint
 ) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 2000);
 create index leases_expiring on leases (queue, expires_at);
 create index leases_claimed_under on leases (claim_key) where claim_key is not null;
@@ -126,6 +145,7 @@ create table briefs (
   serial bigint primary key,
   sha256 text collate "C" not null,
   brief text not null,
+  -- The trace context of the enqueue, propagated for the task's lifetime.
   traceparent text,
   title text
 );
@@ -133,6 +153,8 @@ create table briefs (
 create table task_deps (
   dependency bigint not null,
   dependent bigint not null,
+  -- 1: the dependent is a requeued parent, and the dependency is a child that it inherited. The child keeps its own parent.
+  is_child bigint not null default 0,
   primary key (dependency, dependent)
 );
 create index task_deps_of on task_deps (dependent);
@@ -197,76 +219,19 @@ create table jobs (
   usage text not null,
   cost_usd double precision,
   created_at bigint not null,
-  updated_at bigint not null
+  updated_at bigint not null,
+  -- The worker that registered a model job. An expired or released lease leaves no result to read the name from.
+  worker text,
+  -- `uncounted` is the number of changes to a job since it was last counted. The next three columns hold what was counted.
+  uncounted bigint not null default 1,
+  counted_queue bigint,
+  counted_usd double precision,
+  counted_tokens bigint
 );
 create index jobs_of_task on jobs (serial);
-
--- Notes on a task, or on a queue if `serial` is null.
-create table notes (
-  note bigint generated by default as identity primary key,
-  note_id text collate "C" not null unique,
-  queue bigint not null,
-  serial bigint,
-  worker text,
-  key_id text,
-  text text not null,
-  created_at bigint not null
-);
-create index notes_of_task on notes (serial, note) where serial is not null;
-create index notes_of_queue on notes (queue, note) where serial is null;
-
--- Questions from lease holders, with their answers. The answer to a park's question is its input in `task_inputs`.
-create table questions (
-  question bigint generated by default as identity primary key,
-  question_id text collate "C" not null unique,
-  serial bigint not null,
-  queue bigint not null,
-  park bigint,
-  fencing_token bigint not null,
-  worker text,
-  key_id text,
-  text text not null,
-  answer_schema text,
-  asked_at bigint not null,
-  answer text,
-  answered_by text,
-  answer_key text,
-  answered_at bigint
-);
-create index questions_of_task on questions (serial, question);
-create index questions_open on questions (queue, question) where answered_at is null;
-
--- The progress that a task's last attempt reported, and the checkpoint from which the next attempt can resume.
-create table progress (
-  serial bigint primary key,
-  fencing_token bigint not null,
-  line text,
-  fraction double precision,
-  told_at bigint,
-  checkpoint text,
-  saved_at bigint
-);
-
--- Instructions for the workers of a queue, or of one task kind. The latest version applies.
-create table instructions (
-  queue bigint not null,
-  kind text collate "C" not null,
-  version bigint not null,
-  text text not null,
-  key_id text,
-  created_at bigint not null,
-  primary key (queue, kind, version)
-);
-
--- The version of the instructions that each worker last received.
-create table instructions_shown (
-  queue bigint not null,
-  worker text collate "C" not null,
-  kind text collate "C" not null,
-  version bigint not null,
-  shown_at bigint not null,
-  primary key (queue, worker, kind)
-);
+create index jobs_uncounted on jobs (uncounted, job) where uncounted > 0;
+-- For the costs of a period.
+create index jobs_by_time on jobs (created_at, job);
 
 -- Sequence numbers are assigned under a lock that is held until commit, so events become visible in order.
 create table events (
@@ -280,6 +245,9 @@ create table events (
   key_id text,
   data text
 );
+-- The only events with text from a task: `message_sent` names a mailbox, and the `enqueued` of a rerun names a step.
+create index events_with_text on events (task_id) where (type = 52 and data is not null) or data like '{"from_step":%';
+create index reruns_by_original on events ((split_part(data, '"', -2))) where data like '{"from_step":%';
 
 create table records (
   store text collate "C" not null,
@@ -289,6 +257,10 @@ create table records (
   created_at bigint not null,
   primary key (store, key, version)
 );
+-- The tombstones of each queue, for API keys that are limited to some queues. The value is not parsed as JSON, which
+-- would fail for an error that contains U+0000.
+create index dead_ends_by_queue on records ((substring(value from '"queue":"([^"]*)"')), key)
+where store = 'negative.knowledge';
 
 create table record_heads (
   store text collate "C" not null,
@@ -301,7 +273,9 @@ create table blobs (
   sha256 text collate "C" primary key,
   size bigint not null,
   created_at bigint not null,
-  upload text collate "C"
+  upload text collate "C",
+  -- A blob that was stored directly is kept even after the object versions that use it are removed.
+  stands_alone bigint not null default 1
 );
 
 create table uploads (
@@ -339,6 +313,7 @@ create table objects (
   created_at bigint not null,
   primary key (bucket, key, version)
 );
+create index objects_by_blob on objects (sha256);
 
 create table object_heads (
   bucket bigint not null,
@@ -362,7 +337,38 @@ create table feed_items (
   primary key (feed, cursor)
 );
 
--- Lite claims: roles, agents, task requirements, claims, stored responses and usage.
+-- Emulate SQLite's json_valid. PostgreSQL has an equivalent only from version 16.
+create function json_valid(document text) returns boolean language plpgsql immutable as $$
+begin
+  perform document::json;
+  return true;
+exception when others then
+  return document is null;
+end $$;
+
+-- The cache generation: one row, incremented by every write that invalidates a cached statement.
+create table generation (generation bigint not null) with (fillfactor = 25);
+-- PostgreSQL rejects updates to a published table that has no primary key.
+alter table generation add primary key (generation);
+
+-- Commit markers: each write connection's last transaction, checked if the response to a commit is lost.
+create table marks (
+  writer text collate "C" not null,
+  number bigint not null,
+  at bigint not null,
+  primary key (writer, number)
+) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 2000);
+
+-- Tenants. A workspace's queues are visible only to its own API keys and to admin keys. Its claims are decided by an
+-- ordered log, in which ids appear as commitments derived from `secret`.
+create table workspaces (
+  workspace_id text collate "C" primary key,
+  name text not null,
+  secret text not null,
+  created_at bigint not null
+);
+
+-- A workspace's roles. Agents hold roles, and each role has a topic in the ordered log.
 create table roles (
   workspace_id text collate "C" not null,
   role_id text collate "C" not null,
@@ -382,6 +388,8 @@ create table agents (
   primary key (workspace_id, agent_id)
 );
 
+-- The role and capabilities that a task requires. A claim reads the first task of each requirement that its agent
+-- meets.
 create table requirements (
   requirement bigint primary key,
   queue bigint not null,
@@ -390,6 +398,9 @@ create table requirements (
   unique (queue, role_id, capabilities)
 );
 
+-- Attempts to win a task, reserved before their message goes to the ordered log and decided afterwards.
+-- `fencing_token` is the token that the lease would get; with the task, it identifies the contest. `after_sequence`
+-- is the topic's last sequence number at the time of the reservation.
 create table claims (
   claim_id text collate "C" primary key,
   workspace_id text collate "C" not null,
@@ -417,7 +428,9 @@ create table claims (
 create index claims_reserved on claims (reserved_at) where state = 0;
 create index claims_contesting on claims (serial, fencing_token);
 create index claims_in_topic on claims (topic_id, sequence_number) where sequence_number is not null;
+create index claims_pending on claims (topic_id, sequence_number) where proof_status = 'pending';
 
+-- Stored claim-next responses, replayed for retries with the same idempotency key.
 create table claim_requests (
   workspace_id text collate "C" not null,
   agent_id text collate "C" not null,
@@ -431,6 +444,7 @@ create table claim_requests (
 );
 create index claim_requests_until on claim_requests (until);
 
+-- A workspace's usage of the ordered log.
 create table usage_events (
   event_id text collate "C" primary key,
   workspace_id text collate "C" not null,
@@ -441,7 +455,8 @@ create table usage_events (
 );
 create index usage_events_of_workspace on usage_events (workspace_id, at);
 
--- The ordered log of lite claims: topics, and their messages.
+-- The ordered log of lite claims: the store's position in each topic, and the messages of locally hosted topics.
+-- Consensus times are nanoseconds since the Unix epoch, and unique across all topics.
 create table topics (
   topic bigint generated by default as identity primary key,
   topic_id text collate "C" not null unique,
@@ -449,10 +464,7 @@ create table topics (
   consensus_ns bigint not null,
   running_hash bytea not null
 ) with (fillfactor = 50);
-
 create index topics_latest on topics (consensus_ns);
-
-create index claims_pending on claims (topic_id, sequence_number) where proof_status = 'pending';
 
 create table topic_messages (
   topic bigint not null,
@@ -464,7 +476,7 @@ create table topic_messages (
   primary key (topic, sequence_number)
 );
 
--- The search index of nouns and reflexes.
+-- The search index of nouns and reflexes. The reaper indexes existing data one page at a time.
 create table nouns (
   noun bigint generated by default as identity primary key,
   in_bucket smallint not null,
@@ -508,44 +520,6 @@ create table reflexes_parts (
 create index reflexes_by_step_parts on reflexes_parts using gin (step);
 create index reflexes_by_dead_end_parts on reflexes_parts using gin (dead_end);
 
--- Alerts, their tasks, and their delivery state per channel.
-create table alerts (
-  alert_id text collate "C" primary key,
-  about text collate "C" not null,
-  subject text collate "C" not null,
-  details text not null,
-  opened_at bigint not null,
-  closed_at bigint,
-  outcome text
-);
-create index alerts_by_subject on alerts (subject, closed_at);
-create index alerts_open on alerts (alert_id) where closed_at is null;
-
-create table alert_tasks (
-  alert_id text collate "C" not null,
-  serial bigint not null,
-  primary key (alert_id, serial)
-);
-
-create table alert_messages (
-  alert_id text collate "C" not null,
-  channel text collate "C" not null,
-  sends bigint not null,
-  ends bigint not null,
-  sent_at bigint,
-  told_at bigint,
-  is_over bigint not null,
-  primary key (alert_id, channel)
-);
-create index alert_messages_going_on on alert_messages (alert_id, channel) where is_over = 0;
-
--- Leader election: the node that holds each singleton role, and when its term expires.
-create table node_roles (
-  role text collate "C" primary key,
-  holder text not null,
-  expires_at bigint not null
-) with (fillfactor = 50);
-
 -- Split text into lower-case words of letters and digits, independently of the locale. Long words are truncated to
 -- fit in an index entry.
 create function words_of(document text) returns text[] language sql immutable strict parallel safe as $$
@@ -586,27 +560,666 @@ create function parts_of(document text) returns text[] language sql immutable st
   from generate_series(1, length(document) - 2) s (place)
 $$;
 
--- Emulate SQLite's json_valid. PostgreSQL has an equivalent only from version 16.
-create function json_valid(document text) returns boolean language plpgsql immutable as $$
-begin
-  perform document::json;
-  return true;
-exception when others then
-  return document is null;
-end $$;
+-- Notes on a task, or on a queue if `serial` is null.
+create table notes (
+  note bigint generated by default as identity primary key,
+  note_id text collate "C" not null unique,
+  queue bigint not null,
+  serial bigint,
+  worker text,
+  key_id text,
+  text text not null,
+  created_at bigint not null,
+  kind text,
+  subject text
+);
+create index notes_of_task on notes (serial, note) where serial is not null;
+create index notes_of_queue on notes (queue, note) where serial is null;
+-- Lets a queue's notes and questions be paged without scanning those of other queues.
+create index notes_in_queue on notes (queue, note);
+create index notes_declared on notes (queue) where kind is not null;
 
--- The cache generation: one row, incremented by every write that invalidates a cached statement.
-create table generation (generation bigint not null) with (fillfactor = 25);
-insert into generation values (0);
+-- Questions from lease holders, with their answers. The answer to a park's question is its input in `task_inputs`.
+create table questions (
+  question bigint generated by default as identity primary key,
+  question_id text collate "C" not null unique,
+  serial bigint not null,
+  queue bigint not null,
+  park bigint,
+  fencing_token bigint not null,
+  worker text,
+  key_id text,
+  text text not null,
+  answer_schema text,
+  asked_at bigint not null,
+  answer text,
+  answered_by text,
+  answer_key text,
+  answered_at bigint,
+  -- A question of `update_waits` has a `wait_key` and holds its own answer. It is withdrawn once it is no longer listed.
+  wait_key text collate "C",
+  expires_at bigint,
+  is_withdrawn bigint not null default 0,
+  -- What a question is for, and what it is about, as JSON (see core/purposes.py). `closed_as` is 'answered' or 'withdrawn'
+  -- once a question that has a purpose is closed. Earlier releases leave these columns null (see core/old_markers.py).
+  purpose text,
+  subject text,
+  closed_as text
+);
+create index questions_of_task on questions (serial, question);
+create index questions_in_queue on questions (queue, question);
+create unique index questions_by_key on questions (serial, wait_key) where wait_key is not null;
+create index questions_listed on questions (serial, is_withdrawn, question);
+create index questions_open on questions (queue, question) where answered_at is null and is_withdrawn = 0;
+-- These find the rows that an older export format cannot hold.
+create index questions_declared on questions (queue) where coalesce(subject, closed_as) is not null;
 
--- Commit markers: each write connection's last transaction, checked if the response to a commit is lost.
-create table marks (
-  writer text collate "C" not null,
-  number bigint not null,
+-- The progress that a task's last attempt reported, and the checkpoint from which the next attempt can resume.
+create table progress (
+  serial bigint primary key,
+  fencing_token bigint not null,
+  line text,
+  fraction double precision,
+  told_at bigint,
+  checkpoint text,
+  saved_at bigint
+);
+
+-- Instructions for the workers of a queue, or of one task kind. The latest version applies.
+create table instructions (
+  queue bigint not null,
+  kind text collate "C" not null,
+  version bigint not null,
+  text text not null,
+  key_id text,
+  created_at bigint not null,
+  primary key (queue, kind, version)
+);
+
+-- The version of the instructions that each worker last received.
+create table instructions_shown (
+  queue bigint not null,
+  worker text collate "C" not null,
+  kind text collate "C" not null,
+  version bigint not null,
+  shown_at bigint not null,
+  primary key (queue, worker, kind)
+);
+
+-- Alerts, such as an unanswered question, tasks that died of one cause, or a stalled queue. `subject` identifies the
+-- problem, for deduplication. `details` is a JSON object with the message's content, and `outcome` is how the alert
+-- ended.
+create table alerts (
+  alert_id text collate "C" primary key,
+  about text collate "C" not null,
+  subject text collate "C" not null,
+  details text not null,
+  opened_at bigint not null,
+  closed_at bigint,
+  outcome text
+);
+create index alerts_by_subject on alerts (subject, closed_at);
+create index alerts_open on alerts (alert_id) where closed_at is null;
+
+-- The tasks that an alert is about.
+create table alert_tasks (
+  alert_id text collate "C" not null,
+  serial bigint not null,
+  primary key (alert_id, serial)
+);
+create index alert_tasks_of_task on alert_tasks (serial);
+
+-- An alert's delivery state per channel. `sends` and `ends` count alert and resolution messages before they are sent,
+-- so a message that may have arrived is never resent as the first. `sent_at` is when the last one was sent, or null
+-- if it definitely did not arrive. `told_at` is when the channel last accepted one. `is_over` is 1 when nothing is
+-- left to send.
+create table alert_messages (
+  alert_id text collate "C" not null,
+  channel text collate "C" not null,
+  sends bigint not null,
+  ends bigint not null,
+  sent_at bigint,
+  told_at bigint,
+  is_over bigint not null,
+  primary key (alert_id, channel)
+);
+create index alert_messages_going_on on alert_messages (alert_id, channel) where is_over = 0;
+
+-- Leader election: the node that holds each singleton role, and when its term expires.
+create table node_roles (
+  role text collate "C" primary key,
+  holder text not null,
+  expires_at bigint not null
+) with (fillfactor = 50);
+
+-- The task that holds each unique key. `after_end` is how many microseconds it keeps the key after it ends, or null
+-- if it holds the key only until it is claimed.
+create table unique_keys (
+  queue bigint not null,
+  unique_key text collate "C" not null,
+  serial bigint not null,
+  after_end bigint,
+  primary key (queue, unique_key)
+) with (fillfactor = 70);
+create index unique_keys_of_task on unique_keys (serial);
+
+-- Recurring schedules. `task` holds the fields of the task to create. `settled_at` and `next_at` are wall-clock
+-- times, which can go backwards, unlike the store's own timestamps.
+create table schedules (
+  name text collate "C" primary key,
+  revision bigint not null,
+  queue bigint not null,
+  task text not null,
+  cron text,
+  timezone text not null,
+  every_seconds bigint,
+  missed text not null,
+  overlap text not null,
+  paused smallint not null,
+  settled_at bigint not null,
+  next_at bigint,
+  last_task_id text
+) with (fillfactor = 50);
+create index schedules_of_queue on schedules (queue, next_at);
+-- Find a queue's due schedules without reading those that are paused or not due.
+create index schedules_by_slot on schedules (queue, next_at, name) where paused = 0;
+create index schedules_by_settling on schedules (queue, settled_at, name) where paused = 0;
+
+-- The values before each edit of a queued task, for undo. The brief and title are stored only if they changed.
+create table task_edits (
+  edit bigint generated by default as identity primary key,
+  change_id text collate "C" not null,
+  serial bigint not null,
+  key_id text,
+  edited_at bigint not null,
+  queue bigint not null,
+  priority bigint not null,
+  not_before bigint,
+  cancel_at bigint,
+  sha256 text not null,
+  brief text,
+  title text,
+  -- The task's attempts at the time of an edit; null for earlier edits. After a later claim, the task's start time comes
+  -- from a backoff or a release, and undoing the edit must not reset it.
+  attempts bigint
+);
+create index task_edits_of_task on task_edits (serial, edit);
+
+-- Claims consider a group only while `held` is null. It is '' if the group has no ready task, or the name of the
+-- resource that blocks its next task. An operation that may unblock the group resets it to null, which is always
+-- safe.
+create table task_groups (
+  task_group bigint generated by default as identity primary key,
+  queue bigint not null,
+  lane bigint not null,
+  priority bigint not null,
+  uses text collate "C" not null,
+  turn bigint not null, -- when the group was last served; the least recent goes first
+  held text collate "C",
+  rank text collate "C",
+  unique (lane, priority, uses)
+);
+create index task_groups_open on task_groups (lane, priority desc, turn, task_group) where held is null;
+create index task_groups_in_line on task_groups (queue, held, rank) where held > '' and rank is not null;
+-- An index entry holds about 2,700 bytes, and the resources of a task may be longer. Statements say `lane + 0`,
+-- because with stale statistics the planner would otherwise read the whole lane through `tasks_in_lane`.
+alter table task_groups drop constraint task_groups_lane_priority_uses_key;
+create unique index task_groups_by_uses on task_groups (lane, priority, md5(uses));
+create index task_groups_held on task_groups (queue, held, priority desc, turn, task_group) where held > '';
+
+-- Configured limits for a queue (no kind or resource), a task kind or a resource. A name that ends in `*` applies to
+-- each resource with that prefix.
+create table limits (
+  queue bigint not null,
+  kind text collate "C" not null,
+  resource text collate "C" not null,
+  at_once bigint,
+  per_minute bigint,
+  primary key (queue, kind, resource)
+);
+
+-- The current usage of each resource: shared leases (`leased`), exclusive locks (`alone`), and leases on resources
+-- nested under it (`inside`). A queue or kind has a row only if it is limited or paused, and its leases are counted
+-- on demand.
+create table limit_states (
+  queue bigint not null,
+  resource text collate "C" not null,
+  kind text collate "C" not null,
+  leased bigint not null default 0,
+  alone bigint not null default 0,
+  inside bigint not null default 0,
+  started text not null default '[]', -- starts in the last minute, if rate-limited: [[time, count], …]
+  paused_until bigint,
+  reason text, -- why it is paused
+  due bigint, -- when a rate limit or pause next allows a start
+  more bigint not null default 0, -- 1: some groups that it blocked still need to be reopened
+  primary key (queue, resource, kind)
+) with (fillfactor = 50);
+create index limit_states_due on limit_states (queue, due) where due is not null;
+create index limit_states_more on limit_states (queue, resource) where more = 1;
+create index limit_states_of_resource on limit_states (resource) where resource > '';
+
+-- Configured retention periods. `what` is tasks, outputs, events, items, records or objects. `name` is a queue, feed,
+-- store or bucket, or `*` for the default.
+create table retention_terms (
+  what text collate "C" not null,
+  name text collate "C" not null,
+  keep_seconds bigint not null,
+  set_at bigint not null,
+  primary key (what, name)
+);
+
+-- The progress of retention. It resumes after `place`, runs next at `look_at`, and last restarted from the oldest
+-- entry at `begun_at`. `removed` is the running total.
+create table retention_progress (
+  what text collate "C" not null,
+  name text collate "C" not null,
+  place text collate "C" not null,
+  look_at bigint not null,
+  begun_at bigint not null,
+  removed bigint not null,
+  primary key (what, name)
+);
+
+-- The remains of removed tasks: one row per result, or one for the task's end if it had none. `leaf` is the row's
+-- position in the signed tree. `task` is the id, as 16 bytes if the store generated it and otherwise as text.
+-- `removed_on` is in days since the Unix epoch. `has_own_key` is 0 if the idempotency key was TASK_ID:FENCING_TOKEN.
+create table removed_tasks (
+  leaf bigint primary key,
+  fencing_token bigint not null,
   at bigint not null,
-  primary key (writer, number)
-) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 2000);
+  lane bigint not null,
+  removed_on bigint not null,
+  state smallint not null,
+  has_own_key smallint not null,
+  task bytea not null,
+  sha256 bytea
+);
+create index removed_tasks_by_id on removed_tasks (task);
 
+-- The custom idempotency keys of removed results, each as the first 16 bytes of its SHA-256.
+create table removed_keys (
+  key bytea primary key,
+  leaf bigint not null
+);
+-- An export reads the idempotency keys of removed tasks by leaf.
+create index removed_keys_of_leaf on removed_keys (leaf);
+
+-- The model costs of removed tasks. `day` is in days since the Unix epoch. An empty worker means unknown.
+create table removed_costs (
+  day bigint not null,
+  queue bigint not null,
+  worker text collate "C" not null,
+  model text collate "C" not null,
+  jobs bigint not null,
+  unpriced bigint not null,
+  cost_usd double precision not null,
+  primary key (day, queue, worker, model)
+);
+
+-- The signed tree of receipts, in one row: its leaf count, the roots of its full subtrees from largest to smallest,
+-- and its signing secret.
+create table receipt_log (
+  log bigint primary key,
+  size bigint not null,
+  peaks bytea not null,
+  secret bytea not null
+);
+
+-- The roots of the tree's subtrees of 256 leaves (level 1), 65,536 leaves (level 2) and so on.
+create table receipt_nodes (
+  level bigint not null,
+  place bigint not null,
+  hash bytea not null,
+  primary key (level, place)
+);
+
+-- The unique key that a task was enqueued with. `unique_keys` forgets it once another task takes the key, but a requeue
+-- still needs it.
+create table task_keys (
+  serial bigint primary key,
+  unique_key text collate "C" not null,
+  after_end bigint
+);
+
+-- Dead and cancelled tasks that lost a child or dependency to retention. They cannot be requeued.
+create table missing_inputs (
+  serial bigint primary key
+);
+
+-- Links from an imported task to a dependency or inherited child that comes later in the export. The end of the import
+-- moves them to task_deps. `is_counted` is 1 if the task's pending_deps or pending_children already includes the link.
+create table import_links (
+  serial bigint not null,
+  other_id text collate "C" not null,
+  other_created_at bigint not null,
+  is_child bigint not null,
+  is_counted bigint not null,
+  primary key (serial, other_id)
+);
+
+create table lock_requests (
+  task_id text collate "C" not null,
+  marked text collate "C" not null,
+  lane bigint not null,
+  rank text collate "C" not null,
+  primary key (task_id, marked)
+);
+create index lock_requests_in_order on lock_requests (lane, marked, rank);
+
+-- What happened during each attempt at a task. A task's entries form one stream of bytes, in which an entry has `size`
+-- bytes and ends at `position`; a gap is text that was omitted. `number` counts an attempt's entries from 1. `used` is
+-- how much of the attempt's size limit this entry and all earlier ones have used.
+create table transcripts (
+  serial bigint not null,
+  position bigint not null,
+  size bigint not null,
+  attempt bigint not null,
+  number bigint not null,
+  used bigint not null,
+  at bigint not null,
+  exit_code bigint,
+  kind text collate "C" not null,
+  label text collate "C" not null,
+  text text collate "C" not null,
+  primary key (serial, position)
+);
+
+-- The recorded steps of durable tasks. `number` counts a task's steps from 1. `output` and `detail` are JSON as the
+-- worker wrote it, and `blobs` is a JSON array of hashes. `sha256` covers those three and the key. `size` estimates the
+-- step's share of a response. `is_inherited` is 1 if a requeue copied the step from the task's predecessor.
+create table steps (
+  serial bigint not null,
+  number bigint not null,
+  size bigint not null,
+  attempt bigint not null,
+  is_inherited bigint not null,
+  recorded_at bigint not null,
+  key text collate "C" not null,
+  name text not null,
+  kind text not null,
+  duration_seconds double precision,
+  model text,
+  input_tokens bigint,
+  output_tokens bigint,
+  cost_usd double precision,
+  sha256 text collate "C" not null,
+  error text,
+  blobs text not null,
+  detail text not null,
+  output text not null,
+  -- A step's arguments as JSON, shortened and redacted for people to read.
+  input text,
+  primary key (serial, number)
+);
+create unique index steps_by_key on steps (serial, key);
+
+-- The large outputs of steps. The content is the chunks of `upload`, which a task shares only with its successors. Until
+-- a step refers to the blob, `is_used` is 0 and the upload stays in `uploads`, where it expires.
+create table step_blobs (
+  serial bigint not null,
+  sha256 text collate "C" not null,
+  size bigint not null,
+  upload text collate "C",
+  is_used bigint not null,
+  primary key (serial, sha256)
+);
+create index step_blobs_by_upload on step_blobs (upload);
+-- Erasing a blob looks for the steps that have the same content.
+create index step_blobs_by_hash on step_blobs (sha256);
+
+-- Resources whose limits and pauses apply across all queues. A name that ends in `*` applies to each resource with
+-- that prefix. The usage of such a resource is the sum of its rows in `limit_states`.
+create table shared_limits (
+  resource text collate "C" not null primary key,
+  at_once bigint,
+  per_minute bigint,
+  tokens_per_minute bigint
+);
+
+-- The queues that wait for their turn on a shared resource.
+create table shared_turns (
+  resource text collate "C" not null primary key,
+  waiting text not null -- a JSON array of `Turn` (see limits/shared_usage.py)
+) with (fillfactor = 50);
+
+-- Totals per bucket of time. `span` is the bucket's length in seconds, and `start` is in seconds since the Unix epoch.
+-- `detail` says what a row is broken down by besides its queue: 1 for worker, 2 for model, 3 for both. `opened` is the
+-- change in the number of unfinished tasks, `names` the number of rows by worker under this one, and `waits` and `runs`
+-- are histograms (see statistics/histograms.py).
+create table statistics (
+  span bigint not null,
+  detail bigint not null,
+  start bigint not null,
+  queue bigint not null,
+  worker text collate "C" not null,
+  model text collate "C" not null,
+  done bigint not null,
+  failed bigint not null,
+  expired bigint not null,
+  dead bigint not null,
+  opened bigint not null,
+  jobs bigint not null,
+  unpriced bigint not null,
+  names bigint not null,
+  cost_usd double precision not null,
+  tokens double precision not null,
+  seen_at bigint not null,
+  waits text not null,
+  runs text not null,
+  primary key (span, detail, start, queue, worker, model)
+);
+
+-- The last event that has been counted, in one row. `first_at` is the time of the first.
+create table statistics_cursor (
+  only_row bigint primary key,
+  revision bigint not null,
+  seq bigint not null,
+  first_at bigint not null
+);
+
+-- When a task was claimed or became ready again, as of the cursor.
+create table statistics_marks (
+  task_id text collate "C" primary key,
+  since bigint not null
+);
+
+-- Changes that events do not describe, until they are counted: imported history, and tasks moved between queues.
+create table statistics_changes (
+  change bigint generated by default as identity primary key,
+  at bigint not null,
+  queue bigint not null,
+  worker text collate "C" not null,
+  model text collate "C" not null,
+  done bigint not null,
+  failed bigint not null,
+  dead bigint not null,
+  opened bigint not null,
+  jobs bigint not null,
+  unpriced bigint not null,
+  cost_usd double precision not null
+);
+
+-- The tasks that use `update_waits`, which can run while they have unfinished children. If `suspended_attempt` equals
+-- the task's `attempts`, its last lease ended with a suspension, and `needs_cleanup` is what the worker declared then.
+create table task_waits (
+  serial bigint primary key,
+  suspended_attempt bigint,
+  needs_cleanup bigint not null,
+  -- What a suspended task waits for, if that is a mailbox or its budget, as JSON (see waits/suspensions.py).
+  awaited text
+);
+
+-- The named groups of a task's children. `origin` is the first task of a child's lineage, and `child` the current one.
+-- The last two columns matter only while the parent is suspended: it wakes when no member of a `wake_set` is pending.
+create table group_members (
+  serial bigint not null,
+  origin bigint not null,
+  name text collate "C" not null,
+  child bigint not null,
+  wake_set text collate "C",
+  is_pending bigint not null default 1,
+  primary key (serial, origin)
+);
+create index group_members_by_name on group_members (serial, name, origin, child);
+create index group_members_by_child on group_members (child);
+create index group_members_awaited on group_members (serial, wake_set, is_pending, child) where wake_set is not null;
+
+-- When each worker last announced that it serves a queue, and how many tasks it runs concurrently.
+create table workers (
+  worker text collate "C" not null,
+  queue bigint not null,
+  slots bigint not null,
+  seen_at bigint not null,
+  primary key (worker, queue)
+);
+create index workers_seen on workers (seen_at);
+
+-- The messages that were sent to a task, numbered from 1. A requeue moves them to the successor. Received messages stay,
+-- so that their keys still deduplicate and a task that starts again from scratch gets them again.
+create table task_messages (
+  serial bigint not null,
+  number bigint not null,
+  mailbox text collate "C" not null,
+  key text collate "C" not null,
+  sent_at bigint not null,
+  is_received bigint not null,
+  value text not null,
+  primary key (serial, number)
+);
+create unique index task_messages_by_key on task_messages (serial, key);
+create index task_messages_by_mailbox on task_messages (serial, mailbox, number);
+create index task_messages_unread on task_messages (serial, mailbox, number) where is_received = 0;
+
+-- The budget of a workflow. Each approval adds `usd` or `tokens` to what is allowed. `question_id` is the open request.
+create table budgets (
+  budget text collate "C" not null primary key,
+  usd double precision,
+  tokens bigint,
+  allowed_usd double precision,
+  allowed_tokens bigint,
+  spent_usd double precision not null,
+  spent_tokens bigint not null,
+  question_id text collate "C",
+  -- A budget covers a workflow, whose tasks name it, or the queue, task or family `name`, which belongs to `queue`.
+  -- It counts the costs whose timestamp starts with `period`, such as a date.
+  scope text collate "C" not null default 'workflow',
+  name text collate "C",
+  queue bigint,
+  period text collate "C" not null default ''
+);
+create index budgets_by_name on budgets (name, scope) where name is not null;
+
+-- The steps that count against a shared limit: those that are running, and those of the last minute.
+create table permits (
+  resource text collate "C" not null,
+  permit text collate "C" not null,
+  serial bigint not null,
+  attempt bigint not null,
+  started_at bigint not null,
+  ended_at bigint,
+  tokens bigint,
+  -- A worker holds a permit until this time, even if the lease ends while the step's thread is still running.
+  held_until bigint,
+  primary key (resource, permit)
+);
+create index permits_by_name on permits (permit);
+-- A step counts the running permits of its resource without reading all that were returned in the last minute.
+create index permits_by_end on permits (resource, ended_at);
+
+-- The places of the tasks whose steps wait for a shared limit (see limits/lines.py). `due_at` is when the task should ask
+-- again. `is_waiting` is 0 while another limit blocks the step.
+create table places (
+  resource text collate "C" not null,
+  serial bigint not null,
+  permit text collate "C" not null,
+  tenant text collate "C" not null,
+  priority bigint not null,
+  turn bigint not null,
+  joined_at bigint not null,
+  due_at bigint not null,
+  is_waiting bigint not null,
+  primary key (serial, resource)
+);
+create index places_in_order on places (resource, priority desc, turn, joined_at, serial);
+create index places_of_tenant on places (resource, tenant, turn);
+create index places_by_due on places (due_at);
+
+-- One row for each label of a task, as KEY=VALUE, with a copy of the task's lane and state (see queue/label_index.py).
+create table task_labels (
+  serial bigint not null,
+  label text collate "C" not null,
+  lane bigint not null,
+  state bigint not null,
+  primary key (serial, label)
+);
+create index tasks_by_label on task_labels (label, lane, state, serial);
+
+-- The amounts of the budgets of labels. `name` is KEY=VALUE, or KEY for each value that has no rule of its own.
+create table budget_rules (
+  name text collate "C" not null primary key,
+  usd double precision,
+  tokens bigint,
+  per text collate "C" not null
+);
+
+-- The daily costs of removed tasks with labels. `removed_costs` has those of the others.
+create table removed_label_costs (
+  day bigint not null,
+  queue bigint not null,
+  worker text collate "C" not null,
+  model text collate "C" not null,
+  jobs bigint not null,
+  unpriced bigint not null,
+  cost_usd double precision not null,
+  labels text collate "C" not null,
+  primary key (day, queue, worker, model, labels)
+);
+
+create view suspended_tasks as
+select t.serial, t.queue, t.lane, t.due from tasks t
+where t.state = 0 and t.due is not null and t.attempts > t.failures
+  and t.attempts = (select w.suspended_attempt from task_waits w where w.serial = t.serial);
+
+-- A queue's settings that are not columns of `queues`, such as `turns_by`, as a JSON object.
+create table queue_settings (
+  queue bigint primary key,
+  settings text not null
+);
+
+-- The tasks that applications have enqueued in their own transactions, until they enter their queues (see features/inbox).
+-- `action` is what remains to be done: 'enqueue', then 'fail' or 'cancel' because of `problem`. It is null if nothing can be.
+create table inbox (
+  number bigint generated by default as identity primary key,
+  task_id text collate "C" not null,
+  payload text not null,
+  key_id text collate "C",
+  created_at bigint not null,
+  action text default 'enqueue',
+  problem text
+);
+
+-- When a worker last announced itself with an API key that was about to expire. An idle worker leaves no other trace.
+create table key_uses (
+  key_id text collate "C" primary key,
+  used_at bigint not null
+);
+
+-- The last version of each erased record or object, by a hash of its name (see features/data/records/erased_versions.py).
+create table erased_versions (
+  name_hash text collate "C" not null primary key,
+  version bigint not null
+);
+
+-- Whom the remains of a removed task belong to, so that erasing still finds them (see features/retention/owners.py).
+create table removed_owners (
+  task_id text collate "C" not null,
+  owner text collate "C" not null,
+  primary key (task_id, owner)
+);
+create index removed_of_owner on removed_owners (owner, task_id);
+
+insert into generation values (0);
 insert into buckets (name, description) values
   ('nouns', 'What there is: facts, documents, summaries'),
   ('verbs', 'What can be done: scripts, prompts, procedures'),

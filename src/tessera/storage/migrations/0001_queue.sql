@@ -215,6 +215,7 @@ create table record_heads (
   primary key (store, key)
 ) strict, without rowid;
 
+-- A blob's content is the chunks of its upload. An empty blob has no upload.
 create table blobs (
   sha256 text primary key,
   size integer not null,

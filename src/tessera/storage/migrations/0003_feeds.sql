@@ -1,4 +1,4 @@
--- Feeds and their items.
+-- Feeds. `head` is the cursor of the last item.
 create table feeds (
   feed integer primary key,
   name text not null unique,

@@ -1,4 +1,5 @@
--- The search index of nouns and reflexes. The reaper indexes existing data one page at a time.
+-- The documents for search_nouns: the latest version of every record (in_bucket 0) and object (1), with its title and
+-- its searchable text.
 create table nouns (
   noun integer primary key,
   in_bucket integer not null,
@@ -30,4 +31,6 @@ create virtual table reflexes_words using fts5 (step, dead_end, content = '', co
 create virtual table reflexes_parts using fts5 (step, dead_end, content = '', contentless_delete = 1,
   tokenize = 'trigram');
 
-insert into meta (name, value) values ('catch_up', '[0,"",""]');
+-- The reaper indexes existing data one page at a time, from this position.
+insert into meta (name, value) select 'catch_up', '[0,"",""]'
+where exists (select 1 from record_heads) or exists (select 1 from object_heads);

@@ -5,10 +5,10 @@ create table alerts (
   alert_id text primary key,
   about text not null,
   subject text not null,
-  details text not null,
+  details text collate "default" not null,
   opened_at integer not null,
   closed_at integer,
-  outcome text
+  outcome text collate "default"
 ) strict;
 create index alerts_by_subject on alerts (subject, closed_at);
 create index alerts_open on alerts (alert_id) where closed_at is null;
@@ -39,6 +39,6 @@ create index alert_messages_going_on on alert_messages (alert_id, channel) where
 -- Leader election: the node that holds each singleton role, and when its term expires.
 create table node_roles (
   role text primary key,
-  holder text not null,
+  holder text collate "default" not null,
   expires_at integer not null
-) strict;
+) strict with (fillfactor = 50);

@@ -6,5 +6,5 @@ create table unique_keys (
   serial integer not null,
   after_end integer,
   primary key (queue, unique_key)
-) strict, without rowid;
+) strict, without rowid with (fillfactor = 70);
 create index unique_keys_of_task on unique_keys (serial);

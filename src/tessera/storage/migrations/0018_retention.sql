@@ -29,8 +29,8 @@ create table removed_tasks (
   at integer not null,
   lane integer not null references lanes,
   removed_on integer not null,
-  state integer not null,
-  has_own_key integer not null,
+  state smallint not null,
+  has_own_key smallint not null,
   task blob not null,
   sha256 blob
 ) strict;

@@ -8,8 +8,9 @@ create table task_keys (
   unique_key text not null,
   after_end integer
 ) strict;
-insert or ignore into task_keys (serial, unique_key, after_end)
-select u.serial, u.unique_key, u.after_end from unique_keys u cross join tasks t on t.serial = u.serial;
+insert into task_keys (serial, unique_key, after_end)
+select u.serial, u.unique_key, u.after_end from unique_keys u cross join tasks t on t.serial = u.serial
+on conflict (serial) do nothing;
 
 -- Dead and cancelled tasks that lost a child or dependency to retention. They cannot be requeued.
 create table missing_inputs (

@@ -11,6 +11,8 @@ create index lock_requests_in_order on lock_requests (lane, marked, rank);
 -- A group that waits for a lock has `held` set to the resource's name, `*` and a mode mark, and is ordered by its
 -- first task's rank.
 alter table task_groups add column rank text;
+-- A group that waits for a lock has `held` set to the resource's name, `*` and a mode mark, and is ordered by its
+-- first task's rank.
 create index task_groups_in_line on task_groups (queue, held, rank) where held > '' and rank is not null;
 
 insert into lock_requests (task_id, marked, lane, rank)

@@ -10,5 +10,5 @@ create index limit_states_of_resource on limit_states (resource) where resource 
 -- The queues that wait for their turn on a shared resource.
 create table shared_turns (
   resource text not null primary key,
-  waiting text not null -- a JSON array of `Turn` (see limits/shared_usage.py)
-) strict, without rowid;
+  waiting text collate "default" not null -- a JSON array of `Turn` (see limits/shared_usage.py)
+) strict, without rowid with (fillfactor = 50);

@@ -2,7 +2,7 @@
 alter table queues add column max_crashes integer not null default 0;
 
 -- The task's last expired lease and its number of crashes, as JSON (see queue/lapses.py).
-alter table tasks add column lapse text;
+alter table tasks add column lapse text collate "default";
 
 -- When each worker last announced that it serves a queue, and how many tasks it runs concurrently.
 create table workers (

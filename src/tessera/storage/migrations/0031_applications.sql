@@ -7,7 +7,7 @@ create table task_messages (
   key text not null,
   sent_at integer not null,
   is_received integer not null,
-  value text not null,
+  value text collate "default" not null,
   primary key (serial, number)
 ) strict;
 create unique index task_messages_by_key on task_messages (serial, key);
@@ -15,7 +15,7 @@ create index task_messages_by_mailbox on task_messages (serial, mailbox, number)
 create index task_messages_unread on task_messages (serial, mailbox, number) where is_received = 0;
 
 -- What a suspended task waits for, if that is a mailbox or its budget, as JSON (see waits/suspensions.py).
-alter table task_waits add column awaited text;
+alter table task_waits add column awaited text collate "default";
 
 -- The budget of a workflow. Each approval adds `usd` or `tokens` to what is allowed. `question_id` is the open request.
 create table budgets (
@@ -46,4 +46,4 @@ create index permits_by_name on permits (permit);
 alter table shared_limits add column tokens_per_minute integer;
 
 -- A step's arguments as JSON, shortened and redacted for people to read.
-alter table steps add column input text;
+alter table steps add column input text collate "default";

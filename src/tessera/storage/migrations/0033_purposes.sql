@@ -1,10 +1,10 @@
 -- What a question is for, and what it is about, as JSON (see core/purposes.py). `closed_as` is 'answered' or 'withdrawn'
 -- once a question that has a purpose is closed. Earlier releases leave these columns null (see core/old_markers.py).
-alter table questions add column purpose text;
-alter table questions add column subject text;
-alter table questions add column closed_as text;
-alter table notes add column kind text;
-alter table notes add column subject text;
+alter table questions add column purpose text collate "default";
+alter table questions add column subject text collate "default";
+alter table questions add column closed_as text collate "default";
+alter table notes add column kind text collate "default";
+alter table notes add column subject text collate "default";
 
 -- These find the rows that an older export format cannot hold.
 create index questions_declared on questions (queue) where coalesce(subject, closed_as) is not null;

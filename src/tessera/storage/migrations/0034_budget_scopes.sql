@@ -6,5 +6,5 @@ alter table budgets add column queue integer;
 alter table budgets add column period text not null default '';
 create index budgets_by_name on budgets (name, scope) where name is not null;
 
--- 1 once such a budget belongs to the queue. The steps of other queues skip the search.
+-- 1 once the budget of a queue, task or family belongs to the queue. The steps of other queues skip the search.
 alter table queues add column has_budgets integer not null default 0;

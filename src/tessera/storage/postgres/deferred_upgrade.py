@@ -17,10 +17,11 @@ from tessera.storage.port import LoopWrites, Transaction, Verb
 from tessera.storage.postgres.connection import Connection
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.engine import PostgresEngine
-from tessera.storage.postgres.migrate import is_part, migrations, version_of
+from tessera.storage.postgres.migrate import is_part, version_of
 from tessera.storage.postgres.older_schema import missing_tables, with_tables
 from tessera.storage.postgres.other_nodes import require
 from tessera.storage.remote_engine import Backend
+from tessera.storage.sqlite.migrate import newest_version
 
 _TOO_OLD = (
     "the store must be upgraded before this version can use it, but older processes are still connected: "
@@ -44,7 +45,7 @@ class DeferredUpgradeEngine(PostgresEngine):
     def _defer(self, database: Database, connection: Connection) -> bool:
         """Adapt the statements to an older store that may be in use. Return False for any other store."""
         version = version_of(connection) if connection.session.has_store else None
-        if version is None or version >= migrations()[-1][0] or is_part(connection):
+        if version is None or version >= newest_version() or is_part(connection):
             return False
         tables = missing_tables(version)
         if tables is None:

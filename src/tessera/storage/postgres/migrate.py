@@ -1,7 +1,7 @@
 """Creates and upgrades the schema of a PostgreSQL store. Safe when several nodes start concurrently.
 
-The first line of `schema_postgres.sql` names a schema version. A new database gets that file plus all later
-migrations, in one transaction under an advisory lock, so a second node waits and then finds nothing to do.
+A new database gets `schema_postgres.sql`, which is generated from the migrations, and any migration that is
+newer. That is one transaction under an advisory lock, so a second node waits and then finds nothing to do.
 An older store gets its missing migrations from `upgrade.py`.
 
 Migrations are additive and share SQLite's version numbers.
@@ -16,6 +16,7 @@ import psycopg
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
+from tessera.storage.migration_dialects import for_postgres
 from tessera.storage.postgres.upgrade import MIGRATING, Upgrade
 from tessera.storage.sqlite import migrate as migrate_files
 from tessera.storage.sqlite.migrate import Migration
@@ -55,9 +56,8 @@ def migrate(
     store that `tessera migrate-store` has only partly copied is rejected too. Pass `whole=False` to accept
     it.
     """
-    known = migrations(directory)
-    newest = known[-1][0]
-    version = version_of(connection) or _create(connection, runtime, known, lock_class)
+    newest = migrate_files.newest_version(directory.parent)
+    version = version_of(connection) or _create(connection, runtime, migrations(directory), lock_class)
     if version > newest:
         raise Unavailable(
             f"this store was written by a newer Tessera (schema {version}, this version supports {newest}): "
@@ -67,17 +67,18 @@ def migrate(
     if whole and is_part(connection):
         raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
     if version < newest:
-        Upgrade(connection, runtime, lock_class).run([each for each in known if each[0] > version])
+        missing = [each for each in migrations(directory) if each[0] > version]
+        Upgrade(connection, runtime, lock_class).run(missing)
 
 
 def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
-    """Return all migrations in version order. If a version has no PostgreSQL file, use SQLite's file."""
+    """Return all migrations in version order. Those without a file in `directory` are translated."""
     own = migrate_files.files_in(directory)
     apart = {version for version, *_ in own}
     common = [
-        migration
-        for migration in migrate_files.files_in(directory.parent)
-        if migration[0] >= _BEGUN_WITH and migration[0] not in apart
+        (version, name, for_postgres(text))
+        for version, name, text in migrate_files.files_in(directory.parent)
+        if version >= _BEGUN_WITH and version not in apart
     ]
     return migrate_files.in_order(own + common, _BEGUN_WITH)
 

@@ -14,10 +14,11 @@ from tessera.storage.port import Verb
 from tessera.storage.postgres.connection import translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
-from tessera.storage.postgres.migrate import is_part, migrations, version_of
+from tessera.storage.postgres.migrate import is_part, version_of
 from tessera.storage.postgres.pool import Pool
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.postgres.rows import Server
+from tessera.storage.sqlite.migrate import newest_version
 
 
 class Facts(Struct, frozen=True):
@@ -43,7 +44,7 @@ def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
     complete store with the current schema.
     """
     dsn = Dsn(url)
-    known = migrations()[-1][0]
+    known = newest_version()
     facts: dict[str, Any] = {"shown": dsn.shown, "schema_known": known}
     try:
         database = Database(dsn, runtime)

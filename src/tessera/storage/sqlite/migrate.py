@@ -1,6 +1,6 @@
 """Creates and upgrades the schema of a SQLite store.
 
-The first line of `schema.sql` names a schema version. A new store gets that file plus all later migrations.
+A new store gets `schema.sql`, which is generated from the migrations, and any migration that is newer.
 An older store gets its missing migrations in order. Each migration is committed together with its row in the
 `migrations` table, so an interrupted upgrade can resume.
 
@@ -20,6 +20,7 @@ import apsw
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
+from tessera.storage.migration_dialects import for_sqlite
 
 APPLICATION_ID = 0x54455353  # "TESS", stored in the file header
 SCHEMA = Path(__file__).parents[1] / "schema.sql"
@@ -36,7 +37,7 @@ def migrate(connection: apsw.Connection, runtime: Runtime, directory: Path = MIG
 
     Safe to run from several processes concurrently: each step takes the write lock and rechecks the version.
     """
-    if _is_of_this_version(connection, sum(name.endswith(".sql") for name in os.listdir(directory))):
+    if _is_of_this_version(connection, newest_version(directory)):
         return  # no lock was needed, so a read-only store opens too
     known = migrations(directory)
     while True:
@@ -60,12 +61,17 @@ def upgraded(connection: apsw.Connection) -> Unavailable | None:
         version = connection.execute("select max(version) from migrations").get
     except apsw.Error:
         return None
-    return Unavailable(UPGRADED, definite=True, permanent=True) if version > len(migrations()) else None
+    return Unavailable(UPGRADED, definite=True, permanent=True) if version > newest_version() else None
 
 
 def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
-    """Return a directory's migrations in version order, checking that there are no gaps."""
-    return in_order(files_in(directory))
+    """Return a directory's migrations for SQLite in version order, checking that there are no gaps."""
+    return [(version, name, for_sqlite(text)) for version, name, text in in_order(files_in(directory))]
+
+
+def newest_version(directory: Path = MIGRATIONS) -> int:
+    """Return the version of a directory's last migration, without reading any file."""
+    return max(int(named[1]) for named in map(_FILE.match, os.listdir(directory)) if named)
 
 
 def schema(known: list[Migration], file: Path = SCHEMA) -> str:

@@ -82,4 +82,6 @@ create function parts_of(document text) returns text[] language sql immutable st
   from generate_series(1, length(document) - 2) s (place)
 $$;
 
-insert into meta (name, words) values ('catch_up', '[0,"",""]');
+-- The reaper indexes existing data one page at a time, from this position.
+insert into meta (name, words) select 'catch_up', '[0,"",""]'
+where exists (select 1 from record_heads) or exists (select 1 from object_heads);

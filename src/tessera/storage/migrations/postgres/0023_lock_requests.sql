@@ -1,4 +1,5 @@
--- Lock requests. The SQLite migration of the same name explains the columns and the steps.
+-- The shared migration of the same name explains the columns and the steps.
+
 create table lock_requests (
   task_id text collate "C" not null,
   marked text collate "C" not null,

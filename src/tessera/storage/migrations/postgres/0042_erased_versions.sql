@@ -1,8 +1,0 @@
--- The last version of each erased record or object, by a hash of its name (see features/data/records/erased_versions.py).
-create table erased_versions (
-  name_hash text collate "C" primary key,
-  version bigint not null
-);
-
--- Erasing a blob looks for the steps that have the same content.
-create index step_blobs_by_hash on step_blobs (sha256);
