@@ -87,10 +87,10 @@ create table tasks (
   cancel_at integer,
   -- A JSON array of resources, each prefixed with a mode mark (see queue/limits/resources.py), or null.
   uses text,
-  -- The task's last expired lease and its number of crashes, as JSON (see queue/lapses.py).
+  -- The task's last expired lease and its number of crashes, as JSON (see queue/leasing/lapses.py).
   lapse text,
   budget text,
-  -- A task's labels, in the format of core/label_text.py.
+  -- A task's labels, in the format of core/text/label_text.py.
   labels text
 ) strict;
 create index tasks_due on tasks (queue, due) where due is not null;
@@ -1081,7 +1081,7 @@ create index places_in_order on places (resource, priority desc, turn, joined_at
 create index places_of_tenant on places (resource, tenant, turn);
 create index places_by_due on places (due_at);
 
--- One row for each label of a task, as KEY=VALUE, with a copy of the task's lane and state (see queue/label_index.py).
+-- One row for each label of a task, as KEY=VALUE, with a copy of the task's lane and state (see queue/state/label_index.py).
 create table task_labels (
   serial integer not null references tasks,
   label text not null,

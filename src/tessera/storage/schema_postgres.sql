@@ -94,10 +94,10 @@ create table tasks (
   cancel_at bigint,
   -- A JSON array of resources, each prefixed with a mode mark (see queue/limits/resources.py), or null.
   uses text collate "C",
-  -- The task's last expired lease and its number of crashes, as JSON (see queue/lapses.py).
+  -- The task's last expired lease and its number of crashes, as JSON (see queue/leasing/lapses.py).
   lapse text,
   budget text collate "C",
-  -- A task's labels, in the format of core/label_text.py.
+  -- A task's labels, in the format of core/text/label_text.py.
   labels text collate "C"
 ) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
 create index tasks_due on tasks (queue, due) where due is not null;
@@ -1145,7 +1145,7 @@ create index places_in_order on places (resource, priority desc, turn, joined_at
 create index places_of_tenant on places (resource, tenant, turn);
 create index places_by_due on places (due_at);
 
--- One row for each label of a task, as KEY=VALUE, with a copy of the task's lane and state (see queue/label_index.py).
+-- One row for each label of a task, as KEY=VALUE, with a copy of the task's lane and state (see queue/state/label_index.py).
 create table task_labels (
   serial bigint not null,
   label text collate "C" not null,

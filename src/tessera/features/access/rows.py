@@ -54,3 +54,15 @@ class KeyEvent(Row, frozen=True):
 
     key_id: str
     at: int
+
+
+class WorkspaceRow(Row, frozen=True):
+    """A workspace: a tenant with its own agents and queues.
+
+    `secret` is an HMAC key in hex. It is used to hide task and agent ids in the audit log.
+    """
+
+    workspace_id: str
+    name: str
+    secret: str
+    created_at: int

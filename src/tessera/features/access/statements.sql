@@ -98,3 +98,9 @@ group by e.key_id;
 -- Record that a worker uses an API key.
 insert into key_uses (key_id, used_at) values (:key_id, :now)
 on conflict (key_id) do update set used_at = excluded.used_at;
+
+-- name: workspace_named
+-- row: WorkspaceRow
+-- remembered until: define_workspace
+-- Find a workspace by id.
+select * from workspaces where workspace_id = :workspace_id;

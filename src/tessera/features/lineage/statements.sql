@@ -63,23 +63,6 @@ insert into task_inputs (serial, park, input, key_id, resumed_at)
 select t.serial, i.park, i.input, i.key_id, i.resumed_at
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join task_inputs i on i.serial = t.requeued_from;
 
--- name: inherit_steps
--- Copy steps to new tasks. `rows` is a JSON array of [new task's id, source's serial].
-insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, duration_seconds, model,
-                   input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output, input)
-select t.serial, s.number, s.size, s.attempt, 1, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
-  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, s.blobs, s.detail, s.output, s.input
-from json_rows(:rows) j cross join tasks t on t.task_id = j.value ->> 0
-  cross join steps s on s.serial = cast(j.value ->> 1 as bigint);
-
--- name: inherit_step_blobs
--- Let new tasks share the blobs of copied steps. `rows` is a JSON array of [new task's id, source's serial].
-insert into step_blobs (serial, sha256, size, upload, is_used)
-select t.serial, b.sha256, b.size, b.upload, 1
-from json_rows(:rows) j cross join tasks t on t.task_id = j.value ->> 0
-  cross join step_blobs b on b.serial = cast(j.value ->> 1 as bigint)
-where b.is_used = 1;
-
 -- name: saved_state_of
 -- row: SavedState
 -- Count the resume inputs, checkpoints and step blobs of each task in `serials` (a JSON array), and see if it has steps.
@@ -115,16 +98,6 @@ update tasks set revision = revision + 1,
   dependencies = (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 0),
   dependents = (select count(*) from task_deps d where d.dependency = tasks.serial)
 where task_id in texts(:task_ids);
-
--- name: succeeded_since
--- row: Scalar
--- Count the successful tasks among a task and its successors.
-with recursive again (serial, state) as (
-  select serial, state from tasks where task_id = :task_id
-  union all
-  select t.serial, t.state from tasks t join again a on t.requeued_from = a.serial
-)
-select count(*) as value from again where state = 3;
 
 -- name: inherit_waits
 -- Record that the successors in `task_ids` (a JSON array) use `update_waits`.

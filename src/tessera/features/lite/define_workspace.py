@@ -13,6 +13,7 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
 from tessera.features.access.key_lookup import digest
+from tessera.features.access.rows import WorkspaceRow
 from tessera.features.lite import workspace_views
 from tessera.features.lite.claim_message import Commitments
 from tessera.features.lite.local_log import LOCAL
@@ -27,7 +28,7 @@ from tessera.features.lite.models import (
     WorkspaceQueue,
 )
 from tessera.features.lite.ordered_log import OrderedLog
-from tessera.features.lite.rows import AgentRow, RoleRow, WorkspaceRow
+from tessera.features.lite.rows import AgentRow, RoleRow
 from tessera.features.queue.state import tasks
 from tessera.storage.operations import Operation, VerbStep
 from tessera.storage.port import Transaction

@@ -16,7 +16,3 @@ for no key update;
 -- name: topic_head
 -- Lock all topics, because consensus times must be unique across topics.
 select pg_advisory_xact_lock(1413829459, 4);
-
--- name: next_requirement
--- New requirements are numbered one at a time, so that concurrent definitions wait instead of colliding.
-select pg_advisory_xact_lock(1413829459, 8);

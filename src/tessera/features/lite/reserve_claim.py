@@ -26,12 +26,13 @@ from tessera.core.states import READY
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
+from tessera.features.access.rows import WorkspaceRow
 from tessera.features.lite import idempotency
 from tessera.features.lite.claim_message import Commitments, claim_message
 from tessera.features.lite.eligibility import RESERVED, eligible_roles, unmet_requirement
 from tessera.features.lite.idempotency import ClaimRequest, ClaimTarget, Pending
 from tessera.features.lite.models import ClaimAnswer, ClaimNext, ClaimTask, Missed, NoTasks, Rejected
-from tessera.features.lite.rows import AgentRow, ClaimRow, RoleRow, WorkspaceRow
+from tessera.features.lite.rows import AgentRow, ClaimRow, RoleRow
 from tessera.features.lite.workspace_views import names
 from tessera.features.queue.claiming.retry_after import seconds_until_due
 from tessera.features.queue.leasing import overdue

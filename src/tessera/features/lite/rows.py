@@ -5,18 +5,6 @@ from __future__ import annotations
 from tessera.core.rows import Row
 
 
-class WorkspaceRow(Row, frozen=True):
-    """A workspace: a tenant with its own agents and queues.
-
-    `secret` is an HMAC key in hex. It is used to hide task and agent ids in the audit log.
-    """
-
-    workspace_id: str
-    name: str
-    secret: str
-    created_at: int
-
-
 class RoleRow(Row, frozen=True):
     """A role, such as `reviewer`, that agents can have and tasks can require."""
 

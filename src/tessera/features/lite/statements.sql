@@ -1,9 +1,3 @@
--- name: workspace_named
--- row: WorkspaceRow
--- remembered until: define_workspace
--- Find a workspace by id.
-select * from workspaces where workspace_id = :workspace_id;
-
 -- name: workspaces_page
 -- row: WorkspaceRow
 -- List workspaces by id. If :only is not null, list only that workspace.
@@ -70,28 +64,6 @@ insert into agents (workspace_id, agent_id, role_ids, capabilities, active)
 values (:workspace_id, :agent_id, :role_ids, :capabilities, :active)
 on conflict (workspace_id, agent_id) do update set
   role_ids = excluded.role_ids, capabilities = excluded.capabilities, active = excluded.active;
-
--- name: requirement_like
--- row: RequirementRow
--- remembered until: add_requirement
--- Find a queue's requirement with exactly this role and set of capabilities.
-select * from requirements where queue = :queue and role_id = :role_id and capabilities = :capabilities;
-
--- name: requirement_numbered
--- row: RequirementRow
--- remembered until: add_requirement
--- Find a requirement by the number that tasks refer to it by.
-select * from requirements where requirement = :requirement;
-
--- name: next_requirement
--- row: Scalar
--- Return the next unused requirement number.
-select coalesce(max(requirement), 0) + 1 as value from requirements;
-
--- name: add_requirement
--- Insert a requirement: a role and set of capabilities that tasks in a queue need.
-insert into requirements (requirement, queue, role_id, capabilities)
-values (:requirement, :queue, :role_id, :capabilities);
 
 -- name: requirements_of_queue
 -- row: RequirementRow

@@ -9,10 +9,11 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.errors import Unavailable
+from tessera.features.access.rows import WorkspaceRow
 from tessera.features.lite.claim_message import Commitments
 from tessera.features.lite.local_log import LOCAL
 from tessera.features.lite.ordered_log import OrderedLog
-from tessera.features.lite.rows import TopicRow, WorkspaceRow
+from tessera.features.lite.rows import TopicRow
 from tessera.storage.port import Transaction
 
 _NETWORK_NOT_CONFIGURED: Final = (

@@ -11,8 +11,9 @@ from tessera.core.errors import NotFound
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
+from tessera.features.access.rows import WorkspaceRow
 from tessera.features.lite.models import Agent, Role, Workspace
-from tessera.features.lite.rows import AgentRow, RoleRow, WorkspaceRow
+from tessera.features.lite.rows import AgentRow, RoleRow
 from tessera.storage.port import Transaction
 
 

@@ -13,3 +13,7 @@ select pg_advisory_xact_lock(1413829459, 7);
 -- name: suspects_of_worker
 -- Crashed tasks are assigned by one transaction at a time, because a worker can have several claims in flight.
 select pg_advisory_xact_lock(1413829459, 30);
+
+-- name: next_requirement
+-- New requirements are numbered one at a time, so that concurrent definitions wait instead of colliding.
+select pg_advisory_xact_lock(1413829459, 8);

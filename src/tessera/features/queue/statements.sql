@@ -360,10 +360,6 @@ select max(value) as value from (
 -- Get the time of the reaper's last complete run.
 select value from meta where name = 'reaper_last_run';
 
--- name: set_meta
--- Set a metadata value.
-insert into meta (name, value) values (:name, :value) on conflict (name) do update set value = excluded.value;
-
 -- name: append_event
 -- Append an event to the event log.
 insert into events (at, type, queue, task_id, worker, fencing_token, key_id, data)
@@ -963,3 +959,31 @@ select m.origin, t.serial, t.task_id, t.queue, t.state, t.updated_at, t.dependen
 from (select origin, serial from later union select origin, origin from later) m
   cross join tasks t on t.serial = m.serial
 order by t.serial;
+
+-- name: requirement_like
+-- row: RequirementRow
+-- remembered until: add_requirement
+-- Find a queue's requirement with exactly this role and set of capabilities.
+select * from requirements where queue = :queue and role_id = :role_id and capabilities = :capabilities;
+
+-- name: next_requirement
+-- row: Scalar
+-- Return the next unused requirement number.
+select coalesce(max(requirement), 0) + 1 as value from requirements;
+
+-- name: requirement_numbered
+-- row: RequirementRow
+-- remembered until: add_requirement
+-- Find a requirement by the number that tasks refer to it by.
+select * from requirements where requirement = :requirement;
+
+-- name: add_requirement
+-- Insert a requirement: a role and set of capabilities that tasks in a queue need.
+insert into requirements (requirement, queue, role_id, capabilities)
+values (:requirement, :queue, :role_id, :capabilities);
+
+-- name: steps_keyed
+-- row: Text
+-- List the keys in `keys` (a JSON array) that a task has recorded.
+select s.key as value from json_each(:keys) j
+  cross join steps s on s.serial = (select serial from tasks where task_id = :task_id) and s.key = j.value;

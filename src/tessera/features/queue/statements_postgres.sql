@@ -192,14 +192,6 @@ on conflict (queue, slot) do update set
   waiting = count_slots.waiting + excluded.waiting, done = count_slots.done + excluded.done,
   dead = count_slots.dead + excluded.dead, cancelled = count_slots.cancelled + excluded.cancelled;
 
--- name: set_meta
--- Set a metadata value. Numbers and text are stored in separate columns.
-insert into meta (name, value, words)
-select :name, case when g.given ~ '^-?[0-9]+$' then g.given::bigint end,
-  case when g.given !~ '^-?[0-9]+$' then g.given end
-from (select cast(:value as text) as given) g
-on conflict (name) do update set value = excluded.value, words = excluded.words;
-
 -- name: tasks_page_of
 -- row: TaskRow
 -- List tasks by state, kind and queue, oldest first, reading at most one page per lane and state. `states` and
@@ -528,3 +520,10 @@ with recursive family as (
 select f.serial, f.task_id, f.queue, f.state, f.fencing_token, f.uses, f.dependents, h.worker, f.labels
 from family f left join leases h on h.serial = f.serial
 order by f.generation, f.serial;
+
+-- name: steps_keyed
+-- row: Text
+-- List the keys in `keys` (a JSON array) that a task has recorded.
+select s.key as value from tasks t join json_array_elements_text(cast(:keys as json)) j (value) on true
+  join lateral (select key from steps where serial = t.serial and key = j.value collate "C" limit 1) s on true
+where t.task_id = :task_id;

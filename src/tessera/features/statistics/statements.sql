@@ -75,19 +75,10 @@ select j.job as value from json_each(:serials) s cross join jobs j on j.serial =
 update jobs set uncounted = 0, counted_queue = :queue, counted_usd = :usd, counted_tokens = :tokens
 where job = :job and uncounted = :uncounted;
 
--- name: recount_jobs
--- Count a task's model jobs again, because the task has moved to another queue.
-update jobs set uncounted = uncounted + 1 where serial = :serial;
-
 -- name: add_statistics_change
 -- Record a change that no event describes.
 insert into statistics_changes (at, queue, worker, model, done, failed, dead, opened, jobs, unpriced, cost_usd)
 values (:at, :queue, :worker, :model, :done, :failed, :dead, :opened, :jobs, :unpriced, :cost_usd);
-
--- name: move_backlog
--- Record that a number of unfinished tasks moved into a queue, or out of it if the number is negative.
-insert into statistics_changes (at, queue, worker, model, done, failed, dead, opened, jobs, unpriced, cost_usd)
-values (:now, :queue, '', '', 0, 0, 0, :tasks, 0, 0, 0);
 
 -- name: uncounted_changes
 -- row: UncountedChange

@@ -10,11 +10,6 @@ on conflict (task_id) do update set since = excluded.since;
 update jobs set uncounted = 0, counted_queue = :queue, counted_usd = :usd, counted_tokens = :tokens
 from given_rows j where jobs.job = :job and jobs.uncounted = :uncounted;
 
--- name: recount_jobs
--- rows: as arrays
--- Count the model jobs of several tasks again.
-update jobs set uncounted = uncounted + 1 where serial in (select :serial from given_rows j);
-
 -- name: add_statistics_change
 -- rows: as arrays
 -- Record several changes that no event describes.

@@ -1,9 +1,3 @@
--- name: steps_keyed
--- row: Text
--- List the keys in `keys` (a JSON array) that a task has recorded.
-select s.key as value from json_each(:keys) j
-  cross join steps s on s.serial = (select serial from tasks where task_id = :task_id) and s.key = j.value;
-
 -- name: insert_step
 -- Insert a step after the task's last one.
 insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, duration_seconds, model,

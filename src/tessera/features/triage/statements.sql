@@ -369,3 +369,12 @@ select q.question as value from questions q left join task_inputs i on i.serial 
 where q.serial in integers(:serials) and coalesce(q.answered_at, 0) = 0 and q.is_withdrawn = 0
   and (i.input is null or i.input = :timed_out) and (q.expires_at is null or q.expires_at > :now)
 order by q.question;
+
+-- name: move_backlog
+-- Record that a number of unfinished tasks moved into a queue, or out of it if the number is negative.
+insert into statistics_changes (at, queue, worker, model, done, failed, dead, opened, jobs, unpriced, cost_usd)
+values (:now, :queue, '', '', 0, 0, 0, :tasks, 0, 0, 0);
+
+-- name: recount_jobs
+-- Count a task's model jobs again, because the task has moved to another queue.
+update jobs set uncounted = uncounted + 1 where serial = :serial;

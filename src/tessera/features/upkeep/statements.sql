@@ -28,11 +28,6 @@ select max(coalesce((select max(seq) from events), 0), coalesce((select max(fenc
   coalesce((select max(seq) from events), 0) as last_seq,
   (select at from events order by seq desc limit 1) as last_event_at;
 
--- name: epoch
--- row: Scalar
--- The current epoch, which exceeds every number issued before the last restore. Zero if never restored.
-select coalesce((select value from meta where name = 'epoch'), 0) as value;
-
 -- name: revoked_keys
 -- row: Text
 -- The ids of revoked API keys, as a JSON array.

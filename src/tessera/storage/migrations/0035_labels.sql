@@ -1,7 +1,7 @@
--- A task's labels, in the format of core/label_text.py.
+-- A task's labels, in the format of core/text/label_text.py.
 alter table tasks add column labels text;
 
--- One row for each label of a task, as KEY=VALUE, with a copy of the task's lane and state (see queue/label_index.py).
+-- One row for each label of a task, as KEY=VALUE, with a copy of the task's lane and state (see queue/state/label_index.py).
 create table task_labels (
   serial integer not null references tasks,
   label text not null,

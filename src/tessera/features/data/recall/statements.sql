@@ -221,3 +221,13 @@ delete from nouns where in_bucket = :in_bucket and place = :place and key in (se
 -- Read the texts that reflexes or tombstones are matched by, given a JSON array of keys.
 select n.key, r.text from json_each(:keys) j
   cross join nouns n on n.in_bucket = 0 and n.place = :store and n.key = j.value cross join reflexes r on r.noun = n.noun;
+
+-- name: succeeded_since
+-- row: Scalar
+-- Count the successful tasks among a task and its successors.
+with recursive again (serial, state) as (
+  select serial, state from tasks where task_id = :task_id
+  union all
+  select t.serial, t.state from tasks t join again a on t.requeued_from = a.serial
+)
+select count(*) as value from again where state = 3;

@@ -164,3 +164,12 @@ on conflict (name_hash) do update set
 -- List the ids of tasks that have a tombstone, and whether each still exists.
 select h.key as task_id, (select count(*) from tasks t where t.task_id = h.key) as has_task
 from record_heads h where h.store = :store and h.key > :after order by h.key limit :limit;
+
+-- name: epoch
+-- row: Scalar
+-- The current epoch, which exceeds every number issued before the last restore. Zero if never restored.
+select coalesce((select value from meta where name = 'epoch'), 0) as value;
+
+-- name: set_meta
+-- Set a metadata value.
+insert into meta (name, value) values (:name, :value) on conflict (name) do update set value = excluded.value;

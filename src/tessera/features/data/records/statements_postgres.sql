@@ -43,3 +43,11 @@ from json_array_elements_text(cast(:keys as json)) j (value), lateral (
   select store, key, version, value, created_at from records
   where store = :store and key = j.value and version = 1 limit 1) r
 order by r.key;
+
+-- name: set_meta
+-- Set a metadata value. Numbers and text are stored in separate columns.
+insert into meta (name, value, words)
+select :name, case when g.given ~ '^-?[0-9]+$' then g.given::bigint end,
+  case when g.given !~ '^-?[0-9]+$' then g.given end
+from (select cast(:value as text) as given) g
+on conflict (name) do update set value = excluded.value, words = excluded.words;

@@ -183,3 +183,20 @@ where serial = :serial and mailbox = :mailbox and number <= :after and is_receiv
 select w.serial, 1 as is_suspended, w.needs_cleanup, w.awaited
 from json_each(:serials) j cross join task_waits w on w.serial = j.value
 where (select z.due from suspended_tasks z where z.serial = w.serial) > :now;
+
+-- name: inherit_steps
+-- Copy steps to new tasks. `rows` is a JSON array of [new task's id, source's serial].
+insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, duration_seconds, model,
+                   input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output, input)
+select t.serial, s.number, s.size, s.attempt, 1, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
+  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, s.blobs, s.detail, s.output, s.input
+from json_rows(:rows) j cross join tasks t on t.task_id = j.value ->> 0
+  cross join steps s on s.serial = cast(j.value ->> 1 as bigint);
+
+-- name: inherit_step_blobs
+-- Let new tasks share the blobs of copied steps. `rows` is a JSON array of [new task's id, source's serial].
+insert into step_blobs (serial, sha256, size, upload, is_used)
+select t.serial, b.sha256, b.size, b.upload, 1
+from json_rows(:rows) j cross join tasks t on t.task_id = j.value ->> 0
+  cross join step_blobs b on b.serial = cast(j.value ->> 1 as bigint)
+where b.is_used = 1;
