@@ -5,7 +5,7 @@ The operations that manage notes, questions and instructions are in the `tessera
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec import UNSET, structs
 
@@ -56,6 +56,18 @@ def titles_of(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
 
     A task with an empty input may have an empty title.
     """
+    from tessera.features.queue.state import titles
+
+    return {serial: titles.displayed(title, brief) for serial, title, brief in titled_inputs(tx, serials)}
+
+
+def stored_titles(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
+    """Return task titles unchanged, for copying them, keyed by task serial."""
+    return {serial: title for serial, title, _ in titled_inputs(tx, serials)}
+
+
+def titled_inputs(tx: Transaction, serials: Sequence[int]) -> Iterator[tuple[int, str, str]]:
+    """Yield each task's serial, its stored title and the beginning of its input."""
     # Imported lazily: it loads `tessera.features.data.recall`, which claims and heartbeats rarely need.
     from tessera.features.queue.state import titles
 
