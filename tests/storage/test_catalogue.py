@@ -114,8 +114,9 @@ def test_every_statement_fits_the_schema_and_its_row(writer: Writer, tmp_path: P
     wakes = open_sqlite(tmp_path / "wake.db")
     for connection, statements in (
         (writer.connection, catalogue.stores()),
-        (wakes, catalogue.load(("wake",))),
+        (wakes, catalogue.load(("wake/storage",))),
     ):
+        assert statements
         for name, statement in statements.items():
             described = apsw.ext.query_info(connection, statement.text).description or ()
             fields = statement.row.__struct_fields__ if statement.row else ()

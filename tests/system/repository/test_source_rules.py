@@ -75,6 +75,7 @@ BANNED = {
         "inbox_insertion.py",
         "transfer.py",
         "transfer_tables.py",
+        "storage/dialects.py",
         "d1/copying.py",
         "d1/reads.py",
         "d1/statements.py",
