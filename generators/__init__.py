@@ -14,6 +14,8 @@ GENERATORS: Final = (
     "schemas",
     "public_models",
     "typed_arguments",
+    "keyword_docs",
+    "command_options",
     "async_client",
     "error_scan",
     "tool_lists",

@@ -13,15 +13,12 @@ from generators.docstrings import parse, sections, signature
 from generators.writing import NOTE, table
 from tessera import models
 from tessera.core import names
-from tessera.features.queue.define_queue import DEFAULTS, define_queue
+from tessera.core.initial_values import initial_values
 from tessera.library import Tessera
 from tessera.service.openapi.field_texts import FIELDS, text_of
 from tessera.surface import SURFACE, Row
 
-_CREATION_DEFAULTS = {
-    "lease_seconds": None, "accounts": [], "role_ids": [], "capabilities": [], "active": True,
-    "timezone": "UTC", "missed": "last", "overlap": "wait", "paused": False,
-}  # fmt: skip
+_LITE_DEFAULTS = {"lease_seconds": None, "accounts": [], "role_ids": [], "capabilities": [], "active": True}
 FORMS = {
     names.NAME_PATTERN: "name",
     names.NAME_OR_ALL_PATTERN: "name or `*`",
@@ -96,6 +93,10 @@ def _http(row: Row) -> str:
 def _operation(row: Row) -> list[str]:
     method = getattr(Tessera, row.name)
     docstring = parse(method)
+    # The entries under `**keywords` would repeat the columns for the type and the default.
+    descriptions = {
+        name: text for name, text in docstring.args.items() if name in inspect.signature(method).parameters
+    }
     fields = msgspec.structs.fields(row.ask)
     lines = [f"## {row.name}", "", _doc(row.verb), ""]
     if row.path is not None:
@@ -104,7 +105,7 @@ def _operation(row: Row) -> list[str]:
         wide = " in the `all` tool set" if row.tool == "wide" else ""
         lines += [f"Available as an [MCP tool](../guides/mcp.md){wide}.", ""]
     if fields:
-        lines += [_fields(row, row.ask, fields, docstring.args), ""]
+        lines += [_fields(row, row.ask, fields, descriptions), ""]
     for field in fields:
         part = _listed_model(field.type)
         if part is not None and part not in {other.ask for other in SURFACE.values()}:
@@ -215,8 +216,7 @@ def _default(row: Row, field: msgspec.structs.FieldInfo) -> str:
         return "required"
     value = field.default if field.default is not msgspec.NODEFAULT else field.default_factory()  # type: Any
     if value is msgspec.UNSET:
-        first = getattr(DEFAULTS, field.name) if row.verb is define_queue else _CREATION_DEFAULTS[field.name]
-        first = None if first is msgspec.UNSET else first
+        first = (initial_values(row.ask) or _LITE_DEFAULTS)[field.name]
         return f"`{msgspec.json.encode(first).decode()}` on creation, otherwise unchanged"
     return f"`{msgspec.json.encode(value).decode()}`"
 

@@ -11,6 +11,7 @@ import pytest
 
 import tessera
 from generators.docstrings import parse
+from generators.keyword_docs import LIST, with_current_lists
 from generators.reference.python_api import PUBLIC, members
 from tessera import errors, worker
 
@@ -83,3 +84,12 @@ def test_omissions_are_detected() -> None:
         return left + right
 
     assert omissions(add) == ["missing right", "unknown other", "return value"]
+
+
+def test_a_stale_list_of_keywords_is_replaced() -> None:
+    """The generator restores the list from the model, and leaves the hand-written text around it alone."""
+    source = inspect.getsource(inspect.getmodule(tessera.Tessera.define_schedule))
+    stale = LIST.sub(r"\g<heading>" + " " * 16 + "removed: An old setting.\n", source)
+
+    assert stale != source
+    assert with_current_lists(stale) == source

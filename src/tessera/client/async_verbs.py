@@ -51,23 +51,25 @@ class AsyncVerbs:
         Args:
             name: The queue's name.
             **settings: Any of the following.
-                heartbeat_seconds: How often workers must send a heartbeat, from 1 to 600. Default: 60.
-                miss_limit: The number of missed heartbeats after which a lease expires, from 1 to 10.
+                heartbeat_seconds: How often workers must send a heartbeat. From 1 to 600. Default: 60.
+                miss_limit: The number of missed heartbeats after which a lease expires. From 1 to 10.
                     Default: 3.
-                lease_seconds: How long a lease can last even if heartbeats keep arriving, from 1 to 3,600.
-                    Existing leases keep their old limit. Default: 600.
-                max_attempts: The number of failures after which a task is dead (dead-lettered), from 1 to 20.
+                lease_seconds: How long a lease can last, even with heartbeats. A change affects only new
+                    leases. From 1 to 3600. Default: 600.
+                max_attempts: The number of failed attempts before a task fails permanently. From 1 to 20.
                     Default: 3.
-                max_crashes: The number of crashes (leases lost to missed heartbeats) without progress after
-                    which a task is dead, up to 20. Default: 0, which counts each crash as a failure.
-                backoff_base_seconds: The longest delay before the first retry. This bound doubles after each
-                    further failure. Up to 30 days. Default: 30.
-                backoff_cap_seconds: The longest delay before any retry. Up to 30 days. Default: 900.
-                weight: The queue's relative share when a worker claims from several queues, from 1 to 1,000.
+                backoff_base_seconds: The longest delay before the first retry. It doubles after each further
+                    failure. From 0 to 2592000 (30 days). Default: 30.
+                backoff_cap_seconds: The longest delay before any retry. From 0 to 2592000 (30 days). Default:
+                    900.
+                weight: The queue's relative share of a worker that serves several queues. From 1 to 1000.
                     Default: 1.
-                paused: If True, no tasks can be claimed. Default: False.
-                turns_by: A label, such as "tenant". Within a priority, new tasks with different values of it
-                    take turns. Default: None, which means oldest first.
+                paused: Whether the queue is paused, so that no tasks can be claimed. Default: False.
+                max_crashes: The number of crashes without progress before a task fails permanently; 0 counts
+                    them as failures. A crash is a lease that is lost to missed heartbeats. From 0 to 20.
+                    Default: 0.
+                turns_by: A label, such as `tenant`, whose values take turns. This applies to new tasks of
+                    equal priority. If it is null, they are claimed oldest first.
 
         Returns:
             The queue's complete settings.
@@ -151,28 +153,32 @@ class AsyncVerbs:
             **fields: Any of the following.
                 queue: The name of an existing queue.
                 kind: The type of work. Workers choose tasks and handlers by kind.
-                brief: The task's input: a dict, dataclass or model of up to 1 MiB when encoded as JSON.
-                title: A label for task lists. Derived from the brief by default.
-                priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
-                effect_class: The task's allowed side effects: "read" (default), "write-internal",
-                    "write-repo" or "public".
-                task_id: Your own id for the task. If the queue already has a task with this id, nothing
-                    changes.
-                depends_on: The ids of up to 100 tasks that must end before this one starts.
-                delay_seconds: How long to wait before the task can be claimed, up to 30 days.
-                cancel_after_seconds: Cancel the task if it has not ended after this long. Default: never.
-                budget_usd: The dollars that a durable task and its children may spend before a person is
-                    asked.
-                budget_tokens: The same limit in tokens.
-                labels: Up to 8 pairs, such as `{"tenant": "acme"}`. Children and retries inherit them.
-                unique_key: A deduplication key. No task is created while another task in the queue holds the
-                    same key.
-                unique_until: When the task gives up its `unique_key`: once "claimed", or once "ended"
-                    (default).
-                unique_seconds: How long the task keeps its `unique_key` after it succeeds.
-                uses: Resources that the task uses, such as "account:acme", for concurrency and rate limits.
-                alone: Resources on which the task holds an exclusive lock while it runs.
-                traceparent: A W3C trace context for the task.
+                brief: The task's input: a JSON object of up to 1 MiB. In Python, it can be a dict, dataclass
+                    or model.
+                effect_class: The task's allowed side effects. One of "public", "read", "write-internal",
+                    "write-repo". Default: "read".
+                priority: Tasks with a higher priority are claimed first. From -1000 to 1000. Default: 0.
+                task_id: Your own id for the task; if the queue already has it, nothing changes.
+                depends_on: The ids of tasks that must end before this one starts. Up to 100.
+                delay_seconds: How long to wait before the task can be claimed. From 0 to 2592000 (30 days).
+                    Default: 0.
+                cancel_after_seconds: Cancel the task if it has not ended after this long; 0 means never. From
+                    0 to 31622400 (366 days). Default: 0.
+                traceparent: A W3C trace context to propagate to the worker.
+                title: The task's title in lists, by default taken from the brief.
+                unique_key: A deduplication key: no task is created while another in the queue holds it.
+                unique_until: When the unique key is released: once the task is `claimed`, or has `ended` (the
+                    default). One of "claimed", "ended".
+                unique_seconds: Seconds for which the task keeps its unique key after it succeeds. From 0 to
+                    2592000 (30 days). Default: 0.
+                uses: Resources that concurrency and rate limits apply to, such as `account:acme`. Up to 32.
+                alone: Resources to lock exclusively while the task runs, such as `path:src`. Up to 32.
+                budget_usd: The dollars that a durable task, its children and their retries may spend before a
+                    person is asked.
+                budget_tokens: The tokens that a durable task, its children and their retries may use before a
+                    person is asked.
+                labels: Pairs that never change, such as `{"tenant": "acme"}`. Children, retries and reruns
+                    inherit them. Up to 8.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.
@@ -1171,15 +1177,18 @@ class AsyncVerbs:
         Args:
             name: The schedule's name.
             **settings: Any of the following.
-                task: The task to enqueue, as a dict with the fields of `enqueue`.
-                cron: A five-field cron expression. For example, "0 3 * * 1" is Mondays at 03:00.
-                timezone: The time zone of `cron`, such as "Europe/Berlin". Default: "UTC".
-                every_seconds: A fixed interval, aligned to the Unix epoch.
-                missed: Which missed runs to enqueue after downtime, when no service or worker was running:
-                    "none", "last" (default) or "all" (at most 100).
-                overlap: What to do if the previous task has not ended: "wait" for it (default), "skip" this
-                    run, "cancel" the previous task, or "allow" both.
-                paused: If True, no tasks are enqueued.
+                task: The task to enqueue, with the fields of `enqueue` except `task_id` and `depends_on`.
+                    Omitted fields keep their values.
+                cron: A cron expression (minute hour day month weekday), such as "0 3 * * 1" for Mondays at
+                    03:00.
+                timezone: The time zone of the cron expression, such as Europe/Berlin. Default: "UTC".
+                every_seconds: A fixed interval, instead of `cron`. It is aligned to the Unix epoch, so 3,600
+                    runs on the hour. From 1 to 31622400 (366 days).
+                missed: Which missed runs to enqueue after downtime, when no service or worker was running. At
+                    most 100 are enqueued. One of "all", "last", "none". Default: "last".
+                overlap: What to do if the previous task has not ended: wait for it, skip this run, cancel it,
+                    or allow both. One of "allow", "cancel", "skip", "wait". Default: "wait".
+                paused: Whether the schedule is paused, so that no tasks are enqueued. Default: False.
 
         Returns:
             The schedule, with its next run time in `next_at`.
@@ -2330,20 +2339,21 @@ class AsyncVerbs:
 
         Args:
             **body: Any of the following.
-                name: A label for the key.
-                queues: The queues that the key can access. Default: `["*"]` (all).
-                kinds: The task kinds that the key can access. Default: `["*"]` (all).
+                queues: The queues that the key can access; `*` means all. Up to 1000. Default: ["*"].
+                kinds: The task kinds that the key can access; `*` means all. Up to 1000. Default: ["*"].
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
-                    `["read"]`.
-                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
-                    (claiming one tenant's tasks with `claim_next` or `claim_task`). "delegate" instead
-                    forbids claiming tasks and answering questions, and "view" forbids all changes and
-                    reading recorded steps. Records and files are shared by all queues, so `queues` does
-                    not limit "store". Default: none.
-                days: The key's lifetime, from 1 to 14. Default: 14.
-                workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
+                    ["read"].
+                scopes: Additional permissions: `admin`, `store` (records and files) or `agent:runtime`
+                    (claiming one tenant's tasks with `claim_next` or `claim_task`). `delegate` instead
+                    forbids claiming tasks and answering questions, and `view` forbids all changes and reading
+                    recorded steps. Records and files are shared by all queues, so `queues` does not limit
+                    `store`.
+                days: The key's lifetime. From 1 to 14. Default: 14.
+                workspace_id: The tenant (workspace). Required with the `agent:runtime` scope, and otherwise
+                    not allowed.
+                name: A label for the key.
                 approval: The token that `issue_approval` returns. Required if `effect_classes` includes
-                    "public" (side effects that are visible to the outside world).
+                    `public` (side effects that are visible to the outside world).
 
         Returns:
             The secret in `key` and its permissions in `grant`. The secret cannot be retrieved later.
@@ -3120,17 +3130,16 @@ class AsyncVerbs:
         Args:
             spec: The same fields as a dict. Keyword arguments take precedence.
             **fields: Any of the following.
-                workspace_id: The id of the workspace (tenant).
+                workspace_id: The workspace's id.
                 queue_id: The name of one of the workspace's queues.
-                title: A label for the task.
-                brief: A description of the work, as text.
+                title: A short title.
+                brief: The task's instructions, as text.
                 required_role_id: The role that an agent needs to claim the task.
-                input: Any JSON value to pass along with the brief.
-                required_capabilities: The capabilities that an agent needs to claim the task.
-                priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
-                task_id: Your own id for the task. If the queue already has a task with this id, nothing
-                    changes.
-                depends_on: The ids of tasks that must end before this one starts.
+                input: Data that accompanies the brief, as any JSON.
+                required_capabilities: The capabilities that an agent needs to claim the task. Up to 100.
+                priority: Tasks with a higher priority are claimed first. From -1000 to 1000. Default: 0.
+                task_id: Your own id for the task; if the queue already has it, nothing changes.
+                depends_on: The ids of tasks that must end before this one starts. Up to 100.
 
         Returns:
             The task's id.
@@ -3440,22 +3449,27 @@ class AsyncVerbs:
             outputs: Include the output of each done task as `output_json`, unless it exceeds 16 KiB.
             **which: Any of the following filters. A task must match all that are given.
                 queue: Only tasks in this queue.
-                state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
                 kind: Only tasks of this kind.
-                effect_class: Only tasks of this effect class (allowed side effects).
-                worker: Only tasks that this worker holds now, or for which it submitted the last result.
-                error: Text that the last error contains, ignoring case.
-                text: Words that occur in the task's input, output, error or notes.
-                cause: The `cause` of a group returned by `failures`.
+                state: Only tasks in this state. One of "cancelled", "dead", "done", "leased", "ready",
+                    "waiting".
+                effect_class: Only tasks of this effect class (allowed side effects). One of "public", "read",
+                    "write-internal", "write-repo".
+                worker: The worker that holds the task or submitted its last result.
+                error: Text to find in the last error. Case-insensitive.
+                text: Words that must all appear in the brief, output, error, notes or ids. Case-insensitive.
+                cause: The id of a group of similar failures, as listed by `failures`.
                 since: Only tasks last changed at or after this time (RFC 3339).
                 until: Only tasks last changed at or before this time (RFC 3339).
-                unresolved: Exclude dead tasks that were requeued or dismissed.
-                min_priority: The lowest priority to include.
-                max_priority: The highest priority to include.
-                id_prefix: Only tasks whose id starts with this text. They are listed by id, not by age.
-                labels: Only tasks with all these labels, such as `{"tenant": "acme"}`.
-                runs: Omit children, clean-up tasks, and tasks that a requeue has replaced.
-                as_shown: Let `state` treat a "ready" task that has a `wait_reason` as "waiting".
+                unresolved: Exclude dead tasks that were requeued or dismissed. Default: False.
+                min_priority: Only tasks with at least this priority. From -1000 to 1000.
+                max_priority: Only tasks with at most this priority. From -1000 to 1000.
+                id_prefix: Only tasks whose id starts with this text. They are listed in id order.
+                labels: Only tasks with all these labels. In a URL, write `tenant=acme,user=7` or a JSON
+                    object. Up to 8.
+                runs: List each workflow once: omit children, clean-up tasks, and tasks that a requeue has
+                    replaced. Default: False.
+                as_shown: Let `state` match as in the web UI, where a `ready` task with a `wait_reason` is
+                    `waiting`. Default: False.
 
         Returns:
             The `tasks` and the `next` cursor, which is None on the last page.

@@ -22,20 +22,21 @@ class KeyMethods:
 
         Args:
             **body: Any of the following.
-                name: A label for the key.
-                queues: The queues that the key can access. Default: `["*"]` (all).
-                kinds: The task kinds that the key can access. Default: `["*"]` (all).
+                queues: The queues that the key can access; `*` means all. Up to 1000. Default: ["*"].
+                kinds: The task kinds that the key can access; `*` means all. Up to 1000. Default: ["*"].
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
-                    `["read"]`.
-                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
-                    (claiming one tenant's tasks with `claim_next` or `claim_task`). "delegate" instead
-                    forbids claiming tasks and answering questions, and "view" forbids all changes and
-                    reading recorded steps. Records and files are shared by all queues, so `queues` does
-                    not limit "store". Default: none.
-                days: The key's lifetime, from 1 to 14. Default: 14.
-                workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
+                    ["read"].
+                scopes: Additional permissions: `admin`, `store` (records and files) or `agent:runtime`
+                    (claiming one tenant's tasks with `claim_next` or `claim_task`). `delegate` instead
+                    forbids claiming tasks and answering questions, and `view` forbids all changes and reading
+                    recorded steps. Records and files are shared by all queues, so `queues` does not limit
+                    `store`.
+                days: The key's lifetime. From 1 to 14. Default: 14.
+                workspace_id: The tenant (workspace). Required with the `agent:runtime` scope, and otherwise
+                    not allowed.
+                name: A label for the key.
                 approval: The token that `issue_approval` returns. Required if `effect_classes` includes
-                    "public" (side effects that are visible to the outside world).
+                    `public` (side effects that are visible to the outside world).
 
         Returns:
             The secret in `key` and its permissions in `grant`. The secret cannot be retrieved later.

@@ -137,17 +137,16 @@ class LiteMethods:
         Args:
             spec: The same fields as a dict. Keyword arguments take precedence.
             **fields: Any of the following.
-                workspace_id: The id of the workspace (tenant).
+                workspace_id: The workspace's id.
                 queue_id: The name of one of the workspace's queues.
-                title: A label for the task.
-                brief: A description of the work, as text.
+                title: A short title.
+                brief: The task's instructions, as text.
                 required_role_id: The role that an agent needs to claim the task.
-                input: Any JSON value to pass along with the brief.
-                required_capabilities: The capabilities that an agent needs to claim the task.
-                priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
-                task_id: Your own id for the task. If the queue already has a task with this id, nothing
-                    changes.
-                depends_on: The ids of tasks that must end before this one starts.
+                input: Data that accompanies the brief, as any JSON.
+                required_capabilities: The capabilities that an agent needs to claim the task. Up to 100.
+                priority: Tasks with a higher priority are claimed first. From -1000 to 1000. Default: 0.
+                task_id: Your own id for the task; if the queue already has it, nothing changes.
+                depends_on: The ids of tasks that must end before this one starts. Up to 100.
 
         Returns:
             The task's id.

@@ -25,15 +25,18 @@ class ScheduleMethods:
         Args:
             name: The schedule's name.
             **settings: Any of the following.
-                task: The task to enqueue, as a dict with the fields of `enqueue`.
-                cron: A five-field cron expression. For example, "0 3 * * 1" is Mondays at 03:00.
-                timezone: The time zone of `cron`, such as "Europe/Berlin". Default: "UTC".
-                every_seconds: A fixed interval, aligned to the Unix epoch.
-                missed: Which missed runs to enqueue after downtime, when no service or worker was running:
-                    "none", "last" (default) or "all" (at most 100).
-                overlap: What to do if the previous task has not ended: "wait" for it (default), "skip" this
-                    run, "cancel" the previous task, or "allow" both.
-                paused: If True, no tasks are enqueued.
+                task: The task to enqueue, with the fields of `enqueue` except `task_id` and `depends_on`.
+                    Omitted fields keep their values.
+                cron: A cron expression (minute hour day month weekday), such as "0 3 * * 1" for Mondays at
+                    03:00.
+                timezone: The time zone of the cron expression, such as Europe/Berlin. Default: "UTC".
+                every_seconds: A fixed interval, instead of `cron`. It is aligned to the Unix epoch, so 3,600
+                    runs on the hour. From 1 to 31622400 (366 days).
+                missed: Which missed runs to enqueue after downtime, when no service or worker was running. At
+                    most 100 are enqueued. One of "all", "last", "none". Default: "last".
+                overlap: What to do if the previous task has not ended: wait for it, skip this run, cancel it,
+                    or allow both. One of "allow", "cancel", "skip", "wait". Default: "wait".
+                paused: Whether the schedule is paused, so that no tasks are enqueued. Default: False.
 
         Returns:
             The schedule, with its next run time in `next_at`.

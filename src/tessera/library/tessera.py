@@ -172,23 +172,25 @@ class Tessera(
         Args:
             name: The queue's name.
             **settings: Any of the following.
-                heartbeat_seconds: How often workers must send a heartbeat, from 1 to 600. Default: 60.
-                miss_limit: The number of missed heartbeats after which a lease expires, from 1 to 10.
+                heartbeat_seconds: How often workers must send a heartbeat. From 1 to 600. Default: 60.
+                miss_limit: The number of missed heartbeats after which a lease expires. From 1 to 10.
                     Default: 3.
-                lease_seconds: How long a lease can last even if heartbeats keep arriving, from 1 to 3,600.
-                    Existing leases keep their old limit. Default: 600.
-                max_attempts: The number of failures after which a task is dead (dead-lettered), from 1 to 20.
+                lease_seconds: How long a lease can last, even with heartbeats. A change affects only new
+                    leases. From 1 to 3600. Default: 600.
+                max_attempts: The number of failed attempts before a task fails permanently. From 1 to 20.
                     Default: 3.
-                max_crashes: The number of crashes (leases lost to missed heartbeats) without progress after
-                    which a task is dead, up to 20. Default: 0, which counts each crash as a failure.
-                backoff_base_seconds: The longest delay before the first retry. This bound doubles after each
-                    further failure. Up to 30 days. Default: 30.
-                backoff_cap_seconds: The longest delay before any retry. Up to 30 days. Default: 900.
-                weight: The queue's relative share when a worker claims from several queues, from 1 to 1,000.
+                backoff_base_seconds: The longest delay before the first retry. It doubles after each further
+                    failure. From 0 to 2592000 (30 days). Default: 30.
+                backoff_cap_seconds: The longest delay before any retry. From 0 to 2592000 (30 days). Default:
+                    900.
+                weight: The queue's relative share of a worker that serves several queues. From 1 to 1000.
                     Default: 1.
-                paused: If True, no tasks can be claimed. Default: False.
-                turns_by: A label, such as "tenant". Within a priority, new tasks with different values of it
-                    take turns. Default: None, which means oldest first.
+                paused: Whether the queue is paused, so that no tasks can be claimed. Default: False.
+                max_crashes: The number of crashes without progress before a task fails permanently; 0 counts
+                    them as failures. A crash is a lease that is lost to missed heartbeats. From 0 to 20.
+                    Default: 0.
+                turns_by: A label, such as `tenant`, whose values take turns. This applies to new tasks of
+                    equal priority. If it is null, they are claimed oldest first.
 
         Returns:
             The queue's complete settings.
@@ -274,28 +276,32 @@ class Tessera(
             **fields: Any of the following.
                 queue: The name of an existing queue.
                 kind: The type of work. Workers choose tasks and handlers by kind.
-                brief: The task's input: a dict, dataclass or model of up to 1 MiB when encoded as JSON.
-                title: A label for task lists. Derived from the brief by default.
-                priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
-                effect_class: The task's allowed side effects: "read" (default), "write-internal",
-                    "write-repo" or "public".
-                task_id: Your own id for the task. If the queue already has a task with this id, nothing
-                    changes.
-                depends_on: The ids of up to 100 tasks that must end before this one starts.
-                delay_seconds: How long to wait before the task can be claimed, up to 30 days.
-                cancel_after_seconds: Cancel the task if it has not ended after this long. Default: never.
-                budget_usd: The dollars that a durable task and its children may spend before a person is
-                    asked.
-                budget_tokens: The same limit in tokens.
-                labels: Up to 8 pairs, such as `{"tenant": "acme"}`. Children and retries inherit them.
-                unique_key: A deduplication key. No task is created while another task in the queue holds the
-                    same key.
-                unique_until: When the task gives up its `unique_key`: once "claimed", or once "ended"
-                    (default).
-                unique_seconds: How long the task keeps its `unique_key` after it succeeds.
-                uses: Resources that the task uses, such as "account:acme", for concurrency and rate limits.
-                alone: Resources on which the task holds an exclusive lock while it runs.
-                traceparent: A W3C trace context for the task.
+                brief: The task's input: a JSON object of up to 1 MiB. In Python, it can be a dict, dataclass
+                    or model.
+                effect_class: The task's allowed side effects. One of "public", "read", "write-internal",
+                    "write-repo". Default: "read".
+                priority: Tasks with a higher priority are claimed first. From -1000 to 1000. Default: 0.
+                task_id: Your own id for the task; if the queue already has it, nothing changes.
+                depends_on: The ids of tasks that must end before this one starts. Up to 100.
+                delay_seconds: How long to wait before the task can be claimed. From 0 to 2592000 (30 days).
+                    Default: 0.
+                cancel_after_seconds: Cancel the task if it has not ended after this long; 0 means never. From
+                    0 to 31622400 (366 days). Default: 0.
+                traceparent: A W3C trace context to propagate to the worker.
+                title: The task's title in lists, by default taken from the brief.
+                unique_key: A deduplication key: no task is created while another in the queue holds it.
+                unique_until: When the unique key is released: once the task is `claimed`, or has `ended` (the
+                    default). One of "claimed", "ended".
+                unique_seconds: Seconds for which the task keeps its unique key after it succeeds. From 0 to
+                    2592000 (30 days). Default: 0.
+                uses: Resources that concurrency and rate limits apply to, such as `account:acme`. Up to 32.
+                alone: Resources to lock exclusively while the task runs, such as `path:src`. Up to 32.
+                budget_usd: The dollars that a durable task, its children and their retries may spend before a
+                    person is asked.
+                budget_tokens: The tokens that a durable task, its children and their retries may use before a
+                    person is asked.
+                labels: Pairs that never change, such as `{"tenant": "acme"}`. Children, retries and reruns
+                    inherit them. Up to 8.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.

@@ -37,22 +37,27 @@ class TriageMethods:
             outputs: Include the output of each done task as `output_json`, unless it exceeds 16 KiB.
             **which: Any of the following filters. A task must match all that are given.
                 queue: Only tasks in this queue.
-                state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
                 kind: Only tasks of this kind.
-                effect_class: Only tasks of this effect class (allowed side effects).
-                worker: Only tasks that this worker holds now, or for which it submitted the last result.
-                error: Text that the last error contains, ignoring case.
-                text: Words that occur in the task's input, output, error or notes.
-                cause: The `cause` of a group returned by `failures`.
+                state: Only tasks in this state. One of "cancelled", "dead", "done", "leased", "ready",
+                    "waiting".
+                effect_class: Only tasks of this effect class (allowed side effects). One of "public", "read",
+                    "write-internal", "write-repo".
+                worker: The worker that holds the task or submitted its last result.
+                error: Text to find in the last error. Case-insensitive.
+                text: Words that must all appear in the brief, output, error, notes or ids. Case-insensitive.
+                cause: The id of a group of similar failures, as listed by `failures`.
                 since: Only tasks last changed at or after this time (RFC 3339).
                 until: Only tasks last changed at or before this time (RFC 3339).
-                unresolved: Exclude dead tasks that were requeued or dismissed.
-                min_priority: The lowest priority to include.
-                max_priority: The highest priority to include.
-                id_prefix: Only tasks whose id starts with this text. They are listed by id, not by age.
-                labels: Only tasks with all these labels, such as `{"tenant": "acme"}`.
-                runs: Omit children, clean-up tasks, and tasks that a requeue has replaced.
-                as_shown: Let `state` treat a "ready" task that has a `wait_reason` as "waiting".
+                unresolved: Exclude dead tasks that were requeued or dismissed. Default: False.
+                min_priority: Only tasks with at least this priority. From -1000 to 1000.
+                max_priority: Only tasks with at most this priority. From -1000 to 1000.
+                id_prefix: Only tasks whose id starts with this text. They are listed in id order.
+                labels: Only tasks with all these labels. In a URL, write `tenant=acme,user=7` or a JSON
+                    object. Up to 8.
+                runs: List each workflow once: omit children, clean-up tasks, and tasks that a requeue has
+                    replaced. Default: False.
+                as_shown: Let `state` match as in the web UI, where a `ready` task with a `wait_reason` is
+                    `waiting`. Default: False.
 
         Returns:
             The `tasks` and the `next` cursor, which is None on the last page.

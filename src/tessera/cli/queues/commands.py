@@ -3,39 +3,18 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from tessera.cli.common import options
+from tessera.cli.common.model_options import queue_settings
 from tessera.cli.data import erasing
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-SETTINGS: Final = {
-    "heartbeat_seconds": "Expected interval between heartbeats, 1 to 600. Default: 60.",
-    "miss_limit": "Missed heartbeats before the lease expires, 1 to 10. Default: 3.",
-    "lease_seconds": "Maximum length of a lease, even with heartbeats, 1 to 3600. Default: 600.",
-    "max_attempts": "Failed attempts before a task fails, 1 to 20. Default: 3.",
-    "max_crashes": "Crashes in a row before a task fails, 0 to 20. Default: 0 (they count as failures).",
-    "backoff_base_seconds": "Maximum delay before the first retry, 0 to 2592000 (30 days). Default: 30.",
-    "backoff_cap_seconds": "Maximum delay before any retry, 0 to 2592000. Default: 900.",
-    "weight": "Relative share of a worker that serves several queues, 1 to 1000. Default: 1.",
-}
-
-
 queue_name = click.argument("name", shell_complete=options.complete_queues)
-settings = options.combined(
-    *(
-        click.option(
-            f"--{name.replace('_', '-')}",
-            type=options.WHOLE_SECONDS if name.endswith("_seconds") else int,
-            help=text,
-        )
-        for name, text in SETTINGS.items()
-    )
-)
 
 
 @click.group()
@@ -50,11 +29,7 @@ def queues() -> None:
 
 @queues.command()
 @queue_name
-@settings
-@click.option(
-    "--turns-by", metavar="LABEL", help="Let the values of this label take turns. '' turns that off."
-)
-@click.option("--paused/--no-paused", default=None, help="Pause or resume the queue.")
+@queue_settings
 @options.prints
 @options.makes_store
 def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
@@ -66,9 +41,9 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
     Example:
       tessera queues define builds --heartbeat-seconds 30 --max-attempts 5
     """
-    changes = options.given(**given)
-    if given["turns_by"] == "":
-        changes["turns_by"] = None
+    changes: dict[str, Any] = {
+        setting: None if value == "" else value for setting, value in options.given(**given).items()
+    }
     emit(store.define_queue(name, **changes))
 
 

@@ -8,6 +8,7 @@ import click
 
 from tessera import models
 from tessera.cli.common import options
+from tessera.cli.common.model_options import SCHEDULE_HELP, TASK_HELP
 from tessera.core.limits import REAP_SECONDS_MAX, SECOND_US
 
 if TYPE_CHECKING:
@@ -32,10 +33,8 @@ def schedules() -> None:
 
 @schedules.command()
 @click.argument("name")
-@click.option("--cron", help='A cron expression (minute hour day month weekday), such as "0 3 * * 1".')
-@click.option(
-    "--timezone", metavar="ZONE", help="The time zone of --cron, such as Europe/Berlin. Default: UTC."
-)
+@click.option("--cron", help=SCHEDULE_HELP["cron"])
+@click.option("--timezone", metavar="ZONE", help=SCHEDULE_HELP["timezone"])
 @click.option(
     "--every",
     "every_seconds",
@@ -46,45 +45,22 @@ def schedules() -> None:
 @click.option("--queue", shell_complete=options.complete_queues, help="The queue to add the tasks to.")
 @click.option("--kind", help="The tasks' kind.")
 @click.option("--brief", type=options.DOCUMENT, help="The tasks' brief (input): JSON, @FILE or -.")
-@click.option(
-    "--effect", "effect_class", type=options.EFFECT, help="What the tasks may change. Default: read."
-)
-@click.option("--priority", type=int, help="-1000 to 1000; higher runs first. Default: 0.")
-@click.option("--title", help="The tasks' title in lists.")
-@click.option(
-    "--uses",
-    "--resource",
-    "uses",
-    multiple=True,
-    metavar="NAME",
-    help="A resource that limits apply to. Repeatable.",
-)
-@click.option(
-    "--alone",
-    "--lock",
-    "alone",
-    multiple=True,
-    metavar="NAME",
-    help="A resource to lock exclusively. Repeatable.",
-)
+@click.option("--effect", "effect_class", type=options.EFFECT, help=TASK_HELP["effect_class"])
+@click.option("--priority", type=int, help=TASK_HELP["priority"])
+@click.option("--title", help=TASK_HELP["title"])
+@click.option("--uses", "--resource", "uses", multiple=True, metavar="NAME", help=TASK_HELP["uses"])
+@click.option("--alone", "--lock", "alone", multiple=True, metavar="NAME", help=TASK_HELP["alone"])
 @click.option(
     "--cancel-after",
     "cancel_after_seconds",
     type=options.SECONDS,
     metavar="SECONDS",
-    help="Cancel a task that has not finished after this long.",
+    help=TASK_HELP["cancel_after_seconds"],
 )
 @options.new_labels
+@click.option("--missed", type=click.Choice(["none", "last", "all"]), help=SCHEDULE_HELP["missed"])
 @click.option(
-    "--missed",
-    type=click.Choice(["none", "last", "all"]),
-    help="Which missed runs to catch up on after downtime. Default: last.",
-)
-@click.option(
-    "--overlap",
-    type=click.Choice(["wait", "skip", "cancel", "allow"]),
-    help="If the previous task is unfinished: wait for it, skip this run, cancel that task, or allow "
-    "both. Default: wait.",
+    "--overlap", type=click.Choice(["wait", "skip", "cancel", "allow"]), help=SCHEDULE_HELP["overlap"]
 )
 @options.prints
 @options.makes_store

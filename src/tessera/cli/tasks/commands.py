@@ -11,6 +11,7 @@ import click
 
 from tessera import models
 from tessera.cli.common import answers, options
+from tessera.cli.common.model_options import TASK_HELP
 from tessera.cli.tasks import bulk, erase, handled_failures, landing_hints, logs, search
 from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.cli.tasks.waiting_hints import hint_at_agents
@@ -29,10 +30,8 @@ _follow = click.option("--follow", is_flag=True, help="If the task was requeued,
 @options.queue
 @click.argument("kind")
 @click.argument("brief", type=options.DOCUMENT)
-@click.option(
-    "--effect", "effect_class", type=options.EFFECT, help="What the task may change. Default: read."
-)
-@click.option("--priority", type=int, help="-1000 to 1000; higher runs first. Default: 0.")
+@click.option("--effect", "effect_class", type=options.EFFECT, help=TASK_HELP["effect_class"])
+@click.option("--priority", type=int, help=TASK_HELP["priority"])
 @click.option(
     "--depends-on",
     multiple=True,
@@ -40,19 +39,9 @@ _follow = click.option("--follow", is_flag=True, help="If the task was requeued,
     type=options.TASK_ID,
     help="Start after this task ends, even if it fails or is cancelled. Repeatable.",
 )
+@click.option("--task-id", "--id", "task_id", metavar="ID", help=TASK_HELP["task_id"])
 @click.option(
-    "--task-id",
-    "--id",
-    "task_id",
-    metavar="ID",
-    help="A custom task id. If the queue already has this task, nothing changes.",
-)
-@click.option(
-    "--delay",
-    "delay_seconds",
-    type=options.SECONDS,
-    metavar="SECONDS",
-    help="Wait this long before starting.",
+    "--delay", "delay_seconds", type=options.SECONDS, metavar="SECONDS", help=TASK_HELP["delay_seconds"]
 )
 @click.option(
     "--cancel-after",
@@ -60,55 +49,26 @@ _follow = click.option("--follow", is_flag=True, help="If the task was requeued,
     "cancel_after_seconds",
     type=options.SECONDS,
     metavar="SECONDS",
-    help="Cancel the task if it has not finished after this long.",
+    help=TASK_HELP["cancel_after_seconds"],
 )
-@click.option("--title", help="The task's title in lists. Default: taken from the brief.")
-@click.option(
-    "--uses",
-    "--resource",
-    "uses",
-    multiple=True,
-    metavar="NAME",
-    help="A resource that limits apply to, such as account:acme. Repeatable.",
-)
-@click.option(
-    "--alone",
-    "--lock",
-    "alone",
-    multiple=True,
-    metavar="NAME",
-    help="A resource to lock exclusively while running, such as path:src. Repeatable.",
-)
-@click.option("--traceparent", help="W3C trace context to propagate to the worker.")
-@click.option(
-    "--unique-key",
-    "--dedupe-key",
-    "unique_key",
-    metavar="KEY",
-    help="Deduplicate: add no task if the queue already has one with this key.",
-)
-@click.option(
-    "--unique-until",
-    type=click.Choice(["claimed", "ended"]),
-    help="When the unique key is released. Default: ended.",
-)
+@click.option("--title", help=TASK_HELP["title"])
+@click.option("--uses", "--resource", "uses", multiple=True, metavar="NAME", help=TASK_HELP["uses"])
+@click.option("--alone", "--lock", "alone", multiple=True, metavar="NAME", help=TASK_HELP["alone"])
+@click.option("--traceparent", help=TASK_HELP["traceparent"])
+@click.option("--unique-key", "--dedupe-key", "unique_key", metavar="KEY", help=TASK_HELP["unique_key"])
+@click.option("--unique-until", type=click.Choice(["claimed", "ended"]), help=TASK_HELP["unique_until"])
 @click.option(
     "--unique-for",
     "unique_seconds",
     type=options.SECONDS,
     metavar="SECONDS",
-    help="Keep the unique key for this long after success.",
+    help=TASK_HELP["unique_seconds"],
 )
 @options.new_labels
 @click.option(
-    "--budget-usd",
-    type=options.Dollars(min=0, min_open=True),
-    metavar="USD",
-    help="Ask a person before a Python task, its children and their retries spend more than this.",
+    "--budget-usd", type=options.Dollars(min=0, min_open=True), metavar="USD", help=TASK_HELP["budget_usd"]
 )
-@click.option(
-    "--budget-tokens", type=click.IntRange(min=1), metavar="N", help="Like --budget-usd, in tokens."
-)
+@click.option("--budget-tokens", type=click.IntRange(min=1), metavar="N", help=TASK_HELP["budget_tokens"])
 @options.prints
 @options.takes_store
 def enqueue(store: Tessera, emit: Any, **spec: Any) -> None:

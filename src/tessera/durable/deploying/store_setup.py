@@ -28,7 +28,7 @@ from tessera.durable.deploying.targets import (
     Settings,
     command,
 )
-from tessera.features.queue.define_queue import DEFAULTS
+from tessera.features.queue import queue_settings
 from tessera.library import Tessera
 
 log = get_logger("tessera")
@@ -166,12 +166,13 @@ class StoreSetup:
             limit if this app exceeds it, so that the limit can be restored later.
         """
         target = SettingName(RETRIES, name, name)
-        current = self._queues.get(name, DEFAULTS).max_attempts
+        default = queue_settings.defaults()["max_attempts"]
+        current = self._queues[name].max_attempts if name in self._queues else default
         entries = [entry for entry in recorded if entry.target == target]
         raised = [entry.settings["usual"] for entry in entries if entry.settings["needed"] == current]
         usual = self._usual_attempts[name] = self._settings.get("max_attempts", min(raised, default=current))
         if usual == self._most_attempts and not raised and "max_attempts" not in self._settings:
-            self._usual_attempts[name] = min(usual, DEFAULTS.max_attempts)  # raised without a record
+            self._usual_attempts[name] = min(usual, default)  # raised without a record
         others = [entry.settings["needed"] for entry in entries if entry.owner != self._owner]
         entry = Declared(target, self._owner, {"usual": usual, "needed": self._most_attempts})
         return max(usual, self._most_attempts, *others), [entry] if self._most_attempts > usual else []

@@ -20,11 +20,20 @@ class ApprovalBody(Model, frozen=True):
     """
 
     queues: Covered = field(default_factory=lambda: [names.ALL])
+    """The queues that the key can access; `*` means all."""
     kinds: Covered = field(default_factory=lambda: [names.ALL])
+    """The task kinds that the key can access; `*` means all."""
     effect_classes: Effects = field(default_factory=lambda: ["read"])
+    """The effect classes (kinds of side effect) that the key permits."""
     scopes: Annotated[list[Scope], Meta(max_length=len(names.SCOPES))] = []
+    """Additional permissions: `admin`, `store` (records and files) or `agent:runtime` (claiming one tenant's
+    tasks with `claim_next` or `claim_task`). `delegate` instead forbids claiming tasks and answering
+    questions, and `view` forbids all changes and reading recorded steps. Records and files are shared by all
+    queues, so `queues` does not limit `store`."""
     days: Annotated[int, Meta(ge=1, le=limits.KEY_DAYS_MAX)] = limits.KEY_DAYS_MAX
-    workspace_id: WorkspaceId | None = None  # required with the agent:runtime scope, otherwise not allowed
+    """The key's lifetime."""
+    workspace_id: WorkspaceId | None = None
+    """The tenant (workspace). Required with the `agent:runtime` scope, and otherwise not allowed."""
 
 
 class IssueKeyBody(ApprovalBody, frozen=True):
@@ -34,7 +43,10 @@ class IssueKeyBody(ApprovalBody, frozen=True):
     """
 
     name: Annotated[str, Meta(max_length=limits.LABEL_CHARS_MAX)] | None = None
+    """A label for the key."""
     approval: Annotated[str, Meta(min_length=1, max_length=limits.LABEL_CHARS_MAX)] | None = None
+    """The token that `issue_approval` returns. Required if `effect_classes` includes `public` (side effects
+    that are visible to the outside world)."""
 
 
 class KeyRef(Model, frozen=True):

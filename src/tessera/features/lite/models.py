@@ -169,6 +169,7 @@ class LiteTaskSpec(Model, frozen=True):
 
     workspace_id: WorkspaceId
     queue_id: Name
+    """The name of one of the workspace's queues."""
     title: Annotated[str, Meta(min_length=1, max_length=limits.TITLE_CHARS_MAX)]
     brief: str
     """The task's instructions, as text."""
@@ -177,9 +178,12 @@ class LiteTaskSpec(Model, frozen=True):
     input: Document = NULL
     """Data that accompanies the brief, as any JSON."""
     required_capabilities: Capabilities = []
+    """The capabilities that an agent needs to claim the task."""
     priority: Priority = 0
     task_id: TaskId | None = None
+    """Your own id for the task; if the queue already has it, nothing changes."""
     depends_on: Dependencies = []
+    """The ids of tasks that must end before this one starts."""
 
 
 class _Attempt(Model, frozen=True):

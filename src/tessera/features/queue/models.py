@@ -8,6 +8,7 @@ from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
 from tessera.core import limits, names
+from tessera.core.initial_values import Initial
 from tessera.core.models import (
     NULL,
     After,
@@ -46,24 +47,19 @@ Title = Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]
 
 
 class QueueConfig(Answer, frozen=True):
-    """A queue's settings."""
+    """A queue's settings. An absent setting has its default value."""
 
     name: str
     heartbeat_seconds: int
     miss_limit: int
     lease_seconds: int
-    """The maximum lease duration, regardless of heartbeats."""
     max_attempts: int
     backoff_base_seconds: int
-    """The maximum backoff after the first failure. It doubles each time."""
     backoff_cap_seconds: int
-    """The maximum backoff after any failure."""
     weight: int
     paused: bool
     max_crashes: int | UnsetType = UNSET
-    """The number of crashes in a row after which a task is dead. If absent, crashes count as failures."""
     turns_by: str | UnsetType = UNSET
-    """The label whose values take turns. If absent, tasks of equal priority are claimed oldest first."""
 
 
 AfterResource = Annotated[str, Meta(max_length=200)]
@@ -78,18 +74,30 @@ class DefineQueue(Model, frozen=True):
     """
 
     name: Name
-    heartbeat_seconds: Annotated[int, Meta(ge=1, le=600)] | UnsetType = UNSET
-    miss_limit: Annotated[int, Meta(ge=1, le=10)] | UnsetType = UNSET
-    lease_seconds: Annotated[int, Meta(ge=1, le=3_600)] | UnsetType = UNSET
-    max_attempts: Annotated[int, Meta(ge=1, le=20)] | UnsetType = UNSET
-    backoff_base_seconds: Backoff | UnsetType = UNSET
-    backoff_cap_seconds: Backoff | UnsetType = UNSET
-    weight: Annotated[int, Meta(ge=1, le=limits.WEIGHT_MAX)] | UnsetType = UNSET
-    paused: bool | UnsetType = UNSET
-    max_crashes: Annotated[int, Meta(ge=0, le=20)] | UnsetType = UNSET
-    """The number of crashes in a row after which a task is dead. With 0, crashes count as failures."""
-    turns_by: Name | UnsetType | None = UNSET
-    """A label, such as `tenant`. New tasks with different values of it take turns. Null removes it."""
+    heartbeat_seconds: Annotated[int, Meta(ge=1, le=600), Initial(60)] | UnsetType = UNSET
+    """How often workers must send a heartbeat."""
+    miss_limit: Annotated[int, Meta(ge=1, le=10), Initial(3)] | UnsetType = UNSET
+    """The number of missed heartbeats after which a lease expires."""
+    lease_seconds: Annotated[int, Meta(ge=1, le=3_600), Initial(600)] | UnsetType = UNSET
+    """How long a lease can last, even with heartbeats. A change affects only new leases."""
+    max_attempts: Annotated[int, Meta(ge=1, le=20), Initial(3)] | UnsetType = UNSET
+    """The number of failed attempts before a task fails permanently."""
+    backoff_base_seconds: Annotated[Backoff, Initial(30)] | UnsetType = UNSET
+    """The longest delay before the first retry. It doubles after each further failure."""
+    backoff_cap_seconds: Annotated[Backoff, Initial(900)] | UnsetType = UNSET
+    """The longest delay before any retry."""
+    weight: Annotated[int, Meta(ge=1, le=limits.WEIGHT_MAX), Initial(1)] | UnsetType = UNSET
+    """The queue's relative share of a worker that serves several queues."""
+    paused: Annotated[bool, Initial(False)] | UnsetType = UNSET
+    """Whether the queue is paused, so that no tasks can be claimed."""
+    max_crashes: Annotated[int, Meta(ge=0, le=20), Initial(0)] | UnsetType = UNSET
+    """The number of crashes without progress before a task fails permanently; 0 counts them as failures.
+
+    A crash is a lease that is lost to missed heartbeats.
+    """
+    turns_by: Annotated[Name, Initial(None)] | UnsetType | None = UNSET
+    """A label, such as `tenant`, whose values take turns. This applies to new tasks of equal priority. If it
+    is null, they are claimed oldest first."""
 
 
 class QueueRef(Model, frozen=True):
@@ -314,31 +322,42 @@ class TaskSpec(Model, frozen=True):
     """A task to enqueue."""
 
     queue: Name
+    """The name of an existing queue."""
     kind: Name
+    """The type of work. Workers choose tasks and handlers by kind."""
     brief: Document
+    """The task's input: a JSON object of up to 1 MiB. In Python, it can be a dict, dataclass or model."""
     effect_class: EffectClass = "read"
+    """The task's allowed side effects."""
     priority: Priority = 0
     task_id: TaskId | None = None
+    """Your own id for the task; if the queue already has it, nothing changes."""
     depends_on: Dependencies = []
+    """The ids of tasks that must end before this one starts."""
     delay_seconds: Delay = 0
-    cancel_after_seconds: Expiry = 0  # 0 means never
+    """How long to wait before the task can be claimed."""
+    cancel_after_seconds: Expiry = 0
+    """Cancel the task if it has not ended after this long; 0 means never."""
     traceparent: Annotated[str, Meta(pattern=names.TRACEPARENT_PATTERN)] | None = None
-    title: Title | None = None  # default: derived from the brief
-    # deduplicates: only one task in the queue holds this key at a time
+    """A W3C trace context to propagate to the worker."""
+    title: Title | None = None
+    """The task's title in lists, by default taken from the brief."""
     unique_key: IdempotencyKey | None = None
-    """A deduplication key. No new task is created while another task in the queue holds it."""
+    """A deduplication key: no task is created while another in the queue holds it."""
     unique_until: Literal["claimed", "ended"] | None = None
     """When the unique key is released: once the task is `claimed`, or has `ended` (the default)."""
     unique_seconds: Delay = 0
     """Seconds for which the task keeps its unique key after it succeeds."""
-    uses: Resources = []  # resources that limits can apply to, such as an account or a repository
-    alone: Resources = []  # resources to lock exclusively, such as a port or a directory tree
+    uses: Resources = []
+    """Resources that concurrency and rate limits apply to, such as `account:acme`."""
+    alone: Resources = []
+    """Resources to lock exclusively while the task runs, such as `path:src`."""
     budget_usd: BudgetUsd | None = None
-    """The dollars that the task, its children and their retries may spend before a person is asked."""
+    """The dollars that a durable task, its children and their retries may spend before a person is asked."""
     budget_tokens: BudgetTokens | None = None
-    """The tokens that the task, its children and their retries may use before a person is asked."""
+    """The tokens that a durable task, its children and their retries may use before a person is asked."""
     labels: Labels = {}
-    """Up to 8 pairs that never change. Children, retries and reruns inherit them."""
+    """Pairs that never change, such as `{"tenant": "acme"}`. Children, retries and reruns inherit them."""
 
 
 class TaskBatch(Model, frozen=True):

@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 from msgspec import UNSET, Meta, UnsetType
 
 from tessera.core import limits
+from tessera.core.initial_values import Initial
 from tessera.core.models import NULL, Answer, Document, Model, Name
 
 Cron = Annotated[str, Meta(min_length=1, max_length=limits.CRON_CHARS_MAX)]
@@ -24,13 +25,22 @@ class DefineSchedule(Model, frozen=True):
     """
 
     name: Name
-    task: Document = NULL  # `enqueue` fields except `task_id` and `depends_on`; merged with the old
-    cron: Cron | None = None  # minute, hour, day of month, month, day of week
-    timezone: Zone | UnsetType = UNSET  # the time zone for `cron`; default: UTC
-    every_seconds: Every | None = None  # aligned to the Unix epoch, so 3,600 runs on the hour
-    missed: Missed | UnsetType = UNSET  # which missed slots still get a task; default: last
-    overlap: Overlap | UnsetType = UNSET  # what to do if the previous task is unfinished; default: wait
-    paused: bool | UnsetType = UNSET
+    task: Document = NULL
+    """The task to enqueue, with the fields of `enqueue` except `task_id` and `depends_on`. Omitted fields
+    keep their values."""
+    cron: Cron | None = None
+    """A cron expression (minute hour day month weekday), such as "0 3 * * 1" for Mondays at 03:00."""
+    timezone: Annotated[Zone, Initial("UTC")] | UnsetType = UNSET
+    """The time zone of the cron expression, such as Europe/Berlin."""
+    every_seconds: Every | None = None
+    """A fixed interval, instead of `cron`. It is aligned to the Unix epoch, so 3,600 runs on the hour."""
+    missed: Annotated[Missed, Initial("last")] | UnsetType = UNSET
+    """Which missed runs to enqueue after downtime, when no service or worker was running. At most 100 are
+    enqueued."""
+    overlap: Annotated[Overlap, Initial("wait")] | UnsetType = UNSET
+    """What to do if the previous task has not ended: wait for it, skip this run, cancel it, or allow both."""
+    paused: Annotated[bool, Initial(False)] | UnsetType = UNSET
+    """Whether the schedule is paused, so that no tasks are enqueued."""
 
 
 class ScheduleRef(Model, frozen=True):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.initial_values import initial_values
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.models import NULL, ListNames
 from tessera.core.operations.paging import page_of
@@ -118,14 +119,11 @@ def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> S
             queue=0,
             task="{}",
             cron=None,
-            timezone="UTC",
             every_seconds=None,
-            missed="last",
-            overlap="wait",
-            paused=0,
             settled_at=now,
             next_at=None,
             last_task_id=None,
+            **initial_values(DefineSchedule),
         )
     times = due_slots.times_of(before)
     if request.cron is not None or request.every_seconds is not None:

@@ -51,17 +51,23 @@ class TaskFilter(_IdFilter, frozen=True):
     """Conditions that select tasks. An omitted field matches every task."""
 
     queue: Name | None = None
+    """Only tasks in this queue."""
     kind: Name | None = None
+    """Only tasks of this kind."""
     state: State | None = None
+    """Only tasks in this state."""
     effect_class: EffectClass | None = None
+    """Only tasks of this effect class (allowed side effects)."""
     worker: Words | None = None
     """The worker that holds the task or submitted its last result."""
     error: Words | None = None
     """Text to find in the last error. Case-insensitive."""
-    text: Words | None = None  # each word must occur in the brief, output, error, notes or id
-    cause: Words | None = None  # a cause id from `failures`
-    since: Instant | None = None  # bounds the time of the last change; RFC 3339
+    text: Words | None = None
+    cause: Words | None = None
+    since: Instant | None = None
+    """Only tasks last changed at or after this time (RFC 3339)."""
     until: Instant | None = None
+    """Only tasks last changed at or before this time (RFC 3339)."""
     unresolved: bool = False
     """Exclude dead tasks that were requeued or dismissed."""
     min_priority: Priority | None = None

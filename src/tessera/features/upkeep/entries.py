@@ -1,7 +1,8 @@
 """The entry types of the export format. Each line of an export file is one entry.
 
 Readers reject unknown fields and entry types, so any change to the format must increment `FORMAT`. Give every
-new field a default, so that older files can still be read.
+new field a default, so that older files can still be read. A new queue setting needs neither: it is exported
+only if it is set, and a release that lacks it rejects it by name.
 
 Format 1 covers only tasks, notes and records. Fields added in format 2 default to `UNSET`, which omits them
 from the file.
@@ -55,7 +56,7 @@ from tessera.features.steps.models import (
 from tessera.features.transcripts.models import EntryText, ExitCode, Label, StoredKind
 
 FORMAT: Final = 7
-TURNS_FORMAT: Final = 7  # added the `turns_by` of queues
+TURNS_FORMAT: Final = 7  # added the `JSON_SETTINGS` of queues, such as `turns_by`
 MEANINGS_FORMAT: Final = 6  # added labels, the purposes of questions and the kinds of notes
 # An export has the lowest format that holds its data, so that earlier releases can read it if possible.
 FORMAT_MIN: Final = 2

@@ -21,8 +21,8 @@ from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue import define_queue
-from tessera.features.queue.limits import label_budgets, turns
+from tessera.features.queue import define_queue, queue_settings
+from tessera.features.queue.limits import label_budgets
 from tessera.features.queue.limits.shared_limits import matching_limits
 from tessera.features.queue.rows import QueueRow
 from tessera.features.queue.state import removed_tasks, tasks
@@ -110,7 +110,8 @@ class _Reader:
         self.format_needed = self._format_needed() if request.what == "notes" else UNSET
 
     def _format_needed(self) -> int | UnsetType:
-        if self._names.keys() & turns.labels_by_queue(self._tx):
+        settings = queue_settings.json_by_queue(self._tx)
+        if any(settings.get(queue) for queue in self._names):
             return TURNS_FORMAT
         # Retention adds owners without being asked, so they must not stop an older client's exports.
         if self._request.format >= TURNS_FORMAT and self._tx.one("any_owner"):
@@ -154,8 +155,10 @@ class _Reader:
                 for row in tx.all("limits_page", queue=queue.queue)
             ]
             settings = to_builtins(define_queue.shown(tx, [queue])[0])
-            if self._request.format < TURNS_FORMAT and settings.pop("turns_by", None):
-                self.left_out[f"turns_by of {queue.name}"] = "it needs export format 7: export again"
+            for name in queue_settings.JSON_SETTINGS:
+                if name in settings and self._request.format < TURNS_FORMAT:
+                    del settings[name]
+                    self.left_out[f"{name} of {queue.name}"] = "it needs export format 7: export again"
             yield queue.name, [{"type": "queue", **settings, "instructions": instructions, "limits": limits}]
 
     def _count_omissions(self) -> None:

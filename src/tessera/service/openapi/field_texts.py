@@ -16,6 +16,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.core.models import Model
+from tessera.features.queue.models import DefineQueue, QueueConfig
 
 _TASK: Final = "t_0199d0a4c1b27c3a9f4e5d6b7a8c9e01"
 _SHA256: Final = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
@@ -147,7 +148,7 @@ FIELDS: Final[dict[str, FieldDoc]] = {
     "line": FieldDoc("Reading page 12 of 30"),
     "looked": FieldDoc(2, "The number of items examined to produce this result."),
     "max_attempts": FieldDoc(3, "The number of failed attempts after which a task is dead."),
-    "miss_limit": FieldDoc(3, "The number of missed heartbeats after which a lease expires."),
+    "miss_limit": FieldDoc(3),
     "missed": FieldDoc("last", "Which missed slots still get a task after downtime."),
     "model": FieldDoc("a-model", "The model that runs the job."),
     "name": FieldDoc("review", "The name."),
@@ -288,7 +289,7 @@ FIELDS: Final[dict[str, FieldDoc]] = {
         "What the task waits for. A `ready` one may have `timer`, `messages`, `budget` or `limit:RESOURCE`.",
     ),
     "wait_seconds": FieldDoc(20),
-    "weight": FieldDoc(1, "The queue's relative share when a claim names several queues."),
+    "weight": FieldDoc(1),
     "what": FieldDoc("tasks", "The type of data."),
     "whole": FieldDoc(True, "True if all data was examined, so the result is complete."),
     "worker": FieldDoc("reviewer-1", "The worker's name, which should stay the same across requests."),
@@ -302,6 +303,8 @@ INFORMATIVE_FIELDS: Final = frozenset(
 
 def text_of(model: type[Struct], field: str) -> str:
     """Return the description of a model's field, or an empty string if it has none."""
+    if model is QueueConfig:
+        model = DefineQueue
     for base in model.__mro__:
         if issubclass(base, Model) and (text := _docstrings(base.__module__).get((base.__name__, field))):
             return text

@@ -8,15 +8,15 @@ Why: docs/decisions/limits.md#tenants-take-turns
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from functools import lru_cache
+from collections.abc import Sequence
 from hashlib import sha256
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from tessera.core.canonical_json import json_text
 from tessera.core.text import label_text
+from tessera.features.queue import queue_settings
 from tessera.features.queue.limits.resources import INSIDE
 from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
@@ -24,14 +24,9 @@ from tessera.storage.port import Transaction
 _PREFIX: Final = f"{INSIDE} "  # no name of a user's resource starts with a space
 
 
-def labels_by_queue(tx: Transaction) -> Mapping[int, str]:
-    """Return the `turns_by` of each queue that has the setting."""
-    return _decoded(tx.one("queue_settings").value)
-
-
 def uses_in(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | None) -> str | None:
     """Return the `uses` column of a task that enters `queue`. Tasks without the label count as one tenant."""
-    key = labels_by_queue(tx).get(queue.queue) if queue.limited else None
+    key = queue_settings.get(tx, queue, "turns_by") if queue.limited else None
     if key is None and uses is None:
         return None
     entries = [entry for entry in _entries(uses) if not entry.startswith(_PREFIX)]
@@ -55,9 +50,3 @@ def _entries(uses: str | None) -> list[str]:
 
 def _digest(text: str) -> str:
     return sha256(text.encode()).hexdigest()[:16]
-
-
-@lru_cache(maxsize=16)
-def _decoded(text: str) -> Mapping[int, str]:
-    by_queue = msgspec.json.decode(text, type=dict[int, dict[str, Any]])
-    return {queue: settings["turns_by"] for queue, settings in by_queue.items() if "turns_by" in settings}
