@@ -15,6 +15,7 @@ from tessera.features.data.files.models import Content
 from tessera.features.lite.models import ClaimAnswer, Claimed
 from tessera.features.queue.models import Extended, Lease, Receipt, Submitted, SubmittedAndClaimed
 from tessera.surface import SURFACE
+from tests.support.operation_records import RECORDS
 
 SHA256 = "9834876dcfb05cb167a5c24953eba58c4ac89b1adf57f28f2f9d09af107ee8f0"  # of b"aaa"
 
@@ -163,38 +164,6 @@ FILES = {
     "heartbeats.json": '[{"task_id": "a", "fencing_token": 1}]',
     "writes.json": '[{"store": "s", "key": "other", "value": 1}]',
 }
-# Operations tested elsewhere: those that stream rows, and those that need an id that this script lacks.
-TESTED_ELSEWHERE = {
-    "update_statistics",
-    "append_transcript",
-    "reclaim",
-    "announce_worker",
-    "claimable",
-    "record_steps",
-    "steps",
-    "put_step_blob",
-    "step_blob",
-    "update_waits",
-    "group_results",
-    "transcript",
-    "append_streams",
-    "stream",
-    "streams",
-    "start_step",
-    "check_budget",
-    "record_costs",
-    "task_messages",
-    "workflow_cost",
-    "doubts",
-    "change",
-    "export_entries",
-    "import_entries",
-    "topic_messages",
-    "revoke_key",
-    "dismiss_alert",
-    "question",
-    "answer",
-}
 # Responses that can be one of several models, distinguished by their fields.
 RESPONSE_MODELS: dict[Any, list[Any]] = {
     Claimed: [ClaimAnswer],
@@ -250,5 +219,5 @@ def _round_trip(text: str, kind: Any) -> object:
 
 
 def test_every_operation_is_covered() -> None:
-    """The script covers every operation with a command, apart from the listed exceptions."""
-    assert {operation for operation, _ in SCRIPT} | TESTED_ELSEWHERE == SURFACE.keys()
+    """The script covers every operation with a command, apart from those that their records exempt."""
+    assert {operation for operation, _ in SCRIPT} == {name for name in SURFACE if RECORDS[name].in_cli_script}

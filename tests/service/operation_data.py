@@ -14,7 +14,7 @@ from tessera.core.runtime import real_runtime
 from tessera.surface import SURFACE, Row
 from tests.features.alerts.rules import poll_once
 from tests.service.running import Reply, RunningService
-from tests.support.example_requests import REQUESTS
+from tests.support.operation_records import RECORDS
 
 ROWS = {name: row for name, row in SURFACE.items() if row.path is not None}
 _numbers = count(1)
@@ -88,7 +88,7 @@ class OperationData:
     def scheduled(self) -> str:
         """Create a schedule and return its name."""
         name = f"schedule-{next(_numbers)}"
-        body = _bind(self, REQUESTS["define_schedule"]) | {"name": name}
+        body = _bind(self, RECORDS["define_schedule"].example) | {"name": name}
         assert self.service.post("/v1/schedules/define", body).status == 200
         return name
 
@@ -221,7 +221,9 @@ def _bind(data: OperationData, example: Any, *, is_leased: bool = False) -> Any:
 def request_fields(data: OperationData, row: Row) -> dict[str, Any]:
     """Create the state that an operation needs, and return its request."""
     state = _STATE[row.name](data) if row.name in _STATE else {}
-    fields = _bind(data, {name: value for name, value in REQUESTS[row.name].items() if name not in state})
+    fields = _bind(
+        data, {name: value for name, value in RECORDS[row.name].example.items() if name not in state}
+    )
     fields |= state
     fields.pop("_", None)
     return fields

@@ -23,7 +23,7 @@ from tests.service.operation_data import ROWS, OperationData, path_and_fields, r
 from tests.service.pages import every_page
 from tests.service.pages.ui_client import Page, UiClient
 from tests.service.running import RunningService, serving
-from tests.support.example_requests import REQUESTS
+from tests.support.operation_records import RECORDS
 from tests.support.refusals import dump
 
 WIDEST = {"scopes": ["view", "store"], "effect_classes": ["read", "write-internal", "write-repo"]}
@@ -106,7 +106,7 @@ def test_every_operation_of_the_library(service, key):
     with tessera.open(str(service.store)) as store, no_table_changes(service):
         for row in filter(is_refused, SURFACE.values()):
             with pytest.raises(Forbidden, match=REFUSAL):
-                store.as_key(key)._transport.call(row.name, json.dumps(REQUESTS[row.name]).encode())
+                store.as_key(key)._transport.call(row.name, json.dumps(RECORDS[row.name].example).encode())
 
 
 def test_every_form(service, values, ui):

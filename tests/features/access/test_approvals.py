@@ -11,7 +11,6 @@ from tessera.core.errors import TesseraError
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump, refused
 
-VERBS = ("issue_approval",)
 PUBLIC = {"effect_classes": ["public"], "queues": ["q"]}
 HOUR = 3_600
 

@@ -12,7 +12,6 @@ from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 from tests.system.cloudflare.databases import Databases
 
-VERBS = ("expiring_keys",)
 DAY = 86_400
 
 

@@ -13,7 +13,6 @@ from tessera.features.access.models import KeyGrant
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump, refused, unchanged
 
-VERBS = ("issue_key", "keys", "revoke_key")
 EFFECTS = ["read", "write-internal", "write-repo", "public"]
 
 

@@ -20,7 +20,6 @@ from tests.support.harness import LAPSE
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused, unchanged
 
-VERBS = ("erase_tasks",)
 ACME = {"tenant": "acme"}
 
 

@@ -10,10 +10,6 @@ from tessera.features.queue.models import Handover, Lease
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse, unchanged
 
-VERBS = (
-    "overview", "handover", "note", "notes", "ask", "answer", "question", "questions", "set_instructions",
-    "instructions",
-)  # fmt: skip
 KIB = 1 << 10
 
 

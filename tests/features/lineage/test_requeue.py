@@ -9,8 +9,6 @@ from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused, unchanged
 
-VERBS = ("requeue",)
-
 
 @pytest.fixture
 def dead(harness: StoreHarness) -> str:

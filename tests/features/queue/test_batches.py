@@ -15,7 +15,6 @@ from tests.support.harness import SETTINGS, StoreHarness
 from tests.support.refusals import refused
 from tests.support.tables import Tables, tables
 
-VERBS = ("enqueue_batch",)
 TRACES = [f"00-{digit * 32}-{digit * 16}-01" for digit in "ab"]
 MIB = 1 << 20
 

@@ -14,8 +14,6 @@ from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused
 from tests.support.tables import file_of, tables
 
-VERBS = ("claim_batch",)
-
 
 @pytest.fixture
 def store(harness: StoreHarness) -> Tessera:

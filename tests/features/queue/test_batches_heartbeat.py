@@ -7,8 +7,6 @@ from tessera.testing import World
 from tests.support.harness import LAPSE, SETTINGS, StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("heartbeat_batch",)
-
 
 def test_each_stands_alone(harness: StoreHarness, world: World) -> None:
     """Rejected heartbeats do not affect the others, and results keep the request order."""

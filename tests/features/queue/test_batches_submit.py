@@ -17,7 +17,6 @@ from tests.support.long_runs import cases
 from tests.support.refusals import refused
 from tests.support.tables import Tables, tables
 
-VERBS = ("submit_batch",)
 KIB = 1 << 10
 
 

@@ -10,7 +10,6 @@ import pytest
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("cancel",)
 REASON_BYTES = 8 << 10
 
 

@@ -10,8 +10,6 @@ from tessera.features.queue.models import Empty, Lease
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import dump, unchanged
 
-VERBS = ("claim",)
-
 
 def test_the_whole_lease(harness: StoreHarness) -> None:
     """A lease has every specified field, and the task shows the same values."""

@@ -6,8 +6,6 @@ import pytest
 
 from tests.support.refusals import refused
 
-VERBS = ("claimable",)
-
 
 def listed(store, *args, **options):
     return [task.task_id for task in store.claimable(*args, **options)]

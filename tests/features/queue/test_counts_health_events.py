@@ -12,8 +12,6 @@ from tessera.features.queue.models import Backlog, QueueCounts, QueueHealth
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, unchanged
 
-VERBS = ("backlog", "counts", "health", "events")
-
 
 def one_of_each(harness: StoreHarness) -> None:
     """Create one task in each state in the queue `q`."""

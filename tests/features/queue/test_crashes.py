@@ -12,8 +12,6 @@ from tessera.testing import World
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("announce_worker",)
-
 
 def fill(harness: StoreHarness, worker: str = "w", slots: int = 16) -> list[Lease]:
     """Claim as a new worker does: first one task, then batches."""

@@ -15,8 +15,6 @@ from tessera.features.queue.models import TaskRef
 from tessera.features.queue.reading import dashboard_queries
 from tests.support.harness import StoreHarness
 
-VERBS = ()
-
 
 def query(harness: StoreHarness, verb: Any, ask: Any, caller: Caller = OWNER) -> Any:
     """Run a dashboard query."""

@@ -9,7 +9,6 @@ from tessera.features.queue.models import QueueConfig
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused, unchanged
 
-VERBS = ("define_queue",)
 DAYS_30 = 30 * 24 * 3_600
 DEFAULTS = {
     "heartbeat_seconds": 60, "miss_limit": 3, "lease_seconds": 600, "max_attempts": 3,

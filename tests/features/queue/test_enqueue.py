@@ -12,7 +12,6 @@ from tessera.features.queue.models import TaskView
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused, unchanged
 
-VERBS = ("enqueue",)
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("fan_out", "child_results")
 CHILD: dict[str, object] = {"brief": {}}
 
 

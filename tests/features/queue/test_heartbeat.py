@@ -9,8 +9,6 @@ from tessera.core.errors import StaleLease
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse
 
-VERBS = ("heartbeat",)
-
 
 @pytest.fixture
 def long(harness: StoreHarness) -> StoreHarness:

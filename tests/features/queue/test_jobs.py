@@ -12,7 +12,6 @@ from tessera.library import Tessera
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse, unchanged
 
-VERBS = ("register_job", "update_job", "jobs")
 KIB = 1 << 10
 RUNNING = ("queued", "in_progress")
 ENDED = ("completed", "failed", "cancelled", "incomplete")

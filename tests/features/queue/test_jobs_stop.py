@@ -15,7 +15,6 @@ from tessera.testing import World
 from tests.support.harness import LAPSE
 from tests.support.tables import tables
 
-VERBS = ()
 ERROR = "model job cancelled"
 
 

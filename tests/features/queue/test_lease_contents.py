@@ -8,7 +8,6 @@ from tessera.features.queue.models import Outcome
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump
 
-VERBS = ()
 MIB = 1 << 20
 
 

@@ -16,7 +16,6 @@ from tests.support.harness import LAPSE, SETTINGS
 from tests.support.long_runs import cases
 from tests.support.tables import Tables, file_of, tables
 
-VERBS = ()
 QUEUES = ("q", "r", "s")
 Asks = list[tuple[Tessera, dict[str, Any]]]
 

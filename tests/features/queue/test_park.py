@@ -11,7 +11,6 @@ from tessera.features.queue.models import Lease
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import dump, refused, refused_after_lapse
 
-VERBS = ("park",)
 DAYS_30 = 30 * 24 * 3_600
 REASON_BYTES = 8 << 10
 SCHEMA_BYTES = 8 << 10

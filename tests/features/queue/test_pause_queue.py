@@ -7,8 +7,6 @@ import pytest
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, unchanged
 
-VERBS = ("pause_queue", "resume_queue", "queues")
-
 
 def test_a_paused_queue_gives_no_leases(harness: StoreHarness) -> None:
     """No filter can claim from a paused queue. After a resume, claims continue in order."""

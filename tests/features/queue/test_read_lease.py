@@ -11,8 +11,6 @@ from tessera.features.queue.models import Lease, LeaseText
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("read_lease",)
-
 
 @pytest.fixture
 def laden(harness: StoreHarness) -> Lease:

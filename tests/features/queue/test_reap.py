@@ -12,8 +12,6 @@ from tests.support.harness import LAPSE, StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused
 
-VERBS = ("reap",)
-
 
 def test_a_lapse_changes_exactly_this(harness: StoreHarness) -> None:
     """An expiry ends the lease, counts a failure with a reason, and logs two events naming the holder."""

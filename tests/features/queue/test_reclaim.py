@@ -9,8 +9,6 @@ from tessera.testing import World
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("reclaim",)
-
 
 @pytest.fixture(autouse=True)
 def long_leases(harness: StoreHarness) -> None:

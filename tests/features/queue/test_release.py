@@ -11,7 +11,6 @@ from tessera.features.queue.models import Lease
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse
 
-VERBS = ("release",)
 DAYS_30 = 30 * 24 * 3_600
 
 

@@ -10,7 +10,6 @@ import pytest
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import dump, refused, refused_after_lapse
 
-VERBS = ("resume",)
 MIB = 1 << 20
 
 

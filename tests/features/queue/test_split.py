@@ -7,8 +7,6 @@ import pytest
 from tessera.features.queue.models import Outcome
 from tests.support.harness import LAPSE, StoreHarness
 
-VERBS = ("split",)
-
 
 def test_children_take_after_their_parent(harness: StoreHarness) -> None:
     """A child inherits its queue, kind, effect class and priority from its parent."""

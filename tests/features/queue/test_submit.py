@@ -12,8 +12,6 @@ from tessera.features.queue.models import Receipt, Result
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import dump, unchanged
 
-VERBS = ("submit",)
-
 
 def receipt_hash(task_id: str, token: int, ok: bool, output: object, error: str | None) -> str:
     """Compute the specification's receipt hash with the standard library."""

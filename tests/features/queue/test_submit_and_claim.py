@@ -13,8 +13,6 @@ from tests.features.queue.test_batches_submit import leased, outcome, words
 from tests.support.harness import LAPSE, SETTINGS, StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("submit_and_claim",)
-
 
 def test_a_repeat_returns_the_same_receipts_and_leases(harness: StoreHarness, world: World) -> None:
     """The claim follows the priority order, and its key finds the leases even while work is overdue."""

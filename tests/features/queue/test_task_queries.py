@@ -9,7 +9,6 @@ import pytest
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused, unchanged
 
-VERBS = ("task", "tasks", "results")
 MIB = 1 << 20
 
 

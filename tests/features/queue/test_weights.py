@@ -14,7 +14,6 @@ import tessera
 from tessera.library import Tessera
 from tessera.testing import World
 
-VERBS = ()
 WEIGHTS = {"light": 1, "middle": 2, "heavy": 5}
 QUEUES = list(WEIGHTS)
 

@@ -23,7 +23,6 @@ from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused
 from tests.system.crash.points import named_in
 
-VERBS = ("set_retention", "retention", "expired", "remove_expired", "removed_task")
 VERIFIERS = Path(tessera.features.retention.__file__).parent / "verifiers"
 DAY = 86_400.0
 COMMANDS = {

@@ -10,7 +10,6 @@ from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
-VERBS = ("define_schedule", "schedules", "run_schedule", "remove_schedule")
 TASK = {"queue": "q", "kind": "k", "brief": {}}
 HOUR = 3_600
 

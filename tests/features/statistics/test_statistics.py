@@ -18,8 +18,6 @@ from tests.support.harness import LAPSE, StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused, unchanged
 
-VERBS = ("statistics", "update_statistics")
-
 
 def finish(harness: StoreHarness, worker: str, seconds: float = 1, queue: str = "q") -> None:
     """Run a task that takes `seconds` and costs half a dollar."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("rerun", "workflow_cost")
-
 
 def test_rejections(harness: StoreHarness) -> None:
     store = harness.store

@@ -20,7 +20,6 @@ from tests.support import raw_sql
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse, unchanged
 
-VERBS = ("record_steps", "steps", "put_step_blob", "step_blob", "doubts")
 NO_BLOB = "0" * 64
 
 

@@ -3,8 +3,6 @@
 from tests.support.refusals import refused
 from tests.support.streams import events_of, shown
 
-VERBS = ("append_streams", "stream", "streams")
-
 
 def test_a_stale_writer_adds_nothing_and_a_repeat_adds_nothing(harness, lease):
     part = {"step": "s", "name": "say", "chunks": '["a"]'}

@@ -10,7 +10,6 @@ from tessera.library import Tessera
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse, unchanged
 
-VERBS = ("append_transcript", "transcript")
 KIB = 1 << 10
 
 

@@ -8,8 +8,6 @@ from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
-VERBS = ("edit_tasks",)
-
 
 def test_uneditable_tasks_are_skipped(harness: StoreHarness) -> None:
     """Each skipped task has a reason. Notes and questions move with a task, and events contain no brief."""

@@ -13,10 +13,6 @@ from tessera.features.triage.causes import cause_of, error_summary
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused
 
-VERBS = (
-    "find_tasks", "count_tasks", "failures", "requeue_tasks", "cancel_tasks", "dismiss_tasks", "change",
-    "workers", "costs",
-)  # fmt: skip
 UNKNOWN_CHANGE = "c_0063f8c1a2b3c4d0a1b2c3d"
 
 

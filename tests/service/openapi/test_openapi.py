@@ -26,8 +26,9 @@ from tessera.service.openapi.errors import http_errors
 from tessera.surface import SURFACE
 from tests.service.operation_data import ROWS, OperationData, call_operation
 from tests.service.running import Reply, RunningService, serving
+from tests.support.operation_records import RECORDS
 from tests.support.preloaded import fork_python  # noqa: F401
-from tests.support.refusals import EVERY_VERB, REFUSALS
+from tests.support.refusals import EVERY_VERB
 
 OPERATIONS = {
     operation["operationId"]: (path, method, operation)
@@ -106,9 +107,9 @@ def test_scanned_errors_match_those_raised_in_tests(name: str) -> None:
     found = {kind.code for kind in raised_by(SURFACE[name])}
     common_errors = EVERY_VERB | {"invalid_request"}  # raised by validation, before any operation runs
     if SURFACE[name].answer.__struct_config__.tag is not None:
-        assert REFUSALS[name] - common_errors <= found
+        assert RECORDS[name].refusals - common_errors <= found
         return
-    assert found - common_errors == REFUSALS[name] - common_errors
+    assert found - common_errors == RECORDS[name].refusals - common_errors
 
 
 def test_the_http_layer_adds_its_errors() -> None:

@@ -1,59 +1,8 @@
-"""The situations that the histories must reach, and the operations that the model leaves out."""
+"""The situations that the histories must reach, and the operations that the model covers."""
 
 from __future__ import annotations
 
 from tests.system.model.spec import OPERATIONS
-
-# Mutating operations of surface.py that are not in this model, with the reason.
-EXEMPT = {
-    "publish_feed": "feeds do not interact with tasks; test_records.py models them",
-    **dict.fromkeys(
-        ("put_blob", "put_object", "define_bucket"),
-        "files do not interact with tasks; test_files.py models them",
-    ),
-    **dict.fromkeys(
-        ("issue_key", "revoke_key", "issue_approval"),
-        "keys only decide who may call an operation, and the model runs as the owner",
-    ),
-    **dict.fromkeys(
-        ("define_shared_limit", "remove_shared_limit"),
-        "the random workloads of tests/features/queue/limits "
-        "check them, including the turns that queues take",
-    ),
-    **dict.fromkeys(
-        ("erase_records", "erase_objects", "erase_blob", "remove_queue", "purge"),
-        "they change no task, and tests/features/erasure checks them on each engine",
-    ),
-    "reclaim": "tests/features/queue/test_reclaim.py "
-    "checks it against limits, locks, edits and cancellations",
-    "claimable": "tests/features/queue/test_claimable.py compares it with claims, in random histories",
-    "announce_worker": "it changes no task, and tests/features/queue/test_crashes.py "
-    "checks its effect on claims",
-    "erase_tasks": "it deletes as retention does, and tests/features/erasure checks what it selects",
-    "record_costs": "it changes no task, and charges as record_steps does",
-    "check_budget": "it changes no task, and tests/features/queue/waits/test_budgets.py "
-    "checks it on each engine",
-    "define_budget": "tests/features/queue/waits/test_labels.py "
-    "checks it, and the tasks that it wakes, on each engine",
-    "rerun": "it enqueues an independent task, and conformance/test_t34_applications.py checks the copy",
-    "append_transcript": "a transcript changes no task, and no other operation reads it",
-    "update_statistics": "it changes no task, and tests/features/statistics "
-    "compares its totals with a recount",
-    "dismiss_alert": "only a running service with alert rules creates alerts, and dismissing changes no task",
-    **dict.fromkeys(
-        (
-            "claim_next",
-            "claim_task",
-            "recover_claims",
-            "define_workspace",
-            "define_role",
-            "define_agent",
-            "assign_queue",
-            "define_lite_task",
-        ),
-        "workspace tasks are claimed through an ordered log and have no limits, retention or export",
-    ),
-}
 
 # The runner imports through `import_lines`, which calls this operation.
 MODELLED = {*OPERATIONS, "import_entries"}

@@ -7,7 +7,8 @@ prints a shrunken history as a call of `model.search.replay`, which can be paste
 from __future__ import annotations
 
 from tessera.surface import SURFACE
-from tests.system.model.coverage import EXEMPT, MODELLED, OTHER, WORKFLOW
+from tests.support.operation_records import RECORDS
+from tests.system.model.coverage import MODELLED, OTHER, WORKFLOW
 from tests.system.model.engines import Sqlite
 from tests.system.model.search import explore, replay
 
@@ -33,8 +34,7 @@ def test_a_rate_limit_counts_only_the_starts_made_while_it_applies() -> None:
 
 
 def test_every_mutating_operation_is_modelled_or_exempt() -> None:
-    """A new operation needs an `@operation` in `model.spec`, or a reason in `EXEMPT`."""
+    """A new operation needs an `@operation` in `model.spec`, or a reason in its record's `not_modelled`."""
     mutating = {name for name, row in SURFACE.items() if not row.reads}
 
-    assert mutating - MODELLED == set(EXEMPT)
-    assert all(EXEMPT.values())
+    assert mutating - MODELLED == {name for name, record in RECORDS.items() if record.not_modelled}

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from tessera.core.errors import REGISTRY
 from tessera.surface import SURFACE
-from tests.support.refusals import ELSEWHERE, EVERY_VERB, REFUSALS
+from tests.support.operation_records import RECORDS
+from tests.support.refusals import ELSEWHERE, EVERY_VERB
 
-VERBS = ()
 TESTS = Path(__file__).parents[2]
 HELPERS = {"refused", "refused_after_lapse"}
 # Library methods that are aliases of an operation.
@@ -19,13 +19,9 @@ ALIASES = {"claim_or_wait": "claim", "claim_batch_or_wait": "claim_batch"}
 
 @cache
 def trees() -> dict[str, ast.Module]:
-    """Parse every test file that uses the store harness."""
+    """Parse every test file that uses the helpers for refusals."""
     sources = {str(path): path.read_text(encoding="utf-8") for path in TESTS.rglob("test_*.py")}
-    return {
-        path: ast.parse(text)
-        for path, text in sources.items()
-        if "StoreHarness" in text or "\nVERBS = " in text
-    }
+    return {path: ast.parse(text) for path, text in sources.items() if "tests.support.refusals" in text}
 
 
 @cache
@@ -47,24 +43,16 @@ def triggered_errors() -> set[tuple[str, str]]:
     return found
 
 
-def test_every_operation_has_one_test_file() -> None:
-    """Each operation is listed in the `VERBS` of exactly one test file."""
-    claimed: list[str] = []
-    for tree in trees().values():
-        for node in tree.body:
-            if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "VERBS":
-                claimed += ast.literal_eval(node.value) if isinstance(node.value, ast.Tuple) else []
-    assert sorted(claimed) == sorted(SURFACE)
-
-
 def test_every_error_of_every_operation_is_triggered() -> None:
-    """The tests trigger exactly the codes that `REFUSALS` lists for each operation."""
+    """The tests trigger exactly the codes that `RECORDS` lists for each operation."""
     for operation in SURFACE:
         triggered = {code for name, code in triggered_errors() if name == operation}
-        assert triggered - EVERY_VERB == REFUSALS[operation], operation
+        assert triggered - EVERY_VERB == RECORDS[operation].refusals, operation
 
 
 def test_every_code_is_reached_or_belongs_elsewhere() -> None:
     """Every registered error code is either triggered by these tests or listed in `ELSEWHERE`."""
-    assert {code for _, code in triggered_errors()} == EVERY_VERB | set().union(*REFUSALS.values())
+    assert {code for _, code in triggered_errors()} == EVERY_VERB | set().union(
+        *(record.refusals for record in RECORDS.values())
+    )
     assert REGISTRY.keys() - ELSEWHERE == {code for _, code in triggered_errors()}

@@ -15,10 +15,10 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import DAY_SECONDS
 from tessera.storage.sqlite import purge
 from tessera.surface import SURFACE
-from tests.support.example_requests import REQUESTS
 from tests.support.harness import StoreHarness
+from tests.support.operation_records import RECORDS
 from tests.support.raw_sql import open_sqlite
-from tests.support.refusals import EVERY_VERB, REFUSALS, all_refused, refusals_store_nothing, refused
+from tests.support.refusals import EVERY_VERB, all_refused, refusals_store_nothing, refused
 
 VERBS = sorted(SURFACE)
 MALFORMED_BODIES = [
@@ -48,7 +48,7 @@ def populated(harness: StoreHarness) -> StoreHarness:
 
 def body(operation: str, **changes: Any) -> bytes:
     """Return an operation's sample request as JSON, with `changes` applied."""
-    return json.dumps({**REQUESTS[operation], **changes}).encode()
+    return json.dumps({**RECORDS[operation].example, **changes}).encode()
 
 
 @pytest.mark.parametrize("operation", VERBS)
@@ -100,7 +100,9 @@ def test_unknown_and_missing_fields_are_rejected(populated: StoreHarness, operat
     assert "'spare'" in error.detail
     for field in msgspec.structs.fields(SURFACE[operation].ask):
         if field.required:
-            request = {name: value for name, value in REQUESTS[operation].items() if name != field.name}
+            request = {
+                name: value for name, value in RECORDS[operation].example.items() if name != field.name
+            }
             error = refused(
                 populated, "invalid_request", populated.raw, operation, json.dumps(request).encode()
             )
@@ -116,7 +118,7 @@ def test_fields_of_any_type(populated: StoreHarness, operation: str) -> None:
                 with refusals_store_nothing(populated.path):
                     result = populated.raw(operation, body(operation, **{field: value}))
             except TesseraError as error:
-                assert error.code in REFUSALS[operation]  # noqa: PT017 - some values are accepted
+                assert error.code in RECORDS[operation].refusals  # noqa: PT017 - some values are accepted
             else:
                 assert isinstance(result, msgspec.Struct)
 
@@ -144,6 +146,6 @@ def test_an_unexpected_error_is_internal(
 
 
 def test_every_operation_has_a_sample_and_error_codes() -> None:
-    """The sample requests and `REFUSALS` cover exactly the operations in `SURFACE`."""
-    assert REQUESTS.keys() == REFUSALS.keys() == SURFACE.keys()
-    assert not EVERY_VERB & set().union(*REFUSALS.values())
+    """The records cover exactly the operations in `SURFACE`."""
+    assert RECORDS.keys() == SURFACE.keys(), "update tests/support/operation_records.py"
+    assert not EVERY_VERB & set().union(*(record.refusals for record in RECORDS.values()))

@@ -10,7 +10,6 @@ import pytest
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse
 
-VERBS = ()
 # For each lease operation: valid and invalid arguments, apart from the task id and the fencing token.
 LEASE_OPERATIONS: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
     "heartbeat": ({}, {"spare": 1}),

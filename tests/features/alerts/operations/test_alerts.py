@@ -5,8 +5,6 @@ from __future__ import annotations
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("alerts", "dismiss_alert")
-
 
 def test_an_unwatched_store_has_no_alerts(harness: StoreHarness) -> None:
     """A store that no service has watched has no alerts and reports `is_watched` as false."""

@@ -16,7 +16,6 @@ from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused, unchanged
 
-VERBS = ("put_blob", "get_blob", "blob_meta")
 MIB = 1 << 20
 SIZES = (0, 1, MIB - 1, MIB, MIB + 1, 3 * MIB)
 

@@ -12,7 +12,6 @@ from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused, unchanged
 
-VERBS = ("define_bucket", "buckets")
 AT_THE_START = ["cases", "kits", "nouns", "provisions", "traces", "verbs"]
 
 

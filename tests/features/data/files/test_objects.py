@@ -13,7 +13,6 @@ from tessera.features.data.files.models import ObjectMeta
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump, refused
 
-VERBS = ("put_object", "get_object", "object_meta", "list_objects", "object_history")
 MIB = 1 << 20
 
 

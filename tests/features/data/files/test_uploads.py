@@ -19,7 +19,6 @@ from tessera.storage.operations import TakeBytes, VerbStep, Work
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump, refused
 
-VERBS = ()
 MIB = 1 << 20
 
 

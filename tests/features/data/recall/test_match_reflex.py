@@ -11,8 +11,6 @@ from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
-VERBS = ("match_reflex",)
-
 
 def learn(
     harness: StoreHarness, key: str, trigger: Any, step: Any = "step", version: int | None = None

@@ -11,7 +11,6 @@ from tessera.features.data.recall.models import NounText, NounVersion
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("noun", "read_noun")
 TEXT = "Zeile für Zeile: 東京都 und 🦊.\n" * 40
 
 

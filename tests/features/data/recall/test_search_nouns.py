@@ -18,7 +18,6 @@ from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
-VERBS = ("search_nouns",)
 TEXTS = {
     "english": "The payments service restarts at night, see the runbook.",
     "german": "Straßenbahnen fahren über Größe hinaus.",

@@ -19,8 +19,6 @@ from tessera.surface import SURFACE
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("put_records",)
-
 
 def write(store: str, key: str, value: Any, expected_version: int | None = None) -> dict[str, Any]:
     """One write of a batch."""

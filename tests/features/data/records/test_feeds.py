@@ -15,7 +15,6 @@ from tessera.features.data.records.models import FeedHead, FeedItem, FeedPage, P
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("publish_feed", "poll_feed", "feeds")
 MIB = 1 << 20
 
 

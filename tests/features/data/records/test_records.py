@@ -13,7 +13,6 @@ from tessera.features.data.records.models import RecordVersion
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("put_record", "get_record", "record_history", "stores", "list_records")
 MIB = 1 << 20
 
 

@@ -18,8 +18,6 @@ from tests.support import raw_sql
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused, unchanged
 
-VERBS = ("erase_records", "erase_objects", "erase_blob", "remove_queue", "purge")
-
 
 def test_permissions_and_bad_requests(harness: StoreHarness, store: Tessera) -> None:
     user = harness.key(scopes=["store"])

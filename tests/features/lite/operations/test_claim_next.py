@@ -6,8 +6,6 @@ from tests.features.lite.workspace_helpers import put, set_up_workspace
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("claim_next", "claim_task", "recover_claims")
-
 
 def test_claim_needs_an_idempotency_key(harness: StoreHarness) -> None:
     """A claim needs a valid idempotency key."""

@@ -7,8 +7,6 @@ from tests.features.lite.workspace_helpers import ROLE, put, set_up_workspace
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("topic_messages", "workspace_secret")
-
 
 def test_rows_of_a_topic(harness: StoreHarness) -> None:
     """A role's rows come in pages, in order; a role without claims has none."""

@@ -10,10 +10,6 @@ from tests.features.lite.workspace_helpers import ROLE, put, set_up_workspace
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused, unchanged
 
-VERBS = (
-    "define_workspace", "define_role", "assign_queue", "define_agent", "define_lite_task", "workspaces",
-    "workspace", "claims",
-)  # fmt: skip
 TASK = dict(workspace_id="ws_a", queue_id="drafts", title="T", brief="B", required_role_id=ROLE)
 
 

@@ -13,8 +13,6 @@ from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 from tests.support.tables import tables
 
-VERBS = ("check_budget",)
-
 
 def spend(family: Family, usd: float, lease=None) -> None:
     lease = lease or family.lease

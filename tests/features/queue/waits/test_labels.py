@@ -16,8 +16,6 @@ from tests.features.queue.waits.test_budgets import remove_tasks, spend
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("define_budget", "budgets", "workflow_waits")
-
 
 def lease_for(family: Family, value: str):
     """Lease a new task with a label whose key is the queue's name, so that tests can share a store."""

@@ -13,8 +13,6 @@ from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 from tests.support.tables import tables
 
-VERBS = ("update_waits", "group_results", "send_message", "task_messages")
-
 
 def test_rejections(harness: StoreHarness) -> None:
     harness.leased(task_id="t")

@@ -9,7 +9,6 @@ import tessera
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = ("export_entries", "import_entries")
 AT = "2026-01-01T00:00:00.000000Z"
 
 

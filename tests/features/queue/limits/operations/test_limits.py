@@ -15,15 +15,6 @@ from tests.support import raw_sql
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
-VERBS = (
-    "define_limit",
-    "limits",
-    "pause_starts",
-    "define_shared_limit",
-    "remove_shared_limit",
-    "shared_limits",
-)
-
 
 def claimed(harness: StoreHarness, **filters: Any) -> list[str]:
     """Claim until nothing is left, and return the task ids in order."""

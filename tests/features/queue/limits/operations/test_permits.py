@@ -2,8 +2,6 @@
 
 from tests.support.refusals import refused
 
-VERBS = ("start_step", "record_costs")
-
 
 def start(harness, permit, task_id="t"):
     return harness.store.start_step(task_id, 1, uses=["llm"], permit=permit)
