@@ -117,7 +117,7 @@ def as_released(value: Any, *, short: bool) -> Any:
     """Return a copy of a response whose hidden fields are unset, also in nested models."""
     if isinstance(value, list):
         return [as_released(item, short=short) if isinstance(item, Struct) else item for item in value]
-    changes: dict[str, Any] = dict.fromkeys(hidden_fields(type(value), short=short), UNSET)
+    changes: dict[str, Any] = dict.fromkeys(hidden_fields(value.__class__, short=short), UNSET)
     for name, field in structs.asdict(value).items():
         if isinstance(field, (Struct, list)) and name not in changes:
             changes[name] = as_released(field, short=short)
