@@ -5,6 +5,10 @@ from __future__ import annotations
 import subprocess
 import sys
 
+from tessera.swarm.runners.acp_client.acp_sdk import SessionNotification
+from tests.swarm.project import AGENT, Project
+from tests.swarm.shell_swarm import Swarm
+
 _LOAD = """
 import sys
 import tessera.swarm.supervisor.worker_process, tessera.swarm.lander, tessera.swarm.supervisor.workers
@@ -25,3 +29,11 @@ assert "defer_build" not in RootModel.model_config, "other libraries are affecte
 
 def test_workers_load_no_more_than_they_need() -> None:
     subprocess.run([sys.executable, "-c", _LOAD], check=True)
+
+
+def test_connections_share_the_validator_of_notifications(project: Project, swarm: Swarm) -> None:
+    project.task("a", "write a.txt text")
+
+    swarm.work({}, program=AGENT)
+
+    assert SessionNotification.__pydantic_complete__

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from tessera.core.times import awake_time
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.runners.acp_client.acp_sdk import acp
+from tessera.swarm.runners.acp_client.acp_sdk import SessionNotification, acp
 from tessera.swarm.runners.launching import named_programs
 from tessera.swarm.runners.launching.program_access import program_access
 from tessera.swarm.runners.launching.programs import Program
@@ -74,6 +74,7 @@ class AcpProcess:
         `observe` receives each JSON-RPC message before the SDK validates it.
         """
         logging.getLogger("acp").setLevel(logging.CRITICAL)  # it logs every message that it does not know
+        SessionNotification.model_rebuild()  # once, or the SDK builds this large validator per connection
         reader, writer = await self._child.streams(LINE_BYTES_MAX)
         self.connection = acp.connect_to_agent(
             client, writer, reader, observers=[lambda event: observe(event.message)]

@@ -21,6 +21,7 @@ __all__ = [
     "Implementation",
     "McpServerStdio",
     "RequestPermissionResponse",
+    "SessionNotification",
     "TextContentBlock",
     "acp",
 ]
@@ -70,5 +71,6 @@ from acp.schema import (  # noqa: E402
     Implementation,
     McpServerStdio,
     RequestPermissionResponse,
+    SessionNotification,
     TextContentBlock,
 )
