@@ -17,6 +17,7 @@ Why: docs/decisions/backup-and-moving.md#one-migration-for-all-engines
 from __future__ import annotations
 
 import re
+from functools import cache
 
 from tessera.storage.dialects import POSTGRES, SQLITE, STRING_OR_COMMENT, Rule, translate
 
@@ -45,11 +46,13 @@ _POSTGRES_TABLES = (
 )
 
 
+@cache
 def for_sqlite(script: str) -> str:
     """Translate a migration for SQLite and D1."""
     return translate(script, (*_SQLITE_TABLES, *SQLITE.rules))
 
 
+@cache
 def for_postgres(script: str) -> str:
     """Translate a migration for PostgreSQL."""
     script = re.sub(_TABLE_STATEMENT, lambda found: translate(found[0], _POSTGRES_TABLES), script)
