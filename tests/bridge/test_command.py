@@ -40,6 +40,8 @@ def test_the_systemd_command_needs_only_a_queue_key_and_outlives_the_service(dae
         finally:
             bridge.kill()
 
+    assert "hidden" not in inbox.read_text()  # it is the older task, so its wake would have come first
+
 
 def test_doctor_reports_a_rule_until_it_can_choose_an_agent(daemon, tmp_path):
     daemon.start()
