@@ -48,6 +48,7 @@ def is_within(path: str, parents: list[str]) -> bool:
 # The parts of tests/. A file belongs to the part that names it most closely, so "other" has whatever is left.
 PARTS = {
     "conventions": under("tests/system/repository", "test_source_rules.py test_docs.py"),
+    "repository": ["tests/make", "tests/system/repository"],
     "simulation": ["tests/system/simulation"],
     "queue": ["tests/features/queue"],
     "features": ["tests/features"],
@@ -82,8 +83,7 @@ def conformance(backend: str, files: str = "", *, keywords: str = "", on_disk: b
 
 def newest_python(paths: list[str], *options: str) -> Tests:
     """Return the group that runs tests on the newest supported Python."""
-    python = ".venv/newest/bin/python"
-    return Tests("newest-python", paths, "not slow and not external", options, python=python)
+    return Tests("newest-python", paths, "not external", options, python=".venv/newest/bin/python")
 
 
 # The largest workloads of the conformance suite.
@@ -109,6 +109,7 @@ TEST: list[Group] = [
     part("conventions"),
     part("simulation"),
     part("other"),
+    part("repository"),
     part("pipelines"),
     part("durable"),
     part("features"),

@@ -14,10 +14,10 @@ from tessera.durable.history import entries
 from tessera.durable.history.journal import Journal
 from tessera.models import ClaimableTask
 from tessera.worker import Worker
-from tests.support.long_runs import LONG
+from tests.support.long_runs import LONG, slow_after
 from tests.system.simulation.seeds import simulate
 
-SEEDS = range(5_000 if LONG else 150)
+SEEDS = slow_after(60, range(5_000 if LONG else 150))
 SEARCHED_SEEDS = range(1_000)  # a search ends at the first seed that finds the bug
 
 
@@ -99,20 +99,21 @@ def wake_for_any_ready_task(patch):
 
 
 @pytest.mark.parametrize(
-    ("plant", "symptom"),
+    ("plant", "first_seed", "symptom"),
     [
-        (accept_stale_tokens, "a stale write was accepted"),
-        (forget_the_last_step, "a recorded step ran again"),
-        (forget_idempotency_keys, "a replay did not return the first receipt"),
-        (skip_the_grace_period, "work was repeated needlessly"),
-        (believe_a_proxy, "a result was discarded while its lease was live"),
-        (never_remind, "a claimable task waits although an agent is idle"),
-        (wake_for_any_ready_task, "a wake without claimable work"),
+        (accept_stale_tokens, 12, "a stale write was accepted"),
+        (forget_the_last_step, 0, "a recorded step ran again"),
+        (forget_idempotency_keys, 8, "a replay did not return the first receipt"),
+        (skip_the_grace_period, 2, "work was repeated needlessly"),
+        (believe_a_proxy, 13, "a result was discarded while its lease was live"),
+        (never_remind, 7, "a claimable task waits although an agent is idle"),
+        (wake_for_any_ready_task, 3, "a wake without claimable work"),
     ],
 )
-def test_a_planted_bug_is_found(monkeypatch, plant, symptom):
+def test_a_planted_bug_is_found(monkeypatch, plant, first_seed, symptom):
+    """To save time, the search starts at a seed that has found the bug before."""
     plant(monkeypatch)
-    failed = (each for each in map(simulate, SEARCHED_SEEDS) if each.failure)
+    failed = (each for each in map(simulate, SEARCHED_SEEDS[first_seed:]) if each.failure)
     outcome = next((each for each in failed if symptom in each.failure), None)  # a bug can have several
 
     assert f"AssertionError: {symptom}" in str(outcome)

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from tests.support.long_runs import LONG
+from tests.support.long_runs import LONG, slow_after
 from tests.system.durable.differential.check import DATA, check
 from tests.system.durable.differential.programs import APPLICATIONS
 from tests.system.durable.differential.sources import Disguise
@@ -15,9 +15,9 @@ from tests.system.durable.differential.sources import Disguise
 RARE = [160, 171, 252, 353, 501, 552, 751, 929, 957, 1147, 1444, 1675, 1704, 2362, 3554, 4280, 4824, 4991]
 # For example, a crash between overlapping steps that change one counter.
 RARE_DATA = [20093, 20111, 20120, 20142, 20957]
-SEEDS = [*range(5000)] if LONG else [*range(55), *RARE]
-SEEDS += range(APPLICATIONS, APPLICATIONS + (1000 if LONG else 20))
-SEEDS += range(DATA, DATA + 5000) if LONG else [*range(DATA, DATA + 70), *RARE_DATA]
+SEEDS = [*range(5000)] if LONG else [*slow_after(20, range(55)), *RARE]
+SEEDS += slow_after(10, range(APPLICATIONS, APPLICATIONS + (1000 if LONG else 20)))
+SEEDS += range(DATA, DATA + 5000) if LONG else [*slow_after(30, range(DATA, DATA + 70)), *RARE_DATA]
 if "TESSERA_SEED" in os.environ:
     SEEDS = [int(os.environ["TESSERA_SEED"])]
 
