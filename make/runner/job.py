@@ -60,10 +60,10 @@ class Job:
             return None
         if self.status < 0:
             return f"was killed by signal {-self.status}"
-        if self.finished < self.collected:
-            return f"ended after {self.finished} of {self.collected} tests"
         if self.status != (1 if self.tests("failed") else 0):
             return f"exited with status {self.status}"
+        if self.finished < self.collected:
+            return f"ended after {self.finished} of {self.collected} tests"
         if isinstance(self.group, Tests) and not self.tests("passed", "failed"):
             return "ran no tests"
         return None
