@@ -182,6 +182,6 @@ def test_a_new_field_is_not_returned(tmp_path):
     jsonschema_rs.validate(tool.gives, result)
 
 
-def test_regular_tools_keep_their_released_output_schemas(tmp_path):
-    for tool in json.loads((released_source(tmp_path) / "tessera/mcp/all.json").read_bytes()):
+def test_regular_tools_keep_their_released_output_schemas():
+    for tool in json.loads((released_source() / "tessera/mcp/all.json").read_bytes()):
         assert catalog(True)[tool["name"]].gives == tool["outputSchema"]

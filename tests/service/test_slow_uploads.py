@@ -77,11 +77,11 @@ def test_a_visitor_without_a_key_gets_little_time(service):
 
 
 @pytest.mark.parametrize("release", ["eda9bea", "0781d31c"])
-def test_a_released_client_retries_a_stalled_upload(service, tmp_path, release):
+def test_a_released_client_retries_a_stalled_upload(service, release):
     """An enqueue without an id is retried only if the service guarantees that it had no effect."""
     call = "enqueue(queue='q', kind='k', brief={'a': 'b' * 9_000})"
     program = f"import sys, tessera; tessera.Client(*sys.argv[1:]).{call}"
-    env = {**os.environ, "PYTHONPATH": str(released_source(tmp_path, release))}
+    env = {**os.environ, "PYTHONPATH": str(released_source(release))}
     with socket.create_server((HOST, 0)) as link:
         link.settimeout(120)
         url = f"http://{HOST}:{link.getsockname()[1]}"

@@ -331,8 +331,8 @@ with tessera.open(sys.argv[1]) as store:
 """
 
 
-def test_a_process_of_version_0_5_is_excluded(dsn, tmp_path):
-    environment = os.environ | {"PYTHONPATH": str(released_source(tmp_path, "0781d31c"))}
+def test_a_process_of_version_0_5_is_excluded(dsn):
+    environment = os.environ | {"PYTHONPATH": str(released_source("0781d31c"))}
     pipes = dict(stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def after(new, call):

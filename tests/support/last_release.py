@@ -1,19 +1,35 @@
 """The source of the last release, from the repository's history."""
 
+import fcntl
 import subprocess
 from io import BytesIO
 from pathlib import Path
 from zipfile import ZipFile
 
 LAST_RELEASE = "ce57eb98d66c0b11b3b061608f1b30e9b8a28529"  # 0.4.0
+ROOT = Path(__file__).parents[2]
+UNPACKED = ROOT / "build" / "released"
 
 
-def released_source(directory: Path, commit: str = LAST_RELEASE) -> Path:
-    """Unpack a release in `directory`, and return the directory that contains its package."""
+def released_source(commit: str = LAST_RELEASE) -> Path:
+    """Return the directory that contains a release's package. Do not change it.
+
+    All tests share it, so that the release is unpacked and compiled only once.
+    """
+    directory = UNPACKED / commit[:7]
+    directory.mkdir(parents=True, exist_ok=True)
+    with (directory / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (directory / "complete").exists():
+            _unpack(commit, directory)
+            (directory / "complete").touch()
+    return directory / "src"
+
+
+def _unpack(commit: str, directory: Path) -> None:
     command = ["git", "archive", "--format=zip", commit, "src"]
-    archive = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, check=False)
+    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     assert archive.returncode == 0, (
         f"{archive.stderr.decode()}In a shallow clone, run `git fetch --unshallow`."
     )
     ZipFile(BytesIO(archive.stdout)).extractall(directory)
-    return directory / "src"

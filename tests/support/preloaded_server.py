@@ -11,7 +11,8 @@ import signal
 import socket
 import sys
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from importlib import import_module
 from types import ModuleType
 from typing import Any
@@ -108,8 +109,20 @@ def run(first: str, *rest: str) -> None:
         runpy.run_path(first, run_name="__main__")
 
 
-def exit_quickly(codes: list[object]) -> None:
+@contextmanager
+def quick_exit() -> Iterator[None]:
     """End the process before the interpreter frees its modules, which would copy nearly every page."""
+    codes: list[object] = []
+    atexit.register(_exit, codes)  # the first handler runs last
+    try:
+        yield
+        sys.exit(0)
+    except SystemExit as end:
+        codes.append(end.code)
+        raise
+
+
+def _exit(codes: list[object]) -> None:
     if codes and isinstance(codes[0], int):
         with suppress(OSError, ValueError):
             sys.stdout.flush()
@@ -118,12 +131,6 @@ def exit_quickly(codes: list[object]) -> None:
 
 
 if __name__ == "__main__":
-    exit_codes: list[object] = []
-    atexit.register(exit_quickly, exit_codes)  # the first handler runs last
-    preload()
-    try:
+    with quick_exit():
+        preload()
         run(*serve())
-        sys.exit(0)
-    except SystemExit as end:
-        exit_codes.append(end.code)
-        raise

@@ -73,6 +73,7 @@ def _main() -> None:
     del sys.path[0]  # as with `-P`
     for name in MODULES:
         import_module(f"tessera.{name}")
+    import_module("acp.schema").SessionNotification.model_rebuild()
     preloaded_server.preload()
     argv = preloaded_server.serve()
     if "up" in argv:
@@ -91,4 +92,5 @@ def _main() -> None:
 
 
 if __name__ == "__main__":
-    _main()
+    with preloaded_server.quick_exit():
+        _main()

@@ -59,7 +59,7 @@ def test_n01_postgres_nodes_on_one_database(tmp_path: Path, seed: int) -> None:
 def test_n01_postgres_beside_a_node_of_the_last_release(tmp_path: Path, seed: int) -> None:
     """N01: a node from before the upgrade writes records and follows the log, and refuses tasks."""
     with cluster() as (server, dsn):
-        older = Node("older", dsn, tmp_path, released_source(tmp_path))
+        older = Node("older", dsn, tmp_path, released_source())
         try:
             with running_deployment(dsn, tmp_path, 2, 4, server, older) as deployment:
                 client = FailoverClient([older.url], deployment.key)

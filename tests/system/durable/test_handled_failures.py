@@ -68,7 +68,7 @@ def released(request, tmp_path):
     if not getattr(request, "param", None):
         yield None
         return
-    environment = os.environ | {"PYTHONPATH": str(released_source(tmp_path, RELEASES[request.param]))}
+    environment = os.environ | {"PYTHONPATH": str(released_source(RELEASES[request.param]))}
     command = [sys.executable, "-P", program.__file__, tmp_path]
     with Popen(command, env=environment, stdin=PIPE, stdout=PIPE, text=True) as process:
         assert process.stdout.readline() == "open\n"

@@ -65,8 +65,8 @@ if not is_old:
 
 
 @pytest.fixture(scope="module")
-def source(tmp_path_factory):
-    return released_source(tmp_path_factory.mktemp("release"))
+def source():
+    return released_source()
 
 
 def test_every_module_is_found(source) -> None:

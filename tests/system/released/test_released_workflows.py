@@ -22,6 +22,7 @@ from tessera.cli.main import main
 from tessera.models import Lease
 from tessera.swarm.runners.launching.programs import TESSERA
 from tests.support import raw_sql
+from tests.swarm.conftest import fork_python  # noqa: F401
 from tests.swarm.project import AGENT, IDENTITY
 from tests.system.released.fixtures import VERSIONS, load_dump, thorough
 

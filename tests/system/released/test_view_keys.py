@@ -31,7 +31,7 @@ with tessera.open(path) as store:
 
 
 def test_version_0_5_rejects_a_view_key_but_lists_and_revokes_it(tmp_path):
-    source = released_source(tmp_path / "old", "0781d31c")
+    source = released_source("0781d31c")
     path = str(tmp_path / "store.db")
     command = [sys.executable, "-c", OLD_PROGRAM, source, path]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as old:

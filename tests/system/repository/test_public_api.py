@@ -79,9 +79,9 @@ def internal_imports(text: str) -> list[str]:
     return [name for name in imported if name not in public]
 
 
-def test_nothing_public_broke_since_the_last_release(tmp_path: Path) -> None:
+def test_nothing_public_broke_since_the_last_release() -> None:
     """Every public name of the last release can still be imported, and accepts the same calls."""
-    released = load_api(released_source(tmp_path))
+    released = load_api(released_source())
 
     changes = breaking_changes(released, load_api(ROOT / "src"))
 

@@ -33,8 +33,8 @@ app.worker().run_once()
 
 
 @pytest.fixture(scope="module")
-def old(tmp_path_factory):
-    return str(released_source(tmp_path_factory.mktemp("released"), "0781d31c"))
+def old():
+    return str(released_source("0781d31c"))
 
 
 @pytest.fixture

@@ -44,8 +44,8 @@ class Installations:
 
 
 @pytest.fixture(scope="session")
-def old_source(tmp_path_factory):
-    return released_source(tmp_path_factory.mktemp("released"), "0781d31c")
+def old_source():
+    return released_source("0781d31c")
 
 
 @pytest.fixture
