@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import os
 import subprocess
 import sys
 
@@ -18,6 +19,8 @@ def main() -> int:
     parser.add_argument("--only", metavar="GROUP,GROUP", help="run only these groups")
     parser.add_argument("--stop", action="store_true", help="stop at the first failure")
     arguments = parser.parse_args()
+    for name in ("MAKEFLAGS", "MAKELEVEL"):  # checks and tests run make too, and expect its defaults
+        os.environ.pop(name, None)
 
     if arguments.target == "quick":
         groups = quick.select(quick.changed_files())
