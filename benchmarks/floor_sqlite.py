@@ -20,8 +20,8 @@ import apsw
 
 import tessera
 from benchmarks.peers.product import payload
-from tessera.core.limits import CHECKPOINT_COMMITS
 from tessera.core.system.disk_sync import fdatasync
+from tessera.storage.sqlite.checkpoints import CHECKPOINT_COMMITS
 from tessera.storage.sqlite.connection import connect
 
 ROUNDS = 3

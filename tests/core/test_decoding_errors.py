@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera import models
-from tessera.core.documents.decoding_errors import lone_surrogate
+from tessera.core.documents.decoding_errors import FIELD_CHARS_SHOWN_MAX, lone_surrogate
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import DETAIL_CHARS_MAX, FIELD_CHARS_SHOWN_MAX
+from tessera.core.limits import DETAIL_CHARS_MAX
 from tessera.core.models import Nothing, convert, decode
 from tessera.surface import SURFACE
 

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 import pytest
 
 import tessera.worker
-from tessera.core import limits
 from tessera.durable import emit
 from tessera.durable.streams import writer
 from tessera.errors import InvalidRequest
@@ -189,7 +188,7 @@ def test_a_long_stream_keeps_its_beginning_and_its_end(pipeline, monkeypatch):
             context.step("say", context.emit, f"{number:060000}")
         raise tessera.worker.Failed("the traceback is in the same transcript", retry=False)
 
-    monkeypatch.setattr(limits, "STREAM_HEAD_BYTES", 3 << 20)
+    monkeypatch.setattr("tessera.features.transcripts.appender.STREAM_HEAD_BYTES", 3 << 20)
     pipeline.start(flow)
 
     numbers = [

@@ -27,15 +27,33 @@ from tests.support.waiting import until
 HOST = "127.0.0.1"
 SERVE = [sys.executable, "-m", "tessera.cli.main", "serve"]
 FOREVER_SECONDS = 3_600  # longer than any test waits
+_WITH_LIMITS = """
+import sys
+from tessera.core import limits
+
+changes = {limits}
+for name in changes.keys() & vars(limits):  # first, because models read these when they are imported
+    setattr(limits, name, changes[name])
+
+import tessera.service.lifecycle, tessera.storage.postgres.listener
+from tessera.cli.main import main
+
+modules = [module for path, module in sys.modules.items() if path.startswith("tessera.")]
+for name, value in changes.items():
+    owners = [module for module in modules if name in vars(module)]
+    assert owners, name
+    for module in owners:
+        setattr(module, name, value)
+main()
+"""
 
 
 def with_limits(**limits: float) -> list[str]:
-    """Return `SERVE` with other values for constants of `tessera.core.limits`.
+    """Return `SERVE` with other values for constants, in every module that has them.
 
     To show that something happens before a timeout without timing it, set that timeout to `FOREVER_SECONDS`.
     """
-    code = f"from tessera.core import limits; vars(limits).update({limits})"
-    code += "; from tessera.cli.main import main; main()"
+    code = _WITH_LIMITS.format(limits=limits)
     return [sys.executable, "-P", "-c", code, "serve"]  # with an option, the interpreter is not a fork
 
 

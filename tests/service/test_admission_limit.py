@@ -7,8 +7,12 @@ from collections.abc import Callable
 
 import pytest
 
-from tessera.core.limits import CONCURRENT_CLAIMS, CONCURRENT_CLAIMS_MAX, CONCURRENT_CLAIMS_MIN
-from tessera.service.claims.admission_limit import AdmissionLimit
+from tessera.service.claims.admission_limit import (
+    CONCURRENT_CLAIMS,
+    CONCURRENT_CLAIMS_MAX,
+    CONCURRENT_CLAIMS_MIN,
+    AdmissionLimit,
+)
 from tests.service.simulated_engine import SECOND, Measurements, SimulatedEngine
 
 MS = 1_000

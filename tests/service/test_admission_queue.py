@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from tessera.core.errors import RateLimited, Unavailable
-from tessera.core.limits import CONCURRENT_CLAIMS
 from tessera.core.runtime import real_runtime
 from tessera.service.claims.admission import FULL, LATE, AdmissionQueue
+from tessera.service.claims.admission_limit import CONCURRENT_CLAIMS
 from tessera.storage.engine_metrics import EngineMetrics
 
 

@@ -10,10 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import PARTS_PER_BODY_MAX
 from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX
 from tessera.service.http import body_limits
-from tessera.service.http.body_limits import check_container_count
+from tessera.service.http.body_limits import PARTS_PER_BODY_MAX, check_container_count
 from tests.service.running import RunningService
 from tests.service.tools import ACCEPT
 

@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.core.limits import CONCURRENT_CLAIMS
 from tessera.core.runtime import real_runtime
 from tessera.core.settings import Settings
 from tessera.features.access.grants import OWNER
 from tessera.features.lite.local_log import LOCAL
 from tessera.features.queue.models import ClaimBatch, Submit, SubmitAndClaim
+from tessera.service.claims.admission_limit import CONCURRENT_CLAIMS
 from tessera.service.claims.notifier import Notifier
 from tessera.service.claims.waiting import LongPolling
 from tessera.service.http.exchange import ClientDisconnected

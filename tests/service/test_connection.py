@@ -6,14 +6,9 @@ import asyncio
 
 import pytest
 
-from tessera.core.limits import (
-    HEAD_BYTES_MAX,
-    HEAD_SECONDS_MAX,
-    HEADERS_MAX,
-    IDLE_SECONDS_MAX,
-    WRITE_SECONDS_MAX,
-)
+from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, WRITE_SECONDS_MAX
 from tessera.service.http.exchange import Exchange
+from tessera.service.servers.connection import HEAD_SECONDS_MAX, IDLE_SECONDS_MAX
 from tests.service.peer import Peer, echo, in_loop
 
 GET = b"GET / HTTP/1.1\r\nhost: h\r\n\r\n"

@@ -14,8 +14,8 @@ from random import Random
 
 import h11
 
-from tessera.core.limits import FEED_BYTES, PIPELINED_MAX
 from tessera.service.http.exchange import ClientDisconnected
+from tessera.service.servers.connection import FEED_BYTES, PIPELINED_MAX
 from tests.service.peer import Peer
 from tests.support import long_runs
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 import pytest
 
-from tessera.core.limits import JSON_BODY_BYTES_MAX
+from tessera.service.http.request_bodies import JSON_BODY_BYTES_MAX
 from tests.service.running import BackgroundCall, RunningService, read_reply
 
 MIB = 1 << 20

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.core.limits import WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
+from tessera.service.callers.key_cache import WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
 from tests.service.running import (
     FOREVER_SECONDS,
     BackgroundCall,

@@ -8,7 +8,7 @@ import sys
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
-from tessera.core.limits import CONCURRENT_CLAIMS
+from tessera.service.claims.admission_limit import CONCURRENT_CLAIMS
 from tests.service.running import RunningService, read_reply, serving
 from tests.support.waiting import until
 

@@ -11,7 +11,8 @@ from contextlib import closing
 
 import pytest
 
-from tessera.core.limits import BLOB_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX
+from tessera.core.limits import BLOB_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX
+from tessera.service.servers.request_head import TARGET_BYTES_MAX
 from tests.service.running import HOST, BackgroundCall, Reply, ResponseReader, RunningService, read_reply
 
 GET = b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n"

@@ -9,8 +9,8 @@ import sys
 import pytest
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import BODY_SECONDS_MAX, PIECE_SECONDS_MAX
-from tessera.service.http.request_bodies import BodyReader
+from tessera.core.limits import BODY_SECONDS_MAX
+from tessera.service.http.request_bodies import PIECE_SECONDS_MAX, BodyReader
 from tessera.service.http.request_parsing import Headers
 from tests.service.peer import Peer, in_loop
 from tests.service.running import HOST, read_reply, serving, with_limits

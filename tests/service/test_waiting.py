@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.core.limits import CONCURRENT_CLAIMS, SECOND_US
+from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
+from tessera.service.claims.admission_limit import CONCURRENT_CLAIMS
 from tests.service.running import FOREVER_SECONDS, BackgroundCall, RunningService, serving, with_limits
 from tests.support.waiting import until
 

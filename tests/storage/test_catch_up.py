@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.core.limits import NOUNS_PER_CATCH_UP
+from tessera.features.data.recall.index import NOUNS_PER_CATCH_UP
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
 from tests.features.lite.workspace_helpers import put, set_up_workspace, won

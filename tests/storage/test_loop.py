@@ -13,7 +13,6 @@ import pytest
 
 import tessera
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import CLAIMS_PER_TURN_MAX
 from tessera.core.runtime import real_runtime
 from tessera.features.access.grants import OWNER
 from tessera.features.queue.creating.enqueue import enqueue
@@ -24,7 +23,12 @@ from tessera.features.schedules.claim import claim
 from tessera.models import Raw
 from tessera.storage.port import CommitSummary
 from tessera.storage.sqlite import wal
-from tessera.storage.sqlite.loop_engine import GATHER_VERBS_MAX, SPLIT_VERBS_MIN, LoopEngine
+from tessera.storage.sqlite.loop_engine import (
+    CLAIMS_PER_TURN_MAX,
+    GATHER_VERBS_MAX,
+    SPLIT_VERBS_MIN,
+    LoopEngine,
+)
 from tessera.surface import SURFACE
 from tessera.testing import World
 from tests.storage.loop_scenarios import SPEC, commits, run_scenario, slow_disk

@@ -11,7 +11,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.limits import NOTIFY_BYTES_MAX, SECOND_US
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.storage.jobs import Job
 from tessera.storage.port import CommitSummary, LostRace, Transaction
@@ -20,7 +20,7 @@ from tessera.storage.postgres.connection import ENGINE
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.engine import PostgresEngine
-from tessera.storage.postgres.notifications import EVERYTHING, decoded, encoded
+from tessera.storage.postgres.notifications import EVERYTHING, NOTIFY_BYTES_MAX, decoded, encoded
 from tessera.storage.postgres.pool import Pool
 from tessera.storage.postgres.writer import Writer
 from tessera.storage.remote_clock import Clock

@@ -13,10 +13,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from tessera.core.limits import MESSAGE_FILE_BYTES_MAX
 from tessera.core.system.disk_sync import flush_drive
 from tessera.messages.errors import LedgerDamaged
 
+MESSAGE_FILE_BYTES_MAX: Final = 64 << 20  # any file that the mail system reads
 TEMP_PREFIX: Final = ".message.tmp-"
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK  # Never block on a FIFO.

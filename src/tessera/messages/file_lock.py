@@ -11,12 +11,13 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import LEDGER_LOCK_SECONDS_MAX, SECOND_US
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import try_lock
 from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
 
+LEDGER_LOCK_SECONDS_MAX: Final = 60  # how long sending or reading mail waits for the sender's lock
 NAME: Final = ".lock"
 _PAUSE_SECONDS: Final = (0.001, 0.02)  # Range of the random delay between attempts.
 _PAUSE_FACTOR_MIN: Final = 0.05  # The delay shrinks to this fraction, to favor long waiters.

@@ -7,9 +7,10 @@ import re
 import unicodedata
 from typing import Final
 
-from tessera.core import limits
 from tessera.core.errors import InvalidRequest
 
+MESSAGE_LINE_CHARS_MAX: Final = 1_000  # a subject, tag, in-reply-to or idempotency key
+ADDRESS_CHARS_MAX: Final = 255
 _FILENAME: Final = re.compile(r"[0-9]{13}-[0-9a-z]{6}\.md")
 _DIGEST: Final = re.compile(r"[0-9a-f]{64}")
 _SEGMENT: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
@@ -63,7 +64,7 @@ def is_id(text: str) -> bool:
 
 def is_address(text: str) -> bool:
     """Return True for a valid address or host: dot-separated segments of a-z, 0-9 and inner hyphens."""
-    return len(text) <= limits.ADDRESS_CHARS_MAX and _ADDRESS.fullmatch(text) is not None
+    return len(text) <= ADDRESS_CHARS_MAX and _ADDRESS.fullmatch(text) is not None
 
 
 def is_component(text: str) -> bool:
@@ -86,8 +87,8 @@ def require_line(text: str | None, where: str) -> None:
     """Raise `InvalidRequest` if a header value is too long or is not a single line of plain text."""
     if text is None:
         return
-    if len(text) > limits.MESSAGE_LINE_CHARS_MAX:
-        raise InvalidRequest(f"{where}: more than {limits.MESSAGE_LINE_CHARS_MAX:,} characters")
+    if len(text) > MESSAGE_LINE_CHARS_MAX:
+        raise InvalidRequest(f"{where}: more than {MESSAGE_LINE_CHARS_MAX:,} characters")
     if breaks_line(text):
         raise InvalidRequest(f"{where}: control characters and line breaks are not allowed")
 
@@ -104,4 +105,4 @@ def require_key(key: str | None) -> None:
 def one_line(text: str) -> str:
     """Make an untrusted header value safe to render by replacing line breaks with spaces and truncating."""
     safe = "".join(" " if breaks_line(char) else char for char in text)
-    return safe[: limits.MESSAGE_LINE_CHARS_MAX].strip()
+    return safe[:MESSAGE_LINE_CHARS_MAX].strip()

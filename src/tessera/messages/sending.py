@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Final
 
 from msgspec import UNSET
 
@@ -23,6 +24,8 @@ from tessera.messages.ledger_documents import Index, Record
 from tessera.messages.mailboxes import Boxes
 from tessera.messages.publish import Publication
 from tessera.messages.recover import recover
+
+MESSAGE_TAGS_MAX: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +43,8 @@ class Draft:
         naming.require_key(self.idempotency_key)
         naming.require_line(self.subject, "subject")
         naming.require_line(self.in_reply_to, "in_reply_to")
-        if len(self.tags) > limits.MESSAGE_TAGS_MAX:
-            raise InvalidRequest(f"tags: more than {limits.MESSAGE_TAGS_MAX} tags were given")
+        if len(self.tags) > MESSAGE_TAGS_MAX:
+            raise InvalidRequest(f"tags: more than {MESSAGE_TAGS_MAX} tags were given")
         for position, tag in enumerate(self.tags):
             naming.require_line(tag, f"tags[{position}]")
             if "," in tag or not tag.strip():

@@ -6,12 +6,12 @@ import asyncio
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import SAMPLE_SECONDS, SECOND_US, START_RETRY_SECONDS, START_SECONDS_MAX
+from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_d1
 from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
@@ -30,6 +30,10 @@ from tessera.surface import SURFACE
 
 if TYPE_CHECKING:
     from tessera.features.alerts.notifier import Notifier
+
+START_SECONDS_MAX: Final = 60  # how long a starting service waits for its database to come up
+START_RETRY_SECONDS: Final = 1  # the interval between those connection attempts
+SAMPLE_SECONDS: Final = 10  # the dashboard's sampling interval
 
 log = get_logger("tessera.service")
 Timer = Coroutine[Any, Any, None]

@@ -11,11 +11,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from tessera import models
 from tessera.core.errors import MethodNotAllowed, NotFound, TesseraError
-from tessera.core.limits import CONCURRENT_BATCHES
 from tessera.core.models import Model
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
@@ -68,6 +67,8 @@ from tessera.surface import SURFACE
 
 if TYPE_CHECKING:
     from tessera.features.alerts.notifier import Notifier as AlertNotifier
+
+CONCURRENT_BATCHES: Final = 2  # concurrent batch operations, limited to keep the event loop responsive
 
 
 class Service(Application):

@@ -13,9 +13,10 @@ from typing import Final
 
 import apsw
 
-from tessera.core.limits import DISK_CHECK_SECONDS, SECOND_US
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 
+DISK_CHECK_SECONDS: Final = 0.001  # minimum interval between checks that the disk accepts writes
 READ_ONLY: Final = "the store's disk has become read-only: check the system log; reads still work"
 NO_PERMISSION: Final = "the store's files are not writable: check their permissions and attributes (lsattr)"
 FAILING: Final = "the store's disk reports I/O errors: check the system log"

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
+from typing import Any, Final
 
-from tessera.core.limits import NETWORK_THREADS
 from tessera.storage.operations import Answer, Operation, PauseStep, ReadStep, Step, TakeBytes, VerbStep
 from tessera.storage.port import AsyncEngine
+
+NETWORK_THREADS: Final = 64  # threads for operations that wait on a remote system
 
 # A separate pool, so that slow network calls do not delay queries. Threads start on demand.
 _OUTSIDE = ThreadPoolExecutor(NETWORK_THREADS, thread_name_prefix="tessera-outside")

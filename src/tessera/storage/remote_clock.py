@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import threading
+from typing import Final
 
-from tessera.core.limits import CLOCK_STEP_US
 from tessera.core.runtime import Runtime
+
+CLOCK_STEP_US: Final = 500_000  # a database clock that is this far behind is assumed to have been set back
 
 
 class Clock:

@@ -15,9 +15,8 @@ import apsw
 import pytest
 
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.limits import ROWS_PER_APPEND_MAX
 from tessera.features.access.grants import OWNER
-from tessera.features.lite.local_log import LocalLog
+from tessera.features.lite.local_log import ROWS_PER_APPEND_MAX, LocalLog
 from tessera.features.lite.ordered_log import rows_through
 from tessera.features.lite.running_hash import nanoseconds
 from tessera.storage import catalogue

@@ -8,9 +8,8 @@ from contextlib import closing
 import pytest
 
 from tessera.core.errors import Unauthorized, Unavailable
-from tessera.core.limits import ROWS_PER_APPEND_MAX
 from tessera.features.access.grants import OWNER
-from tessera.features.lite.local_log import LocalLog
+from tessera.features.lite.local_log import ROWS_PER_APPEND_MAX, LocalLog
 from tessera.features.lite.models import Claimed, NoTasks, Rejected
 from tessera.library import Tessera
 from tessera.storage.operations import run_steps

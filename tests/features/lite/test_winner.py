@@ -7,12 +7,11 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tessera.core.limits import CLAIM_MESSAGE_SECONDS_MAX
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.lite.claim_message import Commitments
 from tessera.features.lite.models import ChunkInfo, TopicMessage
 from tessera.features.lite.running_hash import nanoseconds, timestamp
-from tessera.features.lite.winner import winner, winners
+from tessera.features.lite.winner import CLAIM_MESSAGE_SECONDS_MAX, winner, winners
 from tests.features.lite.log_helpers import IDS, NOON_US, PAYER, SECRET, changed, message, rows
 
 TASK = Commitments(SECRET).of("task", "t_1")

@@ -11,8 +11,8 @@ import pytest
 
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import INPUT_SCHEMA_BYTES_MAX
 from tessera.features.queue.parking.input_schema import validate_input, validate_schema
+from tessera.features.queue.parking.schema_text import INPUT_SCHEMA_BYTES_MAX
 
 MIB = 1 << 20
 SOON = 5.0  # CPU seconds; bounded cases take about 1% of this, unbounded ones take hours

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tessera.core.limits import DAY_SECONDS, REMOVED_TRANSCRIPTS_PAGE
+from tessera.core.limits import DAY_SECONDS
+from tessera.features.retention.task_removal import REMOVED_TRANSCRIPTS_PAGE
 from tessera.features.transcripts.models import TranscriptEntry
 from tessera.library import Tessera
 from tests.support.harness import LAPSE, StoreHarness

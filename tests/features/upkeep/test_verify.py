@@ -10,7 +10,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import InvalidRequest, ScopeDenied
-from tessera.core.limits import FINDINGS_PER_CHECK_MAX
+from tessera.features.upkeep.verify import FINDINGS_PER_CHECK_MAX
 from tessera.testing import LoopThread, open_on_loop, temporary_store
 from tests.features.lite.workspace_helpers import put, set_up_workspace, won
 from tests.features.upkeep.conftest import SampleStore

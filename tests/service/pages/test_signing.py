@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.core.limits import SESSION_SECONDS, SESSIONS_PER_KEY_MAX, WRONG_KEYS_BURST
+from tessera.core.limits import SESSION_SECONDS
 from tessera.features.access.grants import OWNER
-from tessera.service.pages.access.sessions import Sessions
+from tessera.service.callers.key_cache import WRONG_KEYS_BURST
+from tessera.service.pages.access.sessions import SESSIONS_PER_KEY_MAX, Sessions
 from tessera.testing import World
 from tests.service.pages.ui_client import UiClient, parked
 from tests.service.running import RunningService, serving

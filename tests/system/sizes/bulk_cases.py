@@ -9,6 +9,7 @@ import json
 
 from benchmarks.schedules import define_copies
 from tessera.core import limits
+from tessera.features.schedules.due_slots import MISSED_SLOTS_MAX
 from tests.system.sizes.queue_fixture import LEASE_SECONDS, QueueFixture, nonzero
 from tests.system.sizes.table import case
 
@@ -163,12 +164,12 @@ def schedules_overlap_together(fixture: QueueFixture, size: int) -> None:
     _pause_schedules(fixture, names)
 
 
-@case("reap", maximum=limits.MISSED_SLOTS_MAX)
+@case("reap", maximum=MISSED_SLOTS_MAX)
 def missed_slots_of_one_schedule(fixture: QueueFixture, size: int) -> None:
     """Missed slots become a chain of tasks, up to the documented number."""
     names = _define_schedules(fixture, 1, missed="all")
     fixture.world.pass_seconds(60 * size)
     fixture.store.reap()
-    created = min(size, limits.MISSED_SLOTS_MAX)
+    created = min(size, MISSED_SLOTS_MAX)
     assert fixture.counts() == nonzero(ready=min(1, created), waiting=max(0, created - 1))
     _pause_schedules(fixture, names)

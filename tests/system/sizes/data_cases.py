@@ -11,6 +11,7 @@ from tessera.features.alerts import node_role, stored_alerts
 from tessera.features.alerts.detection import DetectorState, detect
 from tessera.features.alerts.rules_file import Channel, Rule, Rules
 from tessera.features.lite.models import Claimed
+from tessera.features.lite.recover_claims import CLAIMS_PER_RECOVERY_MAX
 from tessera.library import Tessera
 from tessera.testing import temporary_store
 from tests.features.lite.workspace_helpers import ROLE, Steps, next_of, put, set_up_workspace
@@ -330,7 +331,7 @@ def accounts_of_a_role(fixture: QueueFixture, size: int) -> None:
     )
 
 
-@case("recover_claims", maximum=limits.CLAIMS_PER_RECOVERY_MAX, slow_from={"postgres": 100, "d1": 100})
+@case("recover_claims", maximum=CLAIMS_PER_RECOVERY_MAX, slow_from={"postgres": 100, "d1": 100})
 def abandoned_claims(fixture: QueueFixture, size: int) -> None:
     """Recovery finishes every claim that won but was not completed, a page per call."""
     workspace = _workspace(fixture)
@@ -338,6 +339,6 @@ def abandoned_claims(fixture: QueueFixture, size: int) -> None:
     for key in fixture.names(size):
         Steps(fixture.store, next_of(queue=fixture.queue, key=key)).until("settle_claim")
     fixture.world.pass_seconds(limits.CLAIM_STEPS_SECONDS + 1)
-    pages = [len(page) for page in chunks(range(size), limits.CLAIMS_PER_RECOVERY_MAX)]
+    pages = [len(page) for page in chunks(range(size), CLAIMS_PER_RECOVERY_MAX)]
     assert [fixture.store.recover_claims().claimed for _ in range(len(pages) + 1)] == [*pages, 0]
     assert fixture.counts() == nonzero(leased=size)

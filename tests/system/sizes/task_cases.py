@@ -6,6 +6,7 @@ import pytest
 
 from tessera.core import limits
 from tessera.errors import InvalidRequest, StaleLease
+from tessera.features.queue.creating.split import DESCENDANTS_UNFINISHED_MAX
 from tests.system.sizes.queue_fixture import LEASE_SECONDS, QueueFixture, nonzero, submission
 from tests.system.sizes.table import case
 
@@ -263,7 +264,7 @@ def open_questions(fixture: QueueFixture, size: int) -> None:
     assert fixture.store.task(lease.task_id).parks == size
 
 
-@case("split", "cancel", maximum=limits.DESCENDANTS_UNFINISHED_MAX, slow_from={"d1": 10_000})
+@case("split", "cancel", maximum=DESCENDANTS_UNFINISHED_MAX, slow_from={"d1": 10_000})
 def cancel_a_family(fixture: QueueFixture, size: int) -> None:
     """Cancelling the root cancels every descendant. A full family cannot grow."""
     (root,) = fixture.ready(1)
@@ -271,7 +272,7 @@ def cancel_a_family(fixture: QueueFixture, size: int) -> None:
         lease = fixture.store.claim(fixture.queue, "worker")
         count = min(size - first, limits.CHILDREN_PER_SPLIT_MAX)
         fixture.store.split(lease.task_id, lease.fencing_token, [{"brief": {}}] * count)
-    if size == limits.DESCENDANTS_UNFINISHED_MAX:
+    if size == DESCENDANTS_UNFINISHED_MAX:
         lease = fixture.store.claim(fixture.queue, "worker")
         with pytest.raises(InvalidRequest, match="at most 10,000 unfinished descendants"):
             fixture.store.split(lease.task_id, lease.fencing_token, [{"brief": {}}])

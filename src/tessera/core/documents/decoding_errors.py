@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator
-from typing import Any, Literal, get_args, get_origin
+from typing import Any, Final, Literal, get_args, get_origin
 
 from msgspec import Struct, structs
 
-from tessera.core.limits import FIELD_CHARS_SHOWN_MAX
 from tessera.core.names import FORMS
+
+FIELD_CHARS_SHOWN_MAX: Final = 32  # longest unknown field name that an error repeats; API keys are longer
 
 _AT = " - at `$"
 _ESCAPE = re.compile(  # matches a surrogate pair, a lone surrogate (group 1), or any other escape

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import LABELS_BYTES_MAX, LABELS_PER_TASK_MAX
+from tessera.core.limits import LABELS_PER_TASK_MAX
+
+LABELS_BYTES_MAX: Final = 1_024  # of a task's labels as text, which must fit in an index entry of PostgreSQL
 
 
 def encode(labels: Mapping[str, str]) -> str | None:

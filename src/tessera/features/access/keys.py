@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 
 from tessera.core.errors import InvalidRequest, NotFound, ScopeDenied, Unauthorized
-from tessera.core.limits import APPROVAL_SECONDS, DAY_SECONDS, SECOND_US
+from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.models import ListNames
 from tessera.core.names import ALL, DELEGATE, EFFECT_CLASSES, RUNTIME, SCOPES, VIEW
 from tessera.core.operations.paging import page_of
@@ -24,6 +26,8 @@ from tessera.features.access.models import (
 )
 from tessera.features.access.rows import ApprovalRow, KeyRow
 from tessera.storage.port import Transaction
+
+APPROVAL_SECONDS: Final = 3_600
 
 
 def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueKeyBody) -> IssuedKey:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import MARGIN_CHARS
-from tessera.core.limits import ALERT_CHARS_MAX, ALERT_EVENTS_PER_CHECK, ALERTS_PER_CHECK, SECOND_US
+from tessera.core.limits import ALERT_CHARS_MAX, SECOND_US
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, STATE_WORDS
@@ -48,6 +48,9 @@ from tessera.features.queue.state.event_search import first_event_at
 from tessera.features.queue.state.lineages import Lineages
 from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
+
+ALERTS_PER_CHECK: Final = 1_000  # questions turned into alerts per check; the rest follow in later checks
+ALERT_EVENTS_PER_CHECK: Final = 20_000  # event log entries scanned per check
 
 # Events that may resolve an alert about tasks.
 _RESOLVING_EVENTS: Final = frozenset(EVENT_NUMBER[name] for name in ("requeued", "dismissed", "removed"))

@@ -16,10 +16,13 @@ from msgspec import Meta, Struct
 from tessera.core.documents.decoding_errors import expected, nearest
 from tessera.core.documents.toml_documents import parse_toml, with_line_feeds
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import ALERT_RULES_BYTES_MAX, ALERT_SECONDS_MAX, SECOND_US
+from tessera.core.limits import SECOND_US
 from tessera.core.text.text_decoding import NotText, read
 from tessera.core.times.time_parsing import DURATIONS, seconds
 from tessera.features.alerts.quiet_hours import DailyHours, daily_hours, time_zone
+
+ALERT_RULES_BYTES_MAX: Final = 64 << 10  # the alert rules file
+ALERT_SECONDS_MAX: Final = 366 * 86_400  # the longest delay before an alert, and between its reminders
 
 About = Literal["question", "dead", "stalled", "key"]
 QUESTION = "question"

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from types import SimpleNamespace
+from typing import Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
-from tessera.core.limits import (
-    BLOB_HOLDERS_LISTED,
-)
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.features.access import grants
@@ -27,6 +25,8 @@ from tessera.features.erasure.rows import (
 )
 from tessera.storage.operations import Operation, ReadStep, VerbStep
 from tessera.storage.port import Transaction
+
+BLOB_HOLDERS_LISTED: Final = 100
 
 
 def erase_blob(request: EraseBlob, log: object = None) -> Operation[ErasedBlob]:

@@ -6,18 +6,14 @@ The log has no index by key, so all of it is read, outside the writing transacti
 from __future__ import annotations
 
 from types import SimpleNamespace
+from typing import Final
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import (
-    ERASURE_EVENTS_PAGE,
-    ERASURE_EVENTS_SCANNED,
-    ERASURE_TRANSACTIONS_MAX,
-    INTEGER_MAX,
-)
+from tessera.core.limits import ERASURE_TRANSACTIONS_MAX, INTEGER_MAX
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
@@ -28,6 +24,9 @@ from tessera.features.erasure.rows import (
 )
 from tessera.storage.operations import Operation, ReadStep, VerbStep
 from tessera.storage.port import Transaction
+
+ERASURE_EVENTS_SCANNED: Final = 20_000  # per read
+ERASURE_EVENTS_PAGE: Final = 100  # rewritten per transaction
 
 
 class _Scan(Struct, frozen=True):

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import ERASURE_TRANSACTIONS_MAX, PURGE_BYTES_MAX
+from tessera.core.limits import ERASURE_TRANSACTIONS_MAX
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
@@ -18,6 +18,8 @@ from tessera.features.data.files import stored_blobs
 from tessera.features.erasure.models import EraseOptions, Erasure
 from tessera.storage.operations import Operation, ReadStep, VerbStep, Work
 from tessera.storage.port import Transaction
+
+PURGE_BYTES_MAX: Final = 128 << 20  # an erasure rewrites a SQLite file only if it holds at most this much
 
 Response = TypeVar("Response", bound=Erasure)
 

@@ -7,14 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from types import SimpleNamespace
+from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core.limits import (
-    ERASED_BYTES_PAGE,
-    ERASED_VERSIONS_PAGE,
-    ERASURE_TRANSACTIONS_MAX,
-)
+from tessera.core.limits import ERASED_VERSIONS_PAGE, ERASURE_TRANSACTIONS_MAX
 from tessera.core.text import text_sizes
 from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
@@ -31,6 +28,8 @@ from tessera.features.erasure.rows import (
 )
 from tessera.storage.operations import Operation, VerbStep
 from tessera.storage.port import Transaction, Verb
+
+ERASED_BYTES_PAGE: Final = 4 << 20  # per transaction, unless one version is larger
 
 
 def erase(request: EraseKeys, keys: KeyRange, erase_page: Verb) -> Operation[ErasedKeys]:

@@ -5,11 +5,12 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
-from tessera.core.limits import OVERVIEW_CHARS_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, STATES
 from tessera.core.times.timestamps import rfc3339
@@ -26,6 +27,8 @@ from tessera.features.queue.state import tasks
 from tessera.features.queue.state.lineages import successors
 from tessera.features.queue.waits.reasons import wait_reasons
 from tessera.storage.port import Transaction
+
+OVERVIEW_CHARS_MAX: Final = 200  # a note, question or error shown in a list
 
 
 def handover(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Handover:

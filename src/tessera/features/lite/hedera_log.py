@@ -20,13 +20,7 @@ from functools import partial
 from typing import Final
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import (
-    APPEND_SECONDS_MAX,
-    CONTESTS_PER_CLAIM,
-    MIRROR_POLL_SECONDS,
-    PAGE_MAX,
-    SECOND_US,
-)
+from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.features.lite import mirror_state
@@ -36,6 +30,10 @@ from tessera.features.lite.mirror_backoff import MirrorBackoff
 from tessera.features.lite.models import Proof, TopicMessage
 from tessera.features.lite.ordered_log import AppendResult, check_appendable
 from tessera.storage.operations import Operation, PauseStep, Work
+
+# Timeout for the network to accept a message, and again for the mirror to show it.
+APPEND_SECONDS_MAX: Final = 8
+MIRROR_POLL_SECONDS: Final = 0.5  # interval for polling the mirror node for a message
 
 log = get_logger("tessera.lite")
 READ_BACK_DELAYS_SECONDS: Final = (1, 2, 3, 4)

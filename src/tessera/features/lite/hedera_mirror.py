@@ -13,13 +13,14 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.limits import CONTESTS_PER_CLAIM, MIRROR_PAGE_MAX, PAGE_MAX
+from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX
 from tessera.core.network.proxies import proxy_for
 from tessera.features.lite.local_log import LOCAL
 from tessera.features.lite.models import TopicMessage
 from tessera.features.lite.ordered_log import AppendResult
 from tessera.storage.operations import Operation, Work
 
+MIRROR_PAGE_MAX: Final = 100  # rows per page from a mirror node
 SECONDS_MAX: Final = 10.0  # timeout per request
 _REASON_CHARS_MAX: Final = 200
 Document = TypeVar("Document")

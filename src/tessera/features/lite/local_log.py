@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX, ROWS_PER_APPEND_MAX
+from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
@@ -26,6 +26,7 @@ from tessera.features.lite.running_hash import GENESIS, VERSION, entity, running
 from tessera.storage.operations import Operation, ReadStep, VerbStep
 from tessera.storage.port import Transaction
 
+ROWS_PER_APPEND_MAX: Final = 256  # topic messages returned with an append; older ones are read separately
 MICROSECOND_NS: Final = 1_000
 
 

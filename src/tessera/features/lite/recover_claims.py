@@ -13,12 +13,7 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import (
-    CLAIM_STEPS_SECONDS,
-    CLAIMS_PER_RECOVERY_MAX,
-    REQUESTS_PER_SWEEP_MAX,
-    SECOND_US,
-)
+from tessera.core.limits import CLAIM_STEPS_SECONDS, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
@@ -37,6 +32,9 @@ from tessera.features.lite.winner import winner
 from tessera.features.lite.workspace_views import names
 from tessera.storage.operations import Operation, ReadStep, VerbStep
 from tessera.storage.port import Transaction
+
+CLAIMS_PER_RECOVERY_MAX: Final = 100
+REQUESTS_PER_SWEEP_MAX: Final = 500
 
 
 class InterruptedClaim(Struct, frozen=True):

@@ -14,14 +14,16 @@ safely.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.limits import CLAIM_MESSAGE_SECONDS_MAX
 from tessera.core.times.timestamps import instant_us
 from tessera.features.lite.claim_message import LiteClaim, decode
 from tessera.features.lite.models import TopicMessage
 from tessera.features.lite.running_hash import SECOND_NS, nanoseconds
+
+CLAIM_MESSAGE_SECONDS_MAX: Final = 180  # a claim message that takes longer to reach the log can never win
 
 Contest = tuple[str, int]  # the task's commitment, the fencing token
 _LATE_NS = CLAIM_MESSAGE_SECONDS_MAX * SECOND_NS

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from tessera.core.limits import REMOVED_PER_CALL_MAX
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
@@ -23,6 +22,7 @@ from tessera.features.retention.sweeps import Sweep
 from tessera.features.retention.task_removal import remove_outputs, remove_tasks, remove_transcripts
 from tessera.storage.port import Overdue, Transaction
 
+REMOVED_PER_CALL_MAX: Final = 20_000  # items removed per call; the response says if more remain
 _REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, Sweep], int]]] = {
     "tasks": remove_tasks, "outputs": remove_outputs, "events": remove_events, "items": remove_items,
     "records": remove_records, "objects": remove_objects, "transcripts": remove_transcripts,

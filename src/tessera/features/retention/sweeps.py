@@ -16,20 +16,17 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import (
-    DAY_SECONDS,
-    PAGE_MAX,
-    REMOVAL_CHECK_SECONDS,
-    REMOVAL_RESTART_SECONDS,
-    SECOND_US,
-    TRANSCRIPT_RETENTION_DAYS_DEFAULT,
-)
+from tessera.core.limits import DAY_SECONDS, PAGE_MAX, SECOND_US
 from tessera.core.names import ALL
 from tessera.features.data.files.rows import BucketRow
 from tessera.features.queue.rows import QueueRow
 from tessera.features.retention.rows import SweepRow, TermRow
 from tessera.storage.port import Transaction
 
+REMOVAL_CHECK_SECONDS: Final = 600  # interval between checks for data past its retention period
+# How often to rescan from the oldest item, for items that were still in use.
+REMOVAL_RESTART_SECONDS: Final = DAY_SECONDS
+TRANSCRIPT_RETENTION_DAYS_DEFAULT: Final = 30
 QUEUE_DATA_TYPES: Final = ("outputs", "tasks", "transcripts", "events")
 START: Final = ""  # the cursor before the oldest item
 _TRANSCRIPTS_DEFAULT: Final = TermRow("transcripts", ALL, TRANSCRIPT_RETENTION_DAYS_DEFAULT * DAY_SECONDS, 0)

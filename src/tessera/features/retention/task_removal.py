@@ -5,8 +5,10 @@ See docs/decisions/retention.md#what-is-removed-with-a-task
 
 from __future__ import annotations
 
+from typing import Final
+
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import REMOVED_STEPS_PAGE, REMOVED_TASKS_PAGE, REMOVED_TRANSCRIPTS_PAGE
+from tessera.core.limits import REMOVED_STEPS_PAGE, REMOVED_TASKS_PAGE
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD
 from tessera.features.data.records import dead_end_removal
@@ -18,6 +20,8 @@ from tessera.features.retention.sweeps import Sweep
 from tessera.features.retention.task_deletion import TaskDeletion, add_receipt, serials_of
 from tessera.features.statistics import rollup
 from tessera.storage.port import Transaction
+
+REMOVED_TRANSCRIPTS_PAGE: Final = 10  # tasks per transaction
 
 
 def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.limits import MISSED_SLOTS_MAX, OVERDUE_BATCH_MAX
+from tessera.core.limits import OVERDUE_BATCH_MAX
 from tessera.core.models import decode
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
@@ -38,6 +38,7 @@ from tessera.features.schedules.slot_clock import LATE_US, wall_clock
 from tessera.features.schedules.slots import Times, checked, latest_slots, next_slot
 from tessera.storage.port import Transaction
 
+MISSED_SLOTS_MAX: Final = 100  # missed slots that are enqueued together
 _PAGE_CHARS_MAX: Final = 128 << 10  # total size of a page's task templates, excluding the last
 
 

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from tessera.core.limits import SECOND_US, SLOT_LATE_SECONDS
+from typing import Final
+
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.features.schedules.rows import SlotClock
 from tessera.storage.port import Transaction
+
+SLOT_LATE_SECONDS: Final = 60  # a schedule slot counts as missed if it has no task after this long
 
 LATE_US = SLOT_LATE_SECONDS * SECOND_US
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import SECOND_US, STATISTICS_BUCKETS_MAX, STATISTICS_KEPT_SECONDS
+from tessera.core.limits import SECOND_US, STATISTICS_KEPT_SECONDS
 from tessera.features.statistics.models import AskStatistics
 from tessera.features.statistics.rollup import kept_from
 from tessera.features.triage.filters import parse_time
 
+STATISTICS_BUCKETS_MAX: Final = 1_500  # buckets in one response
 _SPANS: Final = sorted(STATISTICS_KEPT_SECONDS, reverse=True)
 _DEFAULT_SECONDS: Final = 3_600
 _DEFAULT_STEPS: Final = (60, 300, 900, 3_600, 21_600, 86_400)

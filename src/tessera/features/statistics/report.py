@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import DAY_SECONDS, SECOND_US, STATISTICS_VALUES_MAX
+from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339
@@ -24,6 +24,7 @@ from tessera.features.statistics.selection import Durations, Group, Selection
 from tessera.features.statistics.tally import Tally
 from tessera.storage.port import Transaction
 
+STATISTICS_VALUES_MAX: Final = 50_000  # buckets times series in one response
 _RANKS: Final[dict[str, Callable[[Tally], tuple[float, ...]]]] = {  # the highest comes first
     "attempts": lambda tally: (tally.done + tally.failed, tally.cost_usd, tally.jobs),
     "slowest": lambda tally: tuple(-1 if value is None else value for value in percentiles(tally.runs)),

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping
 from types import SimpleNamespace
+from typing import Final
 
 from msgspec.structs import astuple
 
@@ -20,7 +21,6 @@ from tessera.core.limits import (
     STATISTICS_EVENTS_PAGE,
     STATISTICS_JOBS_PAGE,
     STATISTICS_KEPT_SECONDS,
-    STATISTICS_WORKERS_MAX,
 )
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
@@ -45,6 +45,8 @@ from tessera.features.statistics.tally import (
     details_of,
 )
 from tessera.storage.port import Transaction
+
+STATISTICS_WORKERS_MAX: Final = 500  # worker names per queue and bucket; further workers share one name
 
 _PRUNED_MAX = 2 * (STATISTICS_EVENTS_PAGE + 6 * STATISTICS_JOBS_PAGE)  # as many rows as a page can add
 

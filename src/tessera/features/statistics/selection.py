@@ -5,18 +5,21 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 from enum import Flag, auto
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import STATISTICS_EVENTS_PAGE, STATISTICS_JOBS_PAGE, STATISTICS_UNCOUNTED_PAGES_MAX
+from tessera.core.limits import STATISTICS_EVENTS_PAGE, STATISTICS_JOBS_PAGE
 from tessera.features.statistics.counting import EVENT_MASK, Counting
 from tessera.features.statistics.models import AskStatistics
 from tessera.features.statistics.period import Period, cover
 from tessera.features.statistics.rows import BucketTotals, RollupCursor
 from tessera.features.statistics.tally import BY_MODEL, BY_WORKER, Tally
 from tessera.storage.port import Transaction
+
+STATISTICS_UNCOUNTED_PAGES_MAX: Final = 8  # pages not yet counted that a request adds to its result
 
 Group = int | str  # a queue's number, a worker or a model; empty if the totals are not grouped
 _Uncounted = tuple[int, dict[str | None, Group], Tally]  # a minute, its group by each dimension, and totals

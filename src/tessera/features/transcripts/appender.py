@@ -14,6 +14,7 @@ from tessera.features.transcripts.entries import CHUNK, RESET, Label, Mark, Text
 from tessera.features.transcripts.rows import Relative, TranscriptEnd, TranscriptRow
 from tessera.storage.port import Transaction
 
+STREAM_HEAD_BYTES: Final = 16 << 20  # kept from the beginning of a stream: about 20 minutes of tokens
 _KEY_CHARS_MAX: Final = 40
 _MARK_BYTES: Final = 64  # a link also counts its target's size, so that sizes limit a page with its targets
 
@@ -88,7 +89,7 @@ class Appender:
         """Store the entries. If an attempt has become too long, delete the entries in its middle."""
         if self._rows:
             self._tx.save_all("insert_transcript_entry", self._rows)
-        heads = {"head": limits.TRANSCRIPT_HEAD_BYTES, "stream_head": limits.STREAM_HEAD_BYTES}
+        heads = {"head": limits.TRANSCRIPT_HEAD_BYTES, "stream_head": STREAM_HEAD_BYTES}
         for last in self._trim_after.values():
             tail = last.used - limits.TRANSCRIPT_TAIL_BYTES
             if tail > limits.TRANSCRIPT_HEAD_BYTES:

@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from tessera.core.credentials.redaction import redact
-from tessera.core.limits import ERROR_BYTES_MAX, ERROR_SHOWN_CHARS_MAX
+from tessera.core.limits import ERROR_BYTES_MAX
 from tessera.features.triage.error_lines import key_lines
 from tessera.features.triage.error_signature import signature
 
 if TYPE_CHECKING:
     from tessera.features.triage.models import FailureGroup
 
+ERROR_SHOWN_CHARS_MAX: Final = 500  # an error shown in a list
 NO_ERROR: Final = "no error was given"
 ANALYZED_BYTES_MAX: Final = 256 << 10  # of an error before it is truncated
 _TRUNCATED: Final = re.compile(r"([^\n]*+)\n\[truncated; cause ([0-9a-f]{12})\]\n")

@@ -7,10 +7,11 @@ conditions are checked by scanning a limited number of tasks.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, TEXT_SCANNED_BYTES_MAX, VERIFY_BYTES_PAGE
+from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, VERIFY_BYTES_PAGE
 from tessera.core.names import CLEANUP_PREFIX, EFFECT_RANK
 from tessera.core.states import DEAD, FAILED, READY, STATE_NUMBER, STATES, WAITING
 from tessera.core.text import label_text
@@ -24,6 +25,8 @@ from tessera.features.triage.causes import cause_of
 from tessera.features.triage.models import TaskFilter
 from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
+
+TEXT_SCANNED_BYTES_MAX: Final = 32 << 20  # briefs and outputs scanned by a text search
 
 # Rows per read; the first is small because it often fills the page.
 _FIRST_CHUNK = 200

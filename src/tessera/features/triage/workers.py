@@ -5,20 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from types import SimpleNamespace
+from typing import Final
 
 from msgspec import UNSET
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import (
-    ANNOUNCE_SECONDS,
-    LAPSES_SEARCHED_MAX,
-    LAPSES_SHOWN_SECONDS,
-    LEASES_SCANNED_MAX,
-    PAGE_MAX,
-    SECOND_US,
-    WORKER_GONE_SECONDS,
-    WORKER_KEPT_SECONDS,
-)
+from tessera.core.limits import ANNOUNCE_SECONDS, PAGE_MAX, SECOND_US
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
@@ -34,6 +26,12 @@ from tessera.features.queue.state.event_search import first_event_at
 from tessera.features.triage.models import AskWorkers, HeldTask, Workers, WorkerView
 from tessera.features.triage.search import overview_rows, titles
 from tessera.storage.port import Transaction
+
+LEASES_SCANNED_MAX: Final = 5_000  # leases scanned for the list of workers
+WORKER_GONE_SECONDS: Final = 3 * ANNOUNCE_SECONDS
+WORKER_KEPT_SECONDS: Final = 86_400
+LAPSES_SHOWN_SECONDS: Final = 3_600
+LAPSES_SEARCHED_MAX: Final = 200_000  # event log entries scanned for expired leases
 
 
 def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: AnnounceWorker) -> Announced:

@@ -3,16 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import (
-    BUSY_SECONDS_MAX,
-    CLOCK_BEHIND_SECONDS,
-    DISK_BYTES_SPARE,
-    HELD_BACK_COUNTED_MAX,
-    REAP_SECONDS_MAX,
-    WAL_BYTES_LARGE,
-)
+from tessera.core.limits import BUSY_SECONDS_MAX, HELD_BACK_COUNTED_MAX, REAP_SECONDS_MAX, WAL_BYTES_LARGE
 from tessera.core.runtime import Runtime
 from tessera.core.system.install_hints import how_to_install
 from tessera.features.access import key_expiry
@@ -30,6 +24,9 @@ from tessera.storage.port import Transaction
 from tessera.storage.sqlite.lasting_locks import OPEN_ELSEWHERE
 from tessera.storage.sqlite.probe import Facts, probe
 from tessera.storage.sqlite.readers import query_file
+
+DISK_BYTES_SPARE: Final = 256 << 20  # warn when free disk space is below this
+CLOCK_BEHIND_SECONDS: Final = 5  # warn when the wall clock is this far behind the store's latest timestamp
 
 _RESTORE = "restore a backup with `tessera restore FILE --force`"
 _CREATE = "choose another store with --store, or create one with `tessera queues define NAME`"

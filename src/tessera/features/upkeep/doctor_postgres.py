@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
-from tessera.core.limits import OLD_TRANSACTION_SECONDS
 from tessera.core.runtime import Runtime
 from tessera.features.upkeep import figures
 from tessera.features.upkeep.doctor import contents, diagnosis, late, schema_advice
@@ -12,6 +12,8 @@ from tessera.features.upkeep.models import Advice, Diagnosis
 from tessera.storage.postgres.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS
 from tessera.storage.postgres.probe import Facts, probe
 from tessera.storage.postgres.rows import Server
+
+OLD_TRANSACTION_SECONDS: Final = 600  # warn about PostgreSQL transactions older than this
 
 
 def doctor(url: str, runtime: Runtime) -> Diagnosis:

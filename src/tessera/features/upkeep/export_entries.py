@@ -12,7 +12,7 @@ from msgspec.structs import asdict
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX, TASKS_PER_EXPORT_READ
+from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX
 from tessera.core.models import raw
 from tessera.core.names import TOMBSTONES
 from tessera.core.runtime import Runtime
@@ -47,6 +47,8 @@ from tessera.features.upkeep.export_tasks import TaskPage, note_entry
 from tessera.features.upkeep.import_plan import HELD
 from tessera.features.upkeep.models import Exported, ExportEntries
 from tessera.storage.port import Transaction
+
+TASKS_PER_EXPORT_READ: Final = 20  # tasks that an export reads at a time, with all their related rows
 
 _encode = msgspec.json.Encoder().encode
 _ANY_STATE: Final = json_text(list(range(len(STATES))))

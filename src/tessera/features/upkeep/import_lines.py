@@ -15,12 +15,14 @@ from msgspec.structs import asdict
 
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, InvalidRequest
-from tessera.core.limits import BATCH_BYTES_MAX, IMPORTED_TOGETHER_MAX, INTEGER_MAX
+from tessera.core.limits import BATCH_BYTES_MAX, INTEGER_MAX
 from tessera.core.models import decode
 from tessera.features.queue.models import DefineLimit, DefineQueue, DefineSharedLimit, QueueConfig
 from tessera.features.upkeep.entries import FORMAT, FORMAT_MIN, read_entry, references
 from tessera.features.upkeep.export_lines import HEADER, check_version
 from tessera.features.upkeep.models import Imported
+
+IMPORTED_TOGETHER_MAX: Final = 500  # entries that an import writes per transaction
 
 Line = Mapping[str, Any]
 _NOT_SETTINGS: Final = ("type", "instructions", "limits")

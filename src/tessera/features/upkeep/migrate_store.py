@@ -10,10 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import zip_longest
-from typing import Any
+from typing import Any, Final
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import MOVE_BYTES_PAGE, MOVE_ROWS_PAGE
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.operations.progress import ProgressCallback
 from tessera.core.runtime import Runtime
@@ -21,6 +20,9 @@ from tessera.features.data.recall import index
 from tessera.features.upkeep.models import Moved, Verified
 from tessera.features.upkeep.verify import require_sound, verify
 from tessera.storage.transfer_tables import SMALL_TABLES, Row, Source, Table, Target, tables
+
+MOVE_ROWS_PAGE: Final = 5_000  # rows per transaction when migrating a store to another engine
+MOVE_BYTES_PAGE: Final = 8 << 20
 
 
 def move(

@@ -5,13 +5,13 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
 from tessera.core.canonical_json import receipt_hash
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import FINDINGS_PER_CHECK_MAX, VERIFY_BYTES_PAGE, VERIFY_ROWS_PAGE
+from tessera.core.limits import VERIFY_BYTES_PAGE, VERIFY_ROWS_PAGE
 from tessera.core.names import EVENT_NUMBER, TOMBSTONES
 from tessera.core.operations.progress import ProgressCallback
 from tessera.core.runtime import Runtime
@@ -30,6 +30,8 @@ from tessera.features.upkeep.event_audit import Audit
 from tessera.features.upkeep.models import Check, Finding, Verified
 from tessera.features.upkeep.rows import BlobSizes, BriefToCheck, ProblemRow, RestoredAt, ResultToCheck, Sizes
 from tessera.storage.port import Transaction
+
+FINDINGS_PER_CHECK_MAX: Final = 20  # problems reported per check
 
 Problem = tuple[str, str]  # the affected item, and a description of what is wrong with it
 

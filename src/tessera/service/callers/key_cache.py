@@ -8,8 +8,9 @@ Why: docs/decisions/keys.md#revocation-is-immediate
 
 from __future__ import annotations
 
+from typing import Final
+
 from tessera.core.errors import RateLimited, Unauthorized
-from tessera.core.limits import KEYS_CACHED_MAX, WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
 from tessera.features.access.key_lookup import digest
@@ -17,6 +18,11 @@ from tessera.features.access.keys import caller_for
 from tessera.service.callers.token_buckets import Buckets
 from tessera.service.http.request_parsing import Headers
 from tessera.storage.port import AsyncEngine
+
+KEYS_CACHED_MAX: Final = 10_000
+# Invalid keys allowed per address and per key prefix before the service sends 429.
+WRONG_KEYS_BURST: Final = 20
+WRONG_KEYS_SECONDS: Final = 3  # one more invalid key is allowed after each such interval
 
 # for operations that need no API key
 ANONYMOUS = Caller(queues=frozenset(), kinds=frozenset(), effects=frozenset())

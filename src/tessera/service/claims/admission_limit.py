@@ -22,14 +22,11 @@ from __future__ import annotations
 from math import ceil
 from typing import Final
 
-from tessera.core.limits import (
-    CONCURRENT_CLAIMS,
-    CONCURRENT_CLAIMS_MAX,
-    CONCURRENT_CLAIMS_MIN,
-    RETRY_AFTER_SECONDS_MAX,
-    SECOND_US,
-)
+from tessera.core.limits import RETRY_AFTER_SECONDS_MAX, SECOND_US
 
+CONCURRENT_CLAIMS: Final = 24  # initial limit on concurrent claims in the engine; further claims queue up
+CONCURRENT_CLAIMS_MIN: Final = 4  # lower bound of that adaptive limit
+CONCURRENT_CLAIMS_MAX: Final = 512  # upper bound of that adaptive limit
 SYNCS: Final = 2.8  # target latency in syncs: the one in progress, the claim's own, and some CPU time
 SLACK_US: Final = 1_500  # added to the target latency
 TARGET_MIN_US: Final = 20_000  # minimum target latency

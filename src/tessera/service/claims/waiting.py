@@ -10,15 +10,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
-from tessera.core.limits import (
-    CONCURRENT_LITE_CLAIMS,
-    D1_CHANGE_POLL_SECONDS,
-    SECOND_US,
-    WAITERS_TICK_SECONDS,
-)
+from tessera.core.limits import D1_CHANGE_POLL_SECONDS, SECOND_US, WAITERS_TICK_SECONDS
 from tessera.core.locations.store_urls import is_d1
 from tessera.core.loggers import get_logger
 from tessera.core.models import Model
@@ -51,6 +46,8 @@ from tessera.service.telemetry.metrics import Metrics
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, CommitSummary
 from tessera.surface import SURFACE
+
+CONCURRENT_LITE_CLAIMS: Final = 64  # per service; a public log takes seconds to confirm each claim
 
 log = get_logger("tessera.service")
 

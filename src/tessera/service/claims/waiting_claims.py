@@ -11,16 +11,19 @@ import asyncio
 from collections import Counter, OrderedDict, deque
 from collections.abc import Awaitable, Callable
 from itertools import islice
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from tessera.core.errors import RateLimited, Unavailable
-from tessera.core.limits import ATTEMPTS_PER_WAITER_GROUP_MAX, WAITER_GROUPS_PER_TICK, WAITERS_TICK_SECONDS
+from tessera.core.limits import WAITERS_TICK_SECONDS
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue.models import Claim, Empty
 from tessera.storage.port import CommitSummary
+
+ATTEMPTS_PER_WAITER_GROUP_MAX: Final = 24  # concurrent attempts within one group of identical waiting claims
+WAITER_GROUPS_PER_TICK: Final = 64  # groups of identical waiting claims that are retried per tick
 
 AttemptClaim = Callable[[], Awaitable[Any]]
 Group = tuple[tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None]  # queues, kinds, effects

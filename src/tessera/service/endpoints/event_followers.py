@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import STREAMS_MAX
 from tessera.core.loggers import get_logger
 from tessera.features.access.grants import Caller
 from tessera.features.transcripts.models import StreamPage
@@ -18,6 +17,8 @@ from tessera.service.http.request import Request
 from tessera.service.http.responses import NO_STORE, Response
 from tessera.service.http.routes import RoutedOperation
 from tessera.storage.port import AsyncEngine
+
+STREAMS_MAX: Final = 256  # concurrent event stream subscribers
 
 log = get_logger("tessera.service")
 

@@ -11,12 +11,7 @@ import msgspec
 from msgspec import structs
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import (
-    INTEGER_MAX,
-    STREAM_KEEPALIVE_SECONDS,
-    STREAM_PAGE,
-    STREAM_POLL_SECONDS,
-)
+from tessera.core.limits import INTEGER_MAX, STREAM_KEEPALIVE_SECONDS
 from tessera.features.queue.models import Event, Events, ListEvents
 from tessera.features.transcripts import server_sent
 from tessera.features.transcripts.models import ReadStream, StreamPage
@@ -25,6 +20,8 @@ from tessera.service.http.exchange import Pairs
 from tessera.service.http.request import Request
 from tessera.service.http.request_parsing import Headers
 
+STREAM_PAGE: Final = 500  # events read per poll of a stream
+STREAM_POLL_SECONDS: Final = 0.05  # between polls, so that bursts of events are sent in batches
 _HEADERS: Final = [(name.encode(), value.encode()) for name, value in server_sent.HEADERS.items()]
 _SEQ: Final = re.compile(rb"[0-9]{1,16}")
 

@@ -10,8 +10,9 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import PARTS_PER_BODY_MAX
 
+# Arrays and objects in a JSON body. This is more than the number of coordinate pairs that fit in 1 MiB.
+PARTS_PER_BODY_MAX: Final = 200_000
 _OTHER_BYTES: Final = bytes(set(range(256)) - set(b'"[{'))
 
 

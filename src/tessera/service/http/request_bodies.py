@@ -12,10 +12,13 @@ from contextlib import contextmanager
 from typing import Final
 
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable, UnsupportedMedia
-from tessera.core.limits import BODIES_BYTES_MAX, BODY_SECONDS_MAX, JSON_BODY_BYTES_MAX, PIECE_SECONDS_MAX
+from tessera.core.limits import BODY_SECONDS_MAX
 from tessera.service.http.exchange import Exchange
 from tessera.service.http.request_parsing import Headers
 
+JSON_BODY_BYTES_MAX: Final = 4 << 20
+BODIES_BYTES_MAX: Final = 256 << 20  # total size of all request bodies that the service is reading
+PIECE_SECONDS_MAX: Final = 10  # between two parts of a request's body
 _LENGTH: Final = re.compile(rb"[0-9]{1,18}\Z")
 
 

@@ -9,11 +9,11 @@ import msgspec
 
 from tessera import models
 from tessera.core.errors import RangeNotSatisfiable, RateLimited, TesseraError, Unauthorized, Unavailable
-from tessera.core.limits import OTHER_BRIEFS_LISTED_MAX
 from tessera.core.names import OTHER_BRIEFS
 from tessera.service.http.exchange import Exchange, Pairs
 from tessera.surface import Row
 
+OTHER_BRIEFS_LISTED_MAX: Final = 100  # task positions listed in a header; proxies allow only a few KiB
 JSON: Final = (b"content-type", b"application/json")
 PROBLEM: Final = (b"content-type", b"application/problem+json")
 NO_STORE: Final = (b"cache-control", b"no-store")

@@ -11,7 +11,7 @@ from typing import Any, Final
 from urllib.parse import parse_qsl
 
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, UnsupportedMedia
-from tessera.core.limits import ANONYMOUS_BODY_SECONDS_MAX, BODY_SECONDS_MAX
+from tessera.core.limits import BODY_SECONDS_MAX
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
@@ -28,6 +28,7 @@ from tessera.service.pages.templates_rendering import page
 from tessera.storage.port import AsyncEngine, Transaction
 from tessera.surface import SURFACE
 
+ANONYMOUS_BODY_SECONDS_MAX: Final = 10  # for the body of a visitor who is not signed in
 HTML: Final = (b"content-type", b"text/html; charset=utf-8")
 _POLICY: Final = (
     "default-src 'none'; style-src 'self'; img-src 'self'; {more}form-action 'self'; base-uri 'none'; "

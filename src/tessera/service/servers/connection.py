@@ -16,18 +16,7 @@ from typing import Any, Final, Protocol
 from httptools import HttpParserError, HttpParserUpgrade, HttpRequestParser, parse_url
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import (
-    FEED_BYTES,
-    HEAD_BYTES_MAX,
-    HEAD_SECONDS_MAX,
-    HEADERS_MAX,
-    IDLE_SECONDS_MAX,
-    LINGER_SECONDS,
-    PIPELINED_MAX,
-    SECOND_US,
-    WRITE_BYTES,
-    WRITE_SECONDS_MAX,
-)
+from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, SECOND_US, WRITE_BYTES, WRITE_SECONDS_MAX
 from tessera.core.runtime import Runtime
 from tessera.service.http.application import Application, FastHandler
 from tessera.service.http.exchange import Endpoints, Pairs
@@ -35,6 +24,12 @@ from tessera.service.http.request import Request
 from tessera.service.http.request_parsing import Headers
 from tessera.service.servers import request_head
 from tessera.service.servers.socket_exchange import SocketExchange
+
+FEED_BYTES: Final = 16 << 10  # bytes fed to the HTTP parser at a time: a few hundred minimal requests
+PIPELINED_MAX: Final = 16  # stop reading from a connection with this many pipelined requests waiting
+HEAD_SECONDS_MAX: Final = 10  # from the start of a connection or request to the end of its headers
+LINGER_SECONDS: Final = 2  # how long input is still read and discarded after a request is rejected
+IDLE_SECONDS_MAX: Final = 75  # keep-alive timeout between requests
 
 # Stop reading from a connection whose requests hold this much body that no handler has read.
 _RECEIVED_BYTES_MAX: Final = 256 << 10

@@ -12,8 +12,10 @@ from typing import Final
 from httptools import HttpParserCallbackError, HttpParserError, HttpParserInvalidURLError
 
 from tessera.core.errors import HeadersTooLarge, InvalidRequest, TargetTooLong, TesseraError, UnsupportedMedia
-from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX
+from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX
 from tessera.core.loggers import get_logger
+
+TARGET_BYTES_MAX: Final = 52 << 10  # a request's path and query; fits the longest percent-encoded search
 
 log = get_logger("tessera.service")
 

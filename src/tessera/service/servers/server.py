@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import DRAIN_SECONDS, STOP_SECONDS_MAX, WRITE_BYTES
+from tessera.core.limits import STOP_SECONDS_MAX, WRITE_BYTES
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.service.http import responses
@@ -20,6 +20,8 @@ from tessera.service.http.request import Request
 from tessera.service.servers.connection import Connection
 from tessera.service.servers.open_files import OpenFilesMonitor
 from tessera.service.servers.socket_exchange import SocketExchange
+
+DRAIN_SECONDS: Final = 1.0  # how long a stopping service keeps serving open connections
 
 log = get_logger("tessera.service")
 BACKLOG: Final = 2_048

@@ -16,12 +16,13 @@ from opentelemetry import trace
 from opentelemetry.trace import Span, SpanKind, StatusCode
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from tessera.core.limits import LAST_SPANS_SECONDS
 from tessera.core.loggers import get_logger
 from tessera.core.models import Model
 from tessera.core.names import VERSION
 from tessera.core.network.trace_context import of_span
 from tessera.features.queue.models import Lease, Leases, SubmittedAndClaimed
+
+LAST_SPANS_SECONDS: Final = 2.0  # how long a stopping service waits to export its remaining trace spans
 
 log = get_logger("tessera.service")
 _W3C: Final = TraceContextTextMapPropagator()

@@ -10,10 +10,10 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import D1_BATCH_MAX, D1_CHANGE_POLL_SECONDS
+from tessera.core.limits import D1_CHANGE_POLL_SECONDS
 from tessera.core.runtime import Runtime
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.migrate import migrate
@@ -24,6 +24,8 @@ from tessera.storage.d1.writer import Writer
 from tessera.storage.jobs import Job, answer, name_of
 from tessera.storage.port import CommitSummary, StoreStarting, Verb
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
+
+D1_BATCH_MAX: Final = 64  # operations per D1 batch
 
 
 class JobQueue:

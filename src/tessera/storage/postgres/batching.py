@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, Final
 
-from tessera.core.limits import CACHED_ROWS_MAX, OPTIMISTIC_PAUSE_TRANSACTIONS, ROWS_SENT_AHEAD
+from tessera.core.limits import CACHED_ROWS_MAX, OPTIMISTIC_PAUSE_TRANSACTIONS
 from tessera.storage.hints import Read
 from tessera.storage.lock_order import Kind, Lock
 from tessera.storage.postgres import leased_tasks
@@ -23,6 +23,9 @@ from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.locks.held import Bound, HeldLocks
 from tessera.storage.postgres.missing_locks import MissingLocks
 from tessera.storage.postgres.statements import PendingResult, Pipeline
+
+# Send a pending write with this many rows early, so that the server can start on it.
+ROWS_SENT_AHEAD: Final = 16
 
 
 class Batching:

@@ -20,12 +20,7 @@ from psycopg.types.numeric import Int8Dumper
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.limits import (
     CONNECT_SECONDS_MAX,
-    IDLE_QUERY_SECONDS_MAX,
     IDLE_WRITE_SECONDS_MAX,
-    IN_TRANSIT_SECONDS_MAX,
-    LOCK_SECONDS_MAX,
-    PROBE_SECONDS_MAX,
-    QUERY_STATEMENT_SECONDS_MAX,
     SILENCE_SECONDS_MAX,
     STATEMENT_SECONDS_MAX,
 )
@@ -40,6 +35,13 @@ from tessera.storage.postgres.locks.attempts import without_waiting
 from tessera.storage.postgres.migrate import ADVISORY_CLASS, PLANS
 from tessera.storage.postgres.rows import Session
 from tessera.storage.sqlite.migrate import UPGRADED
+
+PROBE_SECONDS_MAX: Final = 2  # timeout for checking a silent connection; less than IDLE_WRITE_SECONDS_MAX
+IN_TRANSIT_SECONDS_MAX: Final = 1  # how long a response may take to arrive once the database is idle
+QUERY_STATEMENT_SECONDS_MAX: Final = 600  # timeout for one read-only statement; `verify` scans whole tables
+LOCK_SECONDS_MAX: Final = 8  # how long a statement waits for a row lock
+# Timeout for an idle read-only transaction, which may compute between statements.
+IDLE_QUERY_SECONDS_MAX: Final = 120
 
 log = get_logger("tessera.storage")
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import cached_property, partial
-from typing import Any
+from typing import Any, Final
 
 import psycopg
 
-from tessera.core.limits import LARGE_BATCH_MIN, POOL_CONNECTIONS, SERVICE_POOL_CONNECTIONS
+from tessera.core.limits import LARGE_BATCH_MIN, POOL_CONNECTIONS
 from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job, answer, name_of
 from tessera.storage.port import CommitSummary, StoreStarting, Verb
@@ -25,6 +25,8 @@ from tessera.storage.postgres.rows import InboxAddress
 from tessera.storage.postgres.schemas import set_up
 from tessera.storage.postgres.workers import WriteQueue
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
+
+SERVICE_POOL_CONNECTIONS: Final = 10  # the default `pool_size` of a service
 
 # Each type of write has its own queue, so that it shares no transaction with another type.
 _QUEUES = {

@@ -5,12 +5,15 @@ Why: docs/decisions/postgres.md#the-event-log-has-no-gaps
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 from msgspec import Struct
 
-from tessera.core.limits import NOTIFY_BYTES_MAX
 from tessera.core.names import ENDING_EVENTS
 from tessera.storage.port import CommitSummary
+
+NOTIFY_BYTES_MAX: Final = 7_900  # payload of one NOTIFY; PostgreSQL requires less than 8,000 bytes
 
 EVERYTHING = CommitSummary(foreign=True)  # anything may have changed
 

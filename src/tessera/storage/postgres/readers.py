@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import (
-    CONNECT_SECONDS_MAX,
-    DATABASE_WAIT_SECONDS_MAX,
-    SECOND_US,
-    STANDBY_QUERY_SECONDS_MAX,
-)
+from tessera.core.limits import CONNECT_SECONDS_MAX, DATABASE_WAIT_SECONDS_MAX, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.storage.port import Verb
 from tessera.storage.postgres.connection import (
@@ -26,6 +21,8 @@ from tessera.storage.postgres.durability import READ_NOT_REPLICATED
 from tessera.storage.postgres.pool import Busy, Loan, Pool, Use
 from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.read_only import ReadOnly
+
+STANDBY_QUERY_SECONDS_MAX: Final = 2  # how long a query waits for a standby that is already lagging
 
 log = get_logger("tessera.storage")
 _PAUSE_SECONDS = 0.1

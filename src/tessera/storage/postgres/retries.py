@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import logging
+from typing import Final
 
 import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, LOST_RACES_MAX, POSTGRES_BATCH_MAX, SECOND_US
+from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, LOST_RACES_MAX, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.storage.jobs import AGAIN, Job, name_of
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.connection import Lost, UnknownOutcome, translate_error
 from tessera.storage.postgres.database import Database
+
+POSTGRES_BATCH_MAX: Final = 128  # operations per transaction on PostgreSQL
 
 log = get_logger("tessera.storage")
 

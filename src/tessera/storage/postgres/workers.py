@@ -11,17 +11,12 @@ from __future__ import annotations
 import threading
 from collections import deque
 from contextlib import ExitStack
+from typing import Final
 
 import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import (
-    CLAIM_RETRY_DELAYS_SECONDS,
-    LATE_SECONDS,
-    POSTGRES_BACKLOG_THRESHOLD,
-    SECOND_US,
-    WRITE_THREADS_MAX,
-)
+from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.storage.jobs import Job
 from tessera.storage.port import LostRace
@@ -30,6 +25,12 @@ from tessera.storage.postgres.inbox import Undelivered
 from tessera.storage.postgres.pool import Loan, Pool, Use
 from tessera.storage.postgres.retries import Write
 from tessera.storage.remote_engine import Deliver
+
+POSTGRES_BACKLOG_THRESHOLD: Final = 24  # start a second writer thread when this many operations are waiting
+LATE_SECONDS: Final = 0.004  # or when operations have waited this long
+# Delays before a claim retries tasks that were locked by other transactions.
+CLAIM_RETRY_DELAYS_SECONDS: Final = (0.01, 0.03, 0.1)
+WRITE_THREADS_MAX: Final = 3  # concurrent transactions for each type of write operation
 
 log = get_logger("tessera.storage")
 

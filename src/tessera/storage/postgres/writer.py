@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import psycopg
 from psycopg.pq import TransactionStatus
@@ -28,7 +28,6 @@ from tessera.core.limits import (
     IDLE_WRITE_SECONDS_MAX,
     OPTIMISTIC_PAUSE_TRANSACTIONS,
     OVERDUE_ROUNDS_MAX,
-    RELOCKS_MAX,
     SECOND_US,
 )
 from tessera.core.loggers import get_logger
@@ -49,6 +48,8 @@ from tessera.storage.postgres.optimistic import OptimisticTransaction
 from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.postgres.transaction import PostgresTransaction
+
+RELOCKS_MAX: Final = 8  # reruns of an operation that read rows it had not locked
 
 log = get_logger("tessera.storage")
 

@@ -6,12 +6,11 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 import apsw
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import BACKUP_PAGES_PER_STEP
 from tessera.core.operations.progress import ProgressCallback
 from tessera.core.rows import Numbers
 from tessera.storage import catalogue, store_files
@@ -19,6 +18,8 @@ from tessera.storage.sqlite import lock_holders
 from tessera.storage.sqlite.connection import connect_read_only, force_closing, translate_error
 from tessera.storage.sqlite.lasting_locks import block_checkpoints, held
 from tessera.storage.sqlite.migrate import APPLICATION_ID
+
+BACKUP_PAGES_PER_STEP: Final = 1_024  # 4 KiB pages copied between progress reports
 
 _FOREIGN = "this file is not a Tessera store: check the path"
 _IN_USE = "the store is in use: stop every process that has it open, then restore{}"

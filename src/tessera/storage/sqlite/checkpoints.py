@@ -13,18 +13,11 @@ from __future__ import annotations
 
 import os
 import threading
+from typing import Final
 
 import apsw
 
-from tessera.core.limits import (
-    CHECKPOINT_BYTES,
-    CHECKPOINT_COMMITS,
-    CHECKPOINT_PAGES,
-    CHECKPOINT_SECONDS,
-    LAG_PAGES_MAX,
-    RESTART_PAGES,
-    WAL_BYTES_LARGE,
-)
+from tessera.core.limits import CHECKPOINT_PAGES, WAL_BYTES_LARGE
 from tessera.core.loggers import logger
 from tessera.core.system import disk_sync
 from tessera.storage.disk_state import trouble
@@ -32,6 +25,12 @@ from tessera.storage.sqlite.connection import connect
 from tessera.storage.sqlite.lasting_locks import CheckpointLock, has_read_mark, hold, release_locks
 from tessera.storage.sqlite.wal import exit_process
 from tessera.storage.store_files import StoreFiles
+
+CHECKPOINT_COMMITS: Final = 200  # checkpoint after this many commits, which probably rewrote the same pages
+CHECKPOINT_BYTES: Final = 4 << 20  # log size at which the service's background thread runs a checkpoint
+CHECKPOINT_SECONDS: Final = 0.25
+RESTART_PAGES: Final = 4_000  # restart the write-ahead log at this size, briefly blocking writers
+LAG_PAGES_MAX: Final = 1_000  # do not restart or truncate the log if readers hold back more pages than this
 
 log = logger("tessera.storage")
 # How long a checkpoint waits for readers, blocking writers, before it gives up until a later round.

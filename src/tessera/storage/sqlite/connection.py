@@ -5,20 +5,18 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
+from typing import Final
 
 import apsw
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import (
-    BUSY_SECONDS_MAX,
-    CHECKPOINT_PAGES,
-    LOST_RACES_MAX,
-    READER_CACHE_KIB,
-    WRITER_CACHE_KIB,
-)
+from tessera.core.limits import BUSY_SECONDS_MAX, CHECKPOINT_PAGES, LOST_RACES_MAX
 from tessera.core.locations import store_creation
 from tessera.storage import disk_state, file_systems, store_files
 from tessera.storage.forks import check_not_forbidden
+
+WRITER_CACHE_KIB: Final = 64 << 10  # SQLite page cache of the write connection
+READER_CACHE_KIB: Final = 4 << 10  # smaller, because queries rarely read the same page (of a blob, say) twice
 
 HELD = f"another process has held the store's lock for {BUSY_SECONDS_MAX} seconds; try again"
 _MESSAGES: dict[type[Exception], str] = {

@@ -29,16 +29,10 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from queue import SimpleQueue
-from typing import Any
+from typing import Any, Final
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import (
-    BATCH_OPERATIONS_MAX,
-    BUSY_SECONDS_MAX,
-    CLAIMS_PER_TURN_MAX,
-    READERS_MAX,
-    SECOND_US,
-)
+from tessera.core.limits import BATCH_OPERATIONS_MAX, BUSY_SECONDS_MAX, READERS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.fork_detection import notice_fork
 from tessera.storage.forks import USED_BY_PARENT, forbid_reopen, register_fork_hooks
@@ -50,6 +44,8 @@ from tessera.storage.sqlite.lasting_locks import wal_position
 from tessera.storage.sqlite.readers import Readers
 from tessera.storage.sqlite.run_alone import run_alone
 from tessera.storage.sqlite.writer import Writer
+
+CLAIMS_PER_TURN_MAX: Final = 12  # per event loop iteration, so that other requests are not starved
 
 BUSY_RETRY_SECONDS = 0.001
 SPOT_SYNC_US_MAX = 2_000  # slower syncs run in the thread, so that they do not stall the loop

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import threading
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import FILES_CHECK_SECONDS, LOOK_SECONDS_MAX, READERS_MAX, SECOND_US
+from tessera.core.limits import LOOK_SECONDS_MAX, READERS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.fork_detection import notice_fork
 from tessera.storage.forks import TO_REOPEN, USED_BY_PARENT, abandon, forbid_reopen, register_fork_hooks
@@ -28,6 +28,8 @@ from tessera.storage.store_files import StoreFiles, translate_os_errors
 if TYPE_CHECKING:
     import asyncio
     from concurrent.futures import Executor
+
+FILES_CHECK_SECONDS: Final = 1  # how often the library checks that the store's files are still in place
 
 _LOST = (
     "the store's database, -wal or -shm file was removed or replaced while this process had it open, so "

@@ -11,8 +11,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tessera.core.limits import NOUN_TEXT_BYTES_MAX, SCENT_TOKENS_MAX
+from tessera.core.limits import NOUN_TEXT_BYTES_MAX
 from tessera.features.data.recall.models import NounScent
+from tessera.features.data.recall.summaries import SCENT_TOKENS_MAX
 from tessera.library import Tessera
 from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tessera.core.limits import SCENT_TOKENS_MAX, TITLE_BYTES_MAX, WORDS_PER_QUERY_MAX
 from tessera.features.data.recall import index_words, similarity, summaries
-from tessera.features.data.recall.index_words import folded
-from tessera.features.data.recall.plain_text import cut
+from tessera.features.data.recall.index_words import WORDS_PER_QUERY_MAX, folded
+from tessera.features.data.recall.plain_text import TITLE_BYTES_MAX, cut
 from tessera.features.data.recall.similarity import SIMILARITY_MIN, best_score
+from tessera.features.data.recall.summaries import SCENT_TOKENS_MAX
 
 
 def query_terms(query: str) -> list[str]:

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tessera.core.limits import NOUN_TEXT_BYTES_MAX, TITLE_BYTES_MAX
+from tessera.core.limits import NOUN_TEXT_BYTES_MAX
 from tessera.features.data.recall import plain_text
-from tessera.features.data.recall.plain_text import ExtractedText
+from tessera.features.data.recall.plain_text import TITLE_BYTES_MAX, ExtractedText
 from tests.support.work import cpu_seconds
 
 MARKDOWN = b"""\

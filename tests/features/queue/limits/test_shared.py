@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
-from tessera.core.limits import RETRY_SHARED_SECONDS, SHARED_TURN_SECONDS
 from tessera.features.access.grants import OWNER
+from tessera.features.queue.claiming.candidates import RETRY_SHARED_SECONDS
+from tessera.features.queue.limits.shared_usage import SHARED_TURN_SECONDS
 from tessera.features.queue.models import Claim, Lease
 from tessera.features.schedules.claim import claims
 from tests.features.queue.limits.scene import Scene, on_every_engine

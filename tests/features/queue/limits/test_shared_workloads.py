@@ -14,7 +14,7 @@ import pytest
 import tessera
 from conformance.bench import together
 from conformance.test_t30_limits import most_leased
-from tessera.core.limits import SHARED_TURN_SECONDS
+from tessera.features.queue.limits.shared_usage import SHARED_TURN_SECONDS
 from tessera.testing import World
 from tests.features.queue.limits.scene import Scene
 from tests.system.cloudflare.databases import Databases

@@ -10,11 +10,12 @@ See docs/decisions/files-and-search.md#uploads-are-staged-in-chunks.
 from __future__ import annotations
 
 import hashlib
+from typing import Final
 
 from msgspec import Struct
 
 from tessera.core.errors import NotFound, Unavailable
-from tessera.core.limits import CHUNK_BYTES_MAX, CHUNKS_PER_SWEEP_MAX
+from tessera.core.limits import CHUNK_BYTES_MAX
 from tessera.core.loggers import logger
 from tessera.core.names import OCTETS
 from tessera.core.runtime import Runtime
@@ -23,6 +24,8 @@ from tessera.features.data.files.byte_ranges import parse_range
 from tessera.features.data.files.models import Content
 from tessera.features.data.files.rows import BlobRow, ChunkRow, UploadRow
 from tessera.storage.port import Transaction
+
+CHUNKS_PER_SWEEP_MAX: Final = 4  # takes a few milliseconds
 
 log = logger("tessera.blobs")
 

@@ -11,17 +11,12 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Final
 
 import msgspec
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import (
-    CATCH_UP_BYTES_MAX,
-    NOUN_TEXT_BYTES_MAX,
-    NOUNS_PER_CATCH_UP,
-    RECORD_BYTES_MAX,
-    TRIGGER_CHARS_MAX,
-)
+from tessera.core.limits import NOUN_TEXT_BYTES_MAX, RECORD_BYTES_MAX, TRIGGER_CHARS_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
@@ -32,6 +27,9 @@ from tessera.features.data.recall.index_words import indexable
 from tessera.features.data.recall.rows import NounKeys, NounRow, SliceRow, UnindexedRow
 from tessera.features.data.records.rows import RecordRow
 from tessera.storage.port import Transaction
+
+NOUNS_PER_CATCH_UP: Final = 50  # items indexed per transaction after an upgrade
+CATCH_UP_BYTES_MAX: Final = 1 << 20  # total size of those items, not counting the first
 
 IN_STORE = 0
 IN_BUCKET = 1

@@ -17,7 +17,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.limits import PARTS_PER_QUERY_MAX, WORDS_PER_QUERY_MAX
+WORDS_PER_QUERY_MAX: Final = 16  # further words in a search query are ignored
+PARTS_PER_QUERY_MAX: Final = 48  # word fragments used to match misspelled words
 
 # Scripts without spaces between words: Thai, Lao, Tibetan, Burmese, Khmer, kana and Han.
 _UNSEPARATED: Final = (

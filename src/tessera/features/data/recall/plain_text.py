@@ -13,10 +13,12 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core.limits import BATCH_TEXT_BYTES_MAX, NOUN_TEXT_BYTES_MAX, TITLE_BYTES_MAX
+from tessera.core.limits import NOUN_TEXT_BYTES_MAX
 from tessera.core.text.terminal_text import strip_escapes
 from tessera.core.text.text_decoding import encoding_of
 
+TITLE_BYTES_MAX: Final = 120
+BATCH_TEXT_BYTES_MAX: Final = 128 << 10  # indexed text, shared among all items that one call writes
 _TITLES: Final = ("title", "name", "subject", "headline", "trigger", "question", "summary", "description")
 _DAMAGED_MAX: Final = 20  # content is binary if more than 1 in 20 characters fail to decode
 _INVISIBLE = re.compile(

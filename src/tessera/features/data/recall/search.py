@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Sequence
 from itertools import islice
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 from msgspec import Raw
@@ -17,7 +17,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
-from tessera.core.limits import RECORD_BYTES_MAX, SIMILARITY_CANDIDATES_MAX, VERSIONS_SHOWN_MAX
+from tessera.core.limits import RECORD_BYTES_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_slices
@@ -48,6 +48,9 @@ from tessera.features.data.recall.similarity import SIMILARITY_MIN, best_score
 from tessera.features.data.records import dead_ends
 from tessera.features.data.records.rows import RecordHeadRow
 from tessera.storage.port import Transaction
+
+SIMILARITY_CANDIDATES_MAX: Final = 64  # index candidates that are scored for similarity to a query
+VERSIONS_SHOWN_MAX: Final = 20  # the latest versions listed for a record or object
 
 _UTF8_BYTES_MAX = 4  # per character
 T = TypeVar("T")

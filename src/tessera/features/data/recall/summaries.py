@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.limits import SCENT_TOKEN_BYTES, SCENT_TOKENS_MAX
 from tessera.features.data.recall.index_words import Phrase, folded
 from tessera.features.data.recall.plain_text import cut
+
+SCENT_TOKENS_MAX: Final = 150  # a search result's title and summary together
+SCENT_TOKEN_BYTES: Final = 4
 
 _BYTES_MAX = SCENT_TOKENS_MAX * SCENT_TOKEN_BYTES
 _BEFORE_CHARS = 60  # context shown before a match in a long line

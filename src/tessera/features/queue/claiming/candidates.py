@@ -6,16 +6,12 @@ from collections import deque
 from collections.abc import Sequence
 from itertools import islice
 from operator import attrgetter
+from typing import Final
 
 from msgspec import Struct, field
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import (
-    RETRY_AFTER_SECONDS_MAX,
-    RETRY_HELD_SECONDS,
-    RETRY_SHARED_SECONDS,
-    SUSPECTS_SKIPPED_MAX,
-)
+from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.features.access.grants import Caller
 from tessera.features.queue.claiming import retry_after, similar_claims
 from tessera.features.queue.claiming.suspects import Suspects
@@ -29,6 +25,10 @@ from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.features.queue.state import briefs
 from tessera.features.queue.state.briefs import Brief
 from tessera.storage.port import Transaction
+
+RETRY_HELD_SECONDS: Final = 5  # suggested retry delay when limits block tasks until a lease ends
+RETRY_SHARED_SECONDS: Final = 2  # suggested retry delay of a queue that awaits its turn at a resource
+SUSPECTS_SKIPPED_MAX: Final = 1_024  # how far a claim searches past crashed tasks that it may not take
 
 _LAPSE = attrgetter("lapse")
 Scan = tuple[int, str | None, str | None]  # queue number, then kinds and effect classes as JSON (None: any)

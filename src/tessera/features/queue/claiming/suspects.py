@@ -8,12 +8,15 @@ Why: docs/decisions/leases-and-claims.md#suspects-are-retried-apart
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import Struct, field
 
-from tessera.core.limits import SUSPECT_SLOT_DIVISORS
 from tessera.features.queue.leasing import lapses
 from tessera.features.queue.rows import HeldSuspect, TaskRow
 from tessera.storage.port import Transaction
+
+SUSPECT_SLOT_DIVISORS: Final = {1: 2, 2: 8}  # by crashes: such tasks may fill 1/n of a worker's slots
 
 
 class _Suspect(Struct, frozen=True):

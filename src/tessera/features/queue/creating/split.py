@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Final
 
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, ScopeDenied
-from tessera.core.limits import DESCENDANTS_UNFINISHED_MAX, NESTING_LEVELS_MAX
 from tessera.core.names import EFFECT_RANK, LITE
 from tessera.core.network.trace_context import well_formed
 from tessera.core.runtime import Runtime
@@ -24,6 +24,9 @@ from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.features.queue.state import brief_details, briefs, removed_tasks, tasks, titles, transitions
 from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
+
+NESTING_LEVELS_MAX: Final = 4
+DESCENDANTS_UNFINISHED_MAX: Final = 10_000
 
 
 def split(tx: Transaction, runtime: Runtime, caller: Caller, request: Split) -> Children:

@@ -6,12 +6,13 @@ The operations that manage notes, questions and instructions are in the `tessera
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from msgspec import UNSET, structs
 
 from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import ANSWERS_WITH_LEASE_BYTES_MAX, NOTES_WITH_LEASE_MAX, QUESTIONS_WITH_LEASE_MAX
+from tessera.core.limits import QUESTIONS_WITH_LEASE_MAX
 from tessera.core.models import NULL, raw
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.queue.leasing.overdue import TIMED_OUT
@@ -28,6 +29,9 @@ from tessera.features.queue.rows import (
 )
 from tessera.features.queue.state import lineages
 from tessera.storage.port import Transaction
+
+NOTES_WITH_LEASE_MAX: Final = 10  # the newest notes on the task, and as many on its queue
+ANSWERS_WITH_LEASE_BYTES_MAX: Final = 1 << 20  # total size of the answers sent with a lease
 
 
 def of_task(tx: Transaction, queue: QueueRow, task: TaskRow, instructions: list[Instructions]) -> Handover:

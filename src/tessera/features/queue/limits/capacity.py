@@ -17,7 +17,7 @@ from typing import Final, TypeVar
 from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import GROUPS_CLOSED_EACH_MAX, NEVER_US
+from tessera.core.limits import NEVER_US
 from tessera.features.queue.limits import resources
 from tessera.features.queue.limits.reservations import LAST, Reservations, in_parts
 from tessera.features.queue.limits.resources import INSIDE, TOGETHER, USED_INSIDE
@@ -28,6 +28,7 @@ from tessera.features.queue.limits.usage import Usage, usage_of
 from tessera.features.queue.rows import QueueRow
 from tessera.storage.port import Transaction
 
+GROUPS_CLOSED_EACH_MAX: Final = 64  # task groups that a claim blocks one by one; more are blocked in bulk
 QUEUE: Final[Target] = ("", "")
 SKIPPED_MAX: Final = 16  # each costs a scan of the open groups
 Group = TypeVar("Group", bound=GroupRow)

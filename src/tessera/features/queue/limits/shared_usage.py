@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Struct, structs
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import CONCURRENCY_MAX, NEVER_US, SECOND_US, SHARED_TURN_SECONDS
+from tessera.core.limits import CONCURRENCY_MAX, NEVER_US, SECOND_US
 from tessera.features.queue.limits.reservations import in_parts
 from tessera.features.queue.limits.resources import INSIDE, USED_INSIDE
 from tessera.features.queue.limits.rows import LimitStateRow
@@ -27,6 +27,7 @@ from tessera.features.queue.limits.rules import Rule, SharedRules, recent_starts
 from tessera.features.queue.rows import QueueRow
 from tessera.storage.port import Transaction
 
+SHARED_TURN_SECONDS: Final = 5  # how long a free slot of a shared resource is kept for a waiting queue
 _ASKED_REFRESH_US: Final = 30 * SECOND_US  # a more recent `asked_at` is not rewritten
 
 

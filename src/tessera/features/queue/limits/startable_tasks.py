@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct, structs
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import GROUPS_RECHECKED, GROUPS_RECHECKED_MORE, NEVER_US, PRIORITY_MAX
+from tessera.core.limits import GROUPS_RECHECKED, NEVER_US, PRIORITY_MAX
 from tessera.core.runtime import Runtime
 from tessera.features.queue.limits import reservations, resources
 from tessera.features.queue.limits.capacity import QUEUE, Capacity, Hold, used_by
@@ -31,6 +31,8 @@ from tessera.features.queue.limits.task_groups import Known
 from tessera.features.queue.limits.usage import Usage, Used
 from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
+
+GROUPS_RECHECKED_MORE: Final = 100  # further groups to recheck if the first ones were not enough
 
 Filters = tuple[str | None, str | None]  # kinds and effect classes as JSON (None: any)
 _STATES = msgspec.json.Decoder(list[LimitStateRow])

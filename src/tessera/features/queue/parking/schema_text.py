@@ -16,9 +16,9 @@ from msgspec import Raw
 
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import INPUT_SCHEMA_BYTES_MAX
 from tessera.core.models import optional_document
 
+INPUT_SCHEMA_BYTES_MAX: Final = 8 << 10
 _DEFINITIONS: Final = "#/$defs/"
 _LEVELS_MAX: Final = 40
 _ANNOTATIONS: Final = frozenset({"$ref", "title", "description", "default", "examples", "deprecated"})

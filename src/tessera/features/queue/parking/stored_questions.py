@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import Final
 
 import msgspec
 from msgspec import Raw, Struct
 
 from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import SUBJECT_BYTES_MAX
 from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
@@ -19,6 +19,8 @@ from tessera.features.queue.parking import input_schema, review_authors, schema_
 from tessera.features.queue.rows import ParkQuestion, TaskRow
 from tessera.features.queue.state import tasks, transitions
 from tessera.storage.port import Overdue, Transaction
+
+SUBJECT_BYTES_MAX: Final = 32 << 10
 
 
 class Resumption(Struct, frozen=True):

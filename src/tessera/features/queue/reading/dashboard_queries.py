@@ -6,18 +6,14 @@ operations.
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
-from tessera.core.limits import (
-    EVENTS_SEARCHED_MAX,
-    EVENTS_SHOWN_MAX,
-    GAPS_SKIPPED_MAX,
-    PARKED_SHOWN_MAX,
-    RESULTS_SHOWN_MAX,
-)
+from tessera.core.limits import EVENTS_SEARCHED_MAX, PARKED_SHOWN_MAX
 from tessera.core.models import Nothing
 from tessera.core.names import ADMIN_EFFECTS, EFFECT_RANK
 from tessera.core.runtime import Runtime
@@ -35,6 +31,10 @@ from tessera.features.queue.state import stored_results
 from tessera.features.queue.state import tasks as task_rows
 from tessera.features.queue.state.event_search import first_event_at, next_event_seq
 from tessera.storage.port import Transaction
+
+RESULTS_SHOWN_MAX: Final = 20  # the latest results on a task's page, and as many inputs
+EVENTS_SHOWN_MAX: Final = 500  # a task's events per page
+GAPS_SKIPPED_MAX: Final = 8  # gaps in the event sequence (one per restore) that are skipped per request
 
 
 class AskParked(Struct, frozen=True):

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import UNSET, Raw, to_builtins
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
-from tessera.core.limits import PAGE_BRIEFS_BYTES_MAX, PAGE_MAX, PARKED_COUNTED_MAX, SECOND_US
+from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.models import NULL, ListNames, Nothing, raw
 from tessera.core.names import EVENT_TYPES, VERSION
 from tessera.core.operations.paging import page_of
@@ -55,6 +57,9 @@ from tessera.features.queue.state import tasks as task_rows
 from tessera.features.queue.state.removed_tasks import was_removed
 from tessera.features.queue.waits.reasons import wait_reasons
 from tessera.storage.port import Transaction
+
+PARKED_COUNTED_MAX: Final = 1_000  # a queue's backlog counts at most this many parked tasks
+PAGE_BRIEFS_BYTES_MAX: Final = 4 << 20
 
 
 def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Queues:

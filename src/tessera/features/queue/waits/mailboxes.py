@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from types import SimpleNamespace
+from typing import Final
 
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState
-from tessera.core.limits import INTEGER_MAX, MESSAGE_VALUE_BYTES_MAX, UNREAD_MESSAGES_MAX
+from tessera.core.limits import INTEGER_MAX, MESSAGE_VALUE_BYTES_MAX
 from tessera.core.models import raw
 from tessera.core.names import STOP_MAILBOX
 from tessera.core.runtime import Runtime
@@ -32,6 +33,8 @@ from tessera.features.queue.waits.models import (
     WaitMessage,
 )
 from tessera.storage.port import Transaction
+
+UNREAD_MESSAGES_MAX: Final = 1_000  # of one task
 
 
 def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: SendMessage) -> MessageSent:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from types import SimpleNamespace
+from typing import Final
 
 from msgspec import structs
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import QUESTION_SECONDS_MAX, REASON_BYTES_MAX, SECOND_US
+from tessera.core.limits import DAY_SECONDS, REASON_BYTES_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, INPUT
 from tessera.core.text import text_sizes
@@ -21,6 +22,8 @@ from tessera.features.queue.waits import suspensions
 from tessera.features.queue.waits.models import WaitQuestion
 from tessera.features.queue.waits.rows import KeyedQuestion
 from tessera.storage.port import Transaction
+
+QUESTION_SECONDS_MAX: Final = 36_500 * DAY_SECONDS  # a question with a later deadline never expires
 
 
 class QuestionChanges:

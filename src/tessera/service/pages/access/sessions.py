@@ -17,11 +17,13 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.limits import SECOND_US, SESSION_SECONDS, SESSIONS_MAX, SESSIONS_PER_KEY_MAX
+from tessera.core.limits import SECOND_US, SESSION_SECONDS
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
 from tessera.features.access.key_lookup import digest
 
+SESSIONS_MAX: Final = 10_000
+SESSIONS_PER_KEY_MAX: Final = 20  # beyond either limit, the oldest session is ended
 _PREFIX: Final = re.compile(r"/~[0-9a-f]{20}(?=/)")
 _FORM: Final = b"sign-in form"
 

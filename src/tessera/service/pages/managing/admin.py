@@ -6,12 +6,12 @@ Every action runs the same operation as the HTTP API.
 from __future__ import annotations
 
 import re
+from typing import Final
 
 from tessera import models
 from tessera.core import old_markers
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidState
-from tessera.core.limits import KEYS_SHOWN_MAX
 from tessera.core.models import ListNames
 from tessera.features.access.models import KeyRef
 from tessera.features.queue.models import Cancel, QueueRef
@@ -21,6 +21,8 @@ from tessera.service.pages.page_request import PageRequest, check_query, redirec
 from tessera.service.pages.page_store import with_store
 from tessera.service.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 from tessera.service.pages.templates_rendering import path_of
+
+KEYS_SHOWN_MAX: Final = 100  # API keys per page of /admin
 
 
 class Admin(RetryHandlers):

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 from msgspec import Raw
 
 from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import SCHEDULES_SHOWN_MAX
 from tessera.features.schedules.slots import described
 from tessera.service.http.responses import Response
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
+
+SCHEDULES_SHOWN_MAX: Final = 100  # per page of /admin
 
 
 class SchedulePages(Handlers):

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from tessera import models
 from tessera.core.documents.decoding_errors import nearest
 from tessera.core.errors import NotFound, TesseraError
-from tessera.core.limits import ATTENTION_CACHE_SECONDS, PARKED_SHOWN_MAX, SECOND_US
+from tessera.core.limits import PARKED_SHOWN_MAX, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.states import STATES
 from tessera.core.times.timestamps import rfc3339
@@ -29,6 +29,7 @@ from tessera.features.user_tasks.names import with_landings
 from tessera.service.http.responses import Response
 from tessera.service.pages.page_request import PageActions, PageRequest, render
 
+ATTENTION_CACHE_SECONDS: Final = 3  # how long the web UI caches its list of items that need attention
 CALLERS_MAX: Final = 1_000  # maximum number of cached summaries
 PARKED = Guarded(dashboard_queries.parked, None)
 QUEUES = Guarded(dashboard_queries.every_queue, None)

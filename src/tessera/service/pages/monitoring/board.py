@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from tessera import models
-from tessera.core.limits import BOARD_SECONDS, CHARTS_MAX, SECOND_US
+from tessera.core.limits import SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.guard import Guarded
@@ -27,6 +27,9 @@ from tessera.service.pages.page_request import (
     check_query,
 )
 from tessera.surface import SURFACE
+
+CHARTS_MAX: Final = 20  # queues for which the dashboard charts the last hour
+BOARD_SECONDS: Final = 1  # how long a rendered dashboard is cached
 
 _DONE = Guarded(recent_throughput, None)
 

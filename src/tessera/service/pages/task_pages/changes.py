@@ -15,10 +15,12 @@ from msgspec import Struct
 from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError
-from tessera.core.limits import CHANGES_TRACKED_MAX, TASKS_PER_CHANGE_MAX
+from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.core.loggers import get_logger
 from tessera.features.triage.bulk_requeue import BulkRequeue
 from tessera.service.pages.page_request import PageActions, PageRequest
+
+CHANGES_TRACKED_MAX: Final = 1_000  # bulk changes started in the web UI that each process tracks
 
 log = get_logger("tessera.service")
 UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, so they cannot start meanwhile

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from tessera import models
 from tessera.core.documents.exact_json import document
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.core.limits import TASKS_SHOWN_MAX
 from tessera.core.models import Nothing
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import STATES
@@ -33,6 +32,8 @@ from tessera.service.pages.periods import SPANS, since
 from tessera.service.pages.task_pages.changes import UNFINISHED, Progress
 from tessera.service.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 from tessera.service.pages.templates_rendering import path_of
+
+TASKS_SHOWN_MAX: Final = 50  # tasks per page of /admin
 
 _DETAILS = Guarded(list_details, None)
 _TOP_LEVEL = Guarded(find_top_level, None)
