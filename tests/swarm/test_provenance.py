@@ -25,8 +25,8 @@ from tessera.swarm.config import Landing
 from tessera.swarm.git.command import GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import signing_directory
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.destinations import Destination
-from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import work_in
 from tests.support.long_runs import cases

@@ -14,11 +14,11 @@ from tessera.core.names import DEFAULT_MAILBOX
 from tessera.core.runtime import runtime_of
 from tessera.durable.app import App, Task
 from tessera.library import Tessera
-from tessera.testing import World, temporary_store
 from tessera.testing.answers import Approvals
 from tessera.testing.fake_agents import FakeAgents
 from tessera.testing.functions import Functions, ReplayCheck
 from tessera.testing.simulation import FOLLOW_UP_ROUNDS, WORKER_SETTINGS, Simulation, TaskRun
+from tessera.testing.world import World, temporary_store
 from tessera.worker import Worker
 from tessera.worker.attempt import Handler
 

@@ -17,9 +17,9 @@ from tessera.core.states import ENDED_STATES
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.running.interception import interceptor
 from tessera.library import Tessera
-from tessera.testing import World
 from tessera.testing.answers import Answers, Approvals
 from tessera.testing.functions import Functions
+from tessera.testing.world import World
 from tessera.worker import Report, Worker, reports
 
 R = TypeVar("R", covariant=True)

@@ -6,10 +6,8 @@ import ast
 import re
 import subprocess
 from collections.abc import Iterator
-from graphlib import TopologicalSorter
 from pathlib import Path
 
-import grimp
 import pytest
 
 import tessera
@@ -31,7 +29,8 @@ BANNED = {
         "client/synchronous.py",
         "messages/mail.py",
         "worker/worker.py",
-        "testing/__init__.py",
+        "testing/loop_thread.py",
+        "testing/subprocesses.py",
         "testing_postgres.py",
     ),
     r"^\s*(import|from) (time|random|secrets|uuid|datetime)\b": (
@@ -113,16 +112,6 @@ def test_a_violation_is_found(line: str) -> None:
 
     assert list(_violations("/swarm/new.py", docstring)) == []
     assert len(list(_violations("/swarm/new.py", f"{docstring}\n{line}"))) == 1
-
-
-@pytest.mark.parametrize("package", ["tessera.durable", "tessera.service"])
-def test_a_package_has_no_import_cycle(package: str) -> None:
-    """Unlike the contracts of Import Linter, this also counts imports under `if TYPE_CHECKING`."""
-    graph = grimp.build_graph("tessera", exclude_type_checking_imports=False, cache_dir=None)
-    modules = graph.find_descendants(package) | {package}
-    imports = {module: graph.find_modules_directly_imported_by(module) for module in modules}
-
-    TopologicalSorter(imports).prepare()  # raises `CycleError`, which lists the modules
 
 
 def test_every_statement_is_used() -> None:

@@ -23,7 +23,7 @@ from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import FILE
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle.outcomes import Landed
 
 RETRY_SECONDS: Final = 60

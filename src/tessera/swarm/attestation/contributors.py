@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from tessera.swarm.git.command import Git, GitError
 from tessera.swarm.git.provenance import SOURCE_TRAILER
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import Cause, split_brief, stored_output, work_in

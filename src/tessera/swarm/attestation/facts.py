@@ -10,7 +10,7 @@ from tessera.swarm.git.command import Git
 from tessera.swarm.git.provenance import landed_as
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import advances
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import Work, stored_output, work_in

@@ -5,8 +5,8 @@ from __future__ import annotations
 from tessera.features.triage.causes import error_summary
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.check import CheckFailure
-from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.transcript import recording
 

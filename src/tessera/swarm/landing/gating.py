@@ -12,7 +12,8 @@ from tessera.swarm.gates import verdicts
 from tessera.swarm.gates.findings import Finding, Rule, describe, fingerprint
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import judging
-from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX, Candidate
+from tessera.swarm.landing.candidate import Candidate
+from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX
 from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Refused
 from tessera.swarm.lifecycle.work import Cause, stored_output, work_in
 from tessera.swarm.permissions.rules import ALLOW

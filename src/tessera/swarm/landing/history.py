@@ -11,7 +11,7 @@ from tessera.swarm.git import provenance, submodules
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import SIGNING_SECONDS, Worktree
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.lifecycle.work import Cause, Work
 from tessera.swarm.runners.committing.commit_message import (

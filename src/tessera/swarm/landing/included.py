@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from tessera.core.errors import TesseraError
 from tessera.swarm import blockers
-
-if TYPE_CHECKING:
-    from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.candidate import Candidate
 
 
 def withdraw_reviews(landed: Candidate) -> None:

@@ -19,8 +19,8 @@ from tessera.swarm.gates.findings import Rule, fingerprint, places
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.gates.verdicts import Verdict
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.check import Checker, label_for
-from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import checkpoint, tasks
 from tessera.swarm.lifecycle.work import split_brief
 from tessera.swarm.transcript import recording

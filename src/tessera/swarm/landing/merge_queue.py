@@ -23,12 +23,13 @@ from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import advances, blame, judging
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.gating import hold_at_gates
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.judging import Trial
-from tessera.swarm.landing.pipeline import Candidate, Hold
+from tessera.swarm.landing.pipeline import Hold
 from tessera.swarm.landing.schedule import Action, Schedule
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.landing.target_watch import TargetWatch

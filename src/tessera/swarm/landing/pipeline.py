@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -13,17 +13,17 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import state_word
 from tessera.core.text.money import total_text
-from tessera.features.queue.models import Lease, TaskView
+from tessera.features.queue.models import Lease
 from tessera.features.triage.causes import error_summary
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.names import RETURNED, derived_id
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked
-from tessera.swarm.dependencies import own_change
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import worth_reading
+from tessera.swarm.landing import included, worth_reading
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import checkpoint, delivery, resolution, tasks
 from tessera.swarm.lifecycle.listing import with_id
 from tessera.swarm.lifecycle.outcomes import (
@@ -37,7 +37,6 @@ from tessera.swarm.lifecycle.outcomes import (
     Refused,
     SentBack,
 )
-from tessera.swarm.lifecycle.pull_request_state import inherited
 from tessera.swarm.lifecycle.work import Cause, Returned, Work, split_brief, stored_output, title_of, work_in
 from tessera.swarm.permissions.rules import ANSWER_SCHEMA
 from tessera.swarm.runners.committing.commit_message import summary_of
@@ -51,40 +50,6 @@ QUESTION_CHARS_MAX: Final = 1_500
 _REDUNDANT: Final = "redundant"  # a key in the landing's checkpoint
 # Earlier releases merged locally first, and failed with this text if the push was then rejected.
 _RELEASED_PUSH_ERROR: Final = "has not taken it"
-
-
-@dataclass(frozen=True, eq=False)
-class Candidate:
-    """An agent's finished branch that is waiting to be merged."""
-
-    task: TaskView  # the task that produced the branch
-    output: dict[str, Any]  # that task's output
-    work: Work
-    title: str
-    context: Context  # of the landing task
-    is_redundant: bool = False  # the target branch got the same changes in another way
-    passed: set[str] = field(default_factory=set)  # the trees that have passed the check during this attempt
-
-    @property
-    def is_unchanged(self) -> bool:
-        """True if the task changed no files, and has no pull request to conclude.
-
-        There is then no branch to merge. The task only has to be accepted, and ticked in its plan file.
-        """
-        is_empty = delivery.is_empty(self.output) and inherited(self.task) is None
-        return is_empty or self.is_redundant or tasks.UNCHANGED in self.context.lease.brief
-
-    @property
-    def causes(self) -> tuple[str, ...]:
-        """The reasons why this work was returned to its agent for changes, one per earlier round."""
-        returned = split_brief(self.task.brief)[1]
-        if returned is None:
-            return ()
-        return (Cause.MERGE_QUEUE,) * (returned.times - len(returned.causes)) + returned.causes
-
-    def excluded_commits(self, repository: Repository, tip: str) -> list[str]:
-        """Return the branch's commits whose changes must not be applied to the target's `tip`."""
-        return own_change.excluded_commits(self.context.store, repository, self.task, self.work, tip)
 
 
 class Stage(Protocol):
@@ -223,8 +188,6 @@ class Pipeline:
                 task_ids = resolution.landed_with(candidate.context.store, candidate.task)
                 self._clean_up(candidate, outcome.pushed_to, task_ids)
                 if candidate.work.includes and not outcome.left_out:
-                    from tessera.swarm.landing import included
-
                     included.withdraw_reviews(candidate)
                 if not self._quiet:
                     self._say(_landed_line(candidate, outcome, task_ids) + worth_reading.log_suffix(outcome))

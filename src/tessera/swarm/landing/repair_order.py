@@ -24,7 +24,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
 from tessera.library import Tessera
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.schedule import Place, ahead_of
 from tessera.swarm.lifecycle import checkpoint, tasks
 from tessera.swarm.lifecycle.outcomes import Postponed, SentBack

@@ -13,8 +13,9 @@ from tessera.swarm.dependencies import dropped
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.destinations import Destination
-from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX, Candidate
+from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsApproval, Outcome, Refused
 from tessera.swarm.lifecycle.work import stored_output, work_in

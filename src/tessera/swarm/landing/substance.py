@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from tessera.swarm.git.changelogs import is_changelog
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import delivery, tasks
 from tessera.swarm.lifecycle.outcomes import Accepted, NeedsApproval, Refused
 from tessera.swarm.lifecycle.source_code import Edit, classify

@@ -20,8 +20,8 @@ from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.swarm.git import trees
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.history import History
-from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.plans.identity import Source, source_in
 
 COMMITS_KEPT_MAX: Final = 1_000

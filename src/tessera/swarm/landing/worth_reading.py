@@ -5,7 +5,7 @@ They are read from git afterwards, so it does not matter how the work landed, or
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -16,10 +16,8 @@ from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import advances
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.transcript import recording
-
-if TYPE_CHECKING:
-    from tessera.swarm.landing.pipeline import Candidate
 
 EXCERPTS_LOGGED_MAX: Final = 3
 

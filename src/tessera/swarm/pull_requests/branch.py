@@ -19,9 +19,9 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.landing import blame, judging
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.history import FILES_SHOWN_MAX, History, message_of
-from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import resolution, sharing
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.pull_requests import texts

@@ -23,9 +23,10 @@ from tessera.swarm.forges.model import (
 )
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import substance
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
-from tessera.swarm.landing.pipeline import Candidate, Stage
+from tessera.swarm.landing.pipeline import Stage
 from tessera.swarm.lifecycle import delivery, origin, tasks
 from tessera.swarm.lifecycle.outcomes import Landed, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.pull_request_state import Awaited

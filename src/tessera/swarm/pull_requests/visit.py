@@ -24,7 +24,7 @@ from tessera.swarm import blockers, config
 from tessera.swarm.forges.model import Forge, PullRequest
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import pull_request_state as state
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Checked, Postponed

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from tessera.features.user_tasks.reviews.verdicts import review_in
 
 if TYPE_CHECKING:
-    from tessera.swarm.landing.pipeline import Candidate
+    from tessera.swarm.landing.candidate import Candidate
 
 
 def of(candidate: Candidate) -> list[str]:

@@ -17,8 +17,8 @@ from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, joined
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.history import History
-from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
 from tessera.swarm.runners.prompts import task_prompt

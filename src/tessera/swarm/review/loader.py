@@ -11,8 +11,9 @@ from tessera.features.user_tasks.reviews.verdicts import review_in
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
     from tessera.library import Tessera
+    from tessera.swarm.landing.candidate import Candidate
     from tessera.swarm.landing.destinations import Destination
-    from tessera.swarm.landing.pipeline import Candidate, Stage
+    from tessera.swarm.landing.pipeline import Stage
     from tessera.swarm.lifecycle.outcomes import Outcome
     from tessera.swarm.spec import WorkerSpec
     from tessera.swarm.workspace.workspaces import Workspaces

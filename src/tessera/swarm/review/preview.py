@@ -18,9 +18,9 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import REVIEW_WORKTREE
 from tessera.swarm.landing import judging
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.history import History
-from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief

@@ -15,7 +15,7 @@ from tessera.library import Tessera
 from tessera.swarm import untrusted_files
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.read_only import throwaway

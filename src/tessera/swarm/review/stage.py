@@ -31,8 +31,8 @@ from tessera.features.user_tasks.reviews.verdicts import (
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.git import provenance
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.destinations import Destination
-from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import checkpoint
 from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.work import Cause, fitted

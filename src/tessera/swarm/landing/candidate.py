@@ -1,0 +1,48 @@
+"""The branch that the stages of a landing examine and merge."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from tessera.features.queue.models import TaskView
+from tessera.swarm.dependencies import own_change
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.lifecycle import delivery, tasks
+from tessera.swarm.lifecycle.pull_request_state import inherited
+from tessera.swarm.lifecycle.work import Cause, Work, split_brief
+from tessera.worker import Context
+
+
+@dataclass(frozen=True, eq=False)
+class Candidate:
+    """An agent's finished branch that is waiting to be merged."""
+
+    task: TaskView  # the task that produced the branch
+    output: dict[str, Any]  # that task's output
+    work: Work
+    title: str
+    context: Context  # of the landing task
+    is_redundant: bool = False  # the target branch got the same changes in another way
+    passed: set[str] = field(default_factory=set)  # the trees that have passed the check during this attempt
+
+    @property
+    def is_unchanged(self) -> bool:
+        """True if the task changed no files, and has no pull request to conclude.
+
+        There is then no branch to merge. The task only has to be accepted, and ticked in its plan file.
+        """
+        is_empty = delivery.is_empty(self.output) and inherited(self.task) is None
+        return is_empty or self.is_redundant or tasks.UNCHANGED in self.context.lease.brief
+
+    @property
+    def causes(self) -> tuple[str, ...]:
+        """The reasons why this work was returned to its agent for changes, one per earlier round."""
+        returned = split_brief(self.task.brief)[1]
+        if returned is None:
+            return ()
+        return (Cause.MERGE_QUEUE,) * (returned.times - len(returned.causes)) + returned.causes
+
+    def excluded_commits(self, repository: Repository, tip: str) -> list[str]:
+        """Return the branch's commits whose changes must not be applied to the target's `tip`."""
+        return own_change.excluded_commits(self.context.store, repository, self.task, self.work, tip)
