@@ -3519,7 +3519,7 @@ class AsyncVerbs:
         while part.next is not None:
             part = await self._call("failures", queue=queue, beyond=part.next)
             groups += part.failures
-        from tessera.features.triage.causes import merged
+        from tessera.features.triage.failure_groups import merged
 
         return merged(groups)
 

@@ -53,6 +53,7 @@ _MOVES: Final = (
     (".features.queue", ".features.queue.state", "brief_details briefs event_log event_search label_index"),
     (".features.queue", ".features.queue.state", "lease_deadlines lineages removed_tasks retry_delay"),
     (".features.queue", ".features.queue.state", "stored_results tasks titles transitions"),
+    (".features.triage", ".core.failures", "causes error_lines error_signature"),
     (".features.user_tasks", ".library.user_tasks", "rounds steering"),
     (".service", ".service.callers", "edge_secret key_cache token_buckets"),
     (".service", ".service.claims", "admission admission_limit chained_claims claim_withdrawal fair_queue"),

@@ -107,7 +107,7 @@ class TriageMethods:
         while part.next is not None:
             part = self._call("failures", queue=queue, beyond=part.next)
             groups += part.failures
-        from tessera.features.triage.causes import merged  # imported lazily: few programs need it
+        from tessera.features.triage.failure_groups import merged  # imported lazily: few programs need it
 
         return merged(groups)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tessera.features.triage.causes import cause_of
+from tessera.core.failures.causes import cause_of
 
 FAILURES_AT_FIRST: Final = 3  # similar failures allowed before the command's first success
 FAILURES_LATER: Final = 10  # consecutive similar failures allowed after a success; some tasks may be at fault

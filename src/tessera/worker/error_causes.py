@@ -15,10 +15,10 @@ from typing import Final, NamedTuple
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import TaskFailed, TesseraError
+from tessera.core.failures.causes import cause_of
+from tessera.core.failures.error_signature import codes
 from tessera.core.limits import ERROR_BYTES_MAX
 from tessera.core.names import ERROR_CAUSE
-from tessera.features.triage.causes import cause_of
-from tessera.features.triage.error_signature import codes
 from tessera.worker.children import causes
 from tessera.worker.held_lease import QUERY_SECONDS
 from tessera.worker.outcomes import Failed

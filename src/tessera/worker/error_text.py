@@ -7,7 +7,7 @@ from contextlib import suppress
 import msgspec
 
 from tessera.core.credentials import redaction
-from tessera.features.triage.causes import ANALYZED_BYTES_MAX, truncate_error
+from tessera.core.failures.causes import ANALYZED_BYTES_MAX, truncate_error
 
 
 def redactor_for(brief: object) -> redaction.Redactor:

@@ -12,13 +12,13 @@ from typing import IO, Any, Final, Protocol
 
 import msgspec
 
+from tessera.core.failures.causes import ANALYZED_BYTES_MAX, truncate_error
 from tessera.core.limits import OUTPUT_BYTES_MAX
 from tessera.core.system.atomic_write import atomic_write
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.text.safe_text import json_value, shortened
 from tessera.core.text.text_decoding import NotText, decoded, encoding_of
-from tessera.features.triage.causes import ANALYZED_BYTES_MAX, truncate_error
 from tessera.worker.agent_runs import AgentRun, parse_run
 
 SCRATCH_PREFIX: Final = "tessera-work."  # name prefix of the temporary directories

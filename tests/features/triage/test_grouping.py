@@ -11,14 +11,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.core.limits import ERROR_BYTES_MAX
-from tessera.features.triage.causes import (
+from tessera.core.failures.causes import (
     ERROR_SHOWN_CHARS_MAX,
     cause_of,
     error_excerpt,
     error_summary,
     truncate_error,
 )
+from tessera.core.limits import ERROR_BYTES_MAX
 
 CORPUS: dict[str, list[str]] = json.loads(Path(__file__).with_name("corpus.json").read_text())["errors"]
 LOG = "".join(f"step {number} done\n" for number in range(700))

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tessera.features.triage.causes import cause_of
+from tessera.core.failures.causes import cause_of
 from tessera.library import Tessera
 from tessera.swarm.config import Agents
 from tessera.swarm.runners.agent_limits import AgentLimits

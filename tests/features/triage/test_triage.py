@@ -7,9 +7,9 @@ import json
 import pytest
 
 import tessera
+from tessera.core.failures.causes import cause_of, error_summary
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.features.queue.state.titles import of_beginning
-from tessera.features.triage.causes import cause_of, error_summary
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused
 

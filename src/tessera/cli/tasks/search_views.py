@@ -10,9 +10,9 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.views import ERROR_CHARS, TITLE_CHARS, shown_state
+from tessera.core.failures.causes import error_summary
 from tessera.core.text.money import total_text
 from tessera.core.text.safe_text import shortened, visible
-from tessera.features.triage.causes import error_summary
 
 NEW_IDS_MAX: Final = 10
 

@@ -59,7 +59,7 @@ def _child_results(answer: models.ChildResults) -> Renderable:
 
 @view
 def _tasks(answer: models.Tasks) -> Renderable:
-    from tessera.features.triage.causes import (
+    from tessera.core.failures.causes import (
         error_summary,  # deferred: `claim` and `submit` also load this module
     )
 

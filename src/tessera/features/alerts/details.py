@@ -14,12 +14,12 @@ from msgspec.structs import replace
 
 from tessera.core import old_markers
 from tessera.core.credentials.redaction import Redactor, excerpt, redact
+from tessera.core.failures.causes import headline
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
 from tessera.features.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
 from tessera.features.alerts.rules_file import KEY
 from tessera.features.queue.parking.input_schema import template
 from tessera.features.queue.state import titles
-from tessera.features.triage.causes import headline
 from tessera.features.user_tasks.reviews import questions as review_questions
 
 

@@ -11,6 +11,7 @@ from typing import Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
+from tessera.core.failures.causes import cause_of
 from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, VERIFY_BYTES_PAGE
 from tessera.core.names import CLEANUP_PREFIX, EFFECT_RANK
 from tessera.core.states import DEAD, FAILED, READY, STATE_NUMBER, STATES, WAITING
@@ -21,7 +22,6 @@ from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import label_index, tasks
 from tessera.features.queue.state.lineages import Lineages, successors
 from tessera.features.queue.waits.reasons import wait_reasons
-from tessera.features.triage.causes import cause_of
 from tessera.features.triage.models import TaskFilter
 from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction

@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
+from tessera.core.failures.causes import error_excerpt, headline
 from tessera.core.limits import FAILURES_SCANNED_MAX, INTEGER_MAX
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
@@ -24,7 +25,6 @@ from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import tasks
 from tessera.features.queue.state.lineages import Lineages, successors
 from tessera.features.queue.waits.reasons import wait_reasons
-from tessera.features.triage.causes import error_excerpt, headline
 from tessera.features.triage.filters import TaskScan, workers
 from tessera.features.triage.models import (
     AskFailures,

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from tessera.core.canonical_json import json_text
+from tessera.core.failures.causes import cause_of
 from tessera.core.names import ERROR_CAUSE
-from tessera.features.triage.causes import cause_of
 from tessera.storage.port import Transaction
 
 _REPORTED: Final = re.compile(rb'"%b":"([0-9a-f]{12})"' % ERROR_CAUSE.encode())

@@ -14,13 +14,13 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
 from tessera.core.credentials.redaction import redact
+from tessera.core.failures.causes import error_summary
 from tessera.core.limits import SECOND_US, SHOWN_CHARS_MAX
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.text.money import total_text
 from tessera.core.times.durations import UNITS, format_duration
 from tessera.core.times.timestamps import instant_us, rfc3339
-from tessera.features.triage.causes import error_summary
 from tessera.features.user_tasks.reviews import display, highlighting
 from tessera.features.user_tasks.work import work_in
 from tessera.service.pages.drawing.charts import sparkline

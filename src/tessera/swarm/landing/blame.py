@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tessera.features.triage.causes import error_summary
+from tessera.core.failures.causes import error_summary
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.landing.candidate import Candidate

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from signal import SIGKILL
 from typing import Final
 
+from tessera.core.failures.causes import cause_of
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
-from tessera.features.triage.causes import cause_of
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import submodules
 from tessera.swarm.git.command import GitError

@@ -10,11 +10,11 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from tessera.core.errors import TesseraError
+from tessera.core.failures.causes import error_summary
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import state_word
 from tessera.core.text.money import total_text
 from tessera.features.queue.models import Lease
-from tessera.features.triage.causes import error_summary
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.names import RETURNED, derived_id
 from tessera.swarm import blockers

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
+from tessera.core.failures.causes import error_summary
 from tessera.core.limits import SECOND_US
 from tessera.core.step_endings import interruption
-from tessera.features.triage.causes import error_summary
 from tessera.features.workflows.details import Details, History
 from tessera.features.workflows.folding import Node
 from tessera.features.workflows.members import FINISHED, Member

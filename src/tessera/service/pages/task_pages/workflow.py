@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
+from tessera.core.failures.causes import error_summary
 from tessera.core.limits import SECOND_US, TASKS_PER_CHANGE_MAX
 from tessera.features.access.guard import Guarded
 from tessera.features.queue.models import TaskRef
-from tessera.features.triage.causes import error_summary
 from tessera.features.workflows.details import AskDetails, Details, details
 from tessera.features.workflows.folding import Node, fold
 from tessera.features.workflows.members import URGENCY, Member, Workflow, by_urgency, counts, workflow

@@ -10,9 +10,9 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import Forbidden, NotFound
+from tessera.core.failures.causes import cause_of, error_summary
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.features.triage.causes import cause_of, error_summary
 from tessera.swarm.runners.agent_limits.approvals import Approvals
 
 QUESTION_PREFIX: Final = "failures:"  # of the task ids of its questions

@@ -8,18 +8,12 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
-
-from msgspec.structs import replace
+from typing import Final
 
 from tessera.core.credentials.redaction import redact
+from tessera.core.failures.error_lines import key_lines
+from tessera.core.failures.error_signature import signature
 from tessera.core.limits import ERROR_BYTES_MAX
-from tessera.features.triage.error_lines import key_lines
-from tessera.features.triage.error_signature import signature
-
-if TYPE_CHECKING:
-    from tessera.features.triage.models import FailureGroup
 
 ERROR_SHOWN_CHARS_MAX: Final = 500  # an error shown in a list
 NO_ERROR: Final = "no error was given"
@@ -110,28 +104,3 @@ def error_excerpt(error: str) -> str:
 
 def _sha256(text: str) -> bytes:
     return hashlib.sha256(text.encode(errors="replace")).digest()
-
-
-def merged(groups: Iterable[FailureGroup]) -> list[FailureGroup]:
-    """Merge the failure groups that have the same cause, and return the merged groups, largest first.
-
-    A merged group keeps the error text of the first group that had its cause. Pass the newest groups first,
-    so that the newest error is kept.
-    """
-    by_cause: dict[str, FailureGroup] = {}
-    for group in groups:
-        known = by_cause.get(group.cause)
-        if known is None:
-            by_cause[group.cause] = group
-            continue
-        queues = {**known.queues}
-        for name, count in group.queues.items():
-            queues[name] = queues.get(name, 0) + count
-        by_cause[group.cause] = replace(
-            known,
-            count=known.count + group.count,
-            queues=queues,
-            first_at=min(known.first_at, group.first_at),
-            last_at=max(known.last_at, group.last_at),
-        )
-    return sorted(by_cause.values(), key=lambda group: (-group.count, group.error))
