@@ -132,7 +132,7 @@ def codec_micros() -> dict[str, float]:
     headers = request_parsing.Headers(
         [(b"idempotency-key", b"k" * 36), (b"content-type", b"application/json")]
     )
-    receipt = row.answer(
+    receipt = row.response(
         task_id="t" * 34,
         fencing_token=1,
         ok=True,

@@ -35,7 +35,7 @@ class TimedStore:
     def run(self, operation: str, **fields: Any) -> tuple[float, Any]:
         """Run an operation. Return the milliseconds from begin to commit, and the result."""
         row = SURFACE[operation]
-        job = Job(row.run(), (OWNER, decode(strict_json(fields), row.ask)))
+        job = Job(row.run(), (OWNER, decode(strict_json(fields), row.request)))
         start = time.perf_counter()
         self.writer.begin()
         self.writer.attempt([job])

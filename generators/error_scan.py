@@ -56,7 +56,7 @@ BATCH_ERRORS: dict[type, frozenset[ErrorClass]] = {
 
 def raised_by(row: Row) -> frozenset[ErrorClass]:
     """Return the error classes that an operation can raise."""
-    return BATCH_ERRORS[row.answer] if row.answer in BATCH_ERRORS else reachable_errors(row.verb)
+    return BATCH_ERRORS[row.response] if row.response in BATCH_ERRORS else reachable_errors(row.function)
 
 
 def table_entry(row: Row) -> str:

@@ -97,18 +97,18 @@ def _operation(row: Row) -> list[str]:
     descriptions = {
         name: text for name, text in docstring.args.items() if name in inspect.signature(method).parameters
     }
-    fields = msgspec.structs.fields(row.ask)
-    lines = [f"## {row.name}", "", _doc(row.verb), ""]
+    fields = msgspec.structs.fields(row.request)
+    lines = [f"## {row.name}", "", _doc(row.function), ""]
     if row.path is not None:
         lines += [f"**HTTP:** `{row.method} {row.path}`", ""]
     if row.tool is not None:
         wide = " in the `all` tool set" if row.tool == "wide" else ""
         lines += [f"Available as an [MCP tool](../guides/mcp.md){wide}.", ""]
     if fields:
-        lines += [_fields(row, row.ask, fields, descriptions), ""]
+        lines += [_fields(row, row.request, fields, descriptions), ""]
     for field in fields:
         part = _listed_model(field.type)
-        if part is not None and part not in {other.ask for other in SURFACE.values()}:
+        if part is not None and part not in {other.request for other in SURFACE.values()}:
             lines += [
                 f"Each {part.__name__} has:",
                 "",
@@ -126,16 +126,16 @@ def _operation(row: Row) -> list[str]:
 
 
 def _response(row: Row) -> str:
-    name = row.answer.__name__
+    name = row.response.__name__
     link = f"**Response:** [`{name}`](answers.md#{name.lower()})"
-    if row.answer_body == "bytes":
+    if row.response_body == "bytes":
         return f"{link}. Over HTTP, the body is the content and the other fields are headers."
     return link + (", or HTTP 204 if there is nothing yet." if row.waits else ".")
 
 
 def answers() -> str:
     """Return the reference page of all response models, including nested ones."""
-    wanted = list(dict.fromkeys(row.answer for row in SURFACE.values()))
+    wanted = list(dict.fromkeys(row.response for row in SURFACE.values()))
     models_of = {model.__name__: model for model in wanted}
     for model in wanted:  # the list grows during the loop
         for field in msgspec.structs.fields(model):
@@ -216,7 +216,7 @@ def _default(row: Row, field: msgspec.structs.FieldInfo) -> str:
         return "required"
     value = field.default if field.default is not msgspec.NODEFAULT else field.default_factory()  # type: Any
     if value is msgspec.UNSET:
-        first = (initial_values(row.ask) or _LITE_DEFAULTS)[field.name]
+        first = (initial_values(row.request) or _LITE_DEFAULTS)[field.name]
         return f"`{msgspec.json.encode(first).decode()}` on creation, otherwise unchanged"
     return f"`{msgspec.json.encode(value).decode()}`"
 

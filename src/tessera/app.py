@@ -387,7 +387,7 @@ class LocalTransport:
         # authenticate before validating, so that a bad key learns nothing
         caller = self.caller()
         run, request = decode_operation(verb, ask)
-        if row.body == "bytes" or row.takes_steps:
+        if row.body == "bytes" or row.is_multi_transaction:
             from tessera.features.data.files.upload_bodies import chunk_reader, hash_of
             from tessera.storage.operations import run_steps
 
@@ -510,7 +510,7 @@ def decode_operation(verb: str, ask: bytes) -> tuple[Verb, Model]:
 
     Raise `InvalidRequest` if `ask`, the request's JSON, is not valid.
     """
-    request = models.decode(ask, SURFACE[verb].ask)
+    request = models.decode(ask, SURFACE[verb].request)
     return _guarded(verb), task_traces.of_tasks(request, trace_context.current())
 
 

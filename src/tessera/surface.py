@@ -34,9 +34,9 @@ class Row(Struct, frozen=True, dict=True):
     operations.
     """
 
-    does: Verb | str  # the function; a generator of steps if it needs several transactions
-    takes: type[Model] | str
-    gives: type[Answer] | str
+    function_path: Verb | str  # the function; a generator of steps if it needs several transactions
+    request_name: type[Model] | str
+    response_name: type[Answer] | str
     path: str | None  # None if the operation is not available over HTTP
     needs: str
     command: str
@@ -49,8 +49,8 @@ class Row(Struct, frozen=True, dict=True):
     urgent: bool = False  # has a deadline, so it runs ahead of other operations
     provisional: bool = False  # responds immediately, with data that may not be durable yet
     body: str = "json"  # "bytes": the body is the upload; fields go in the path, query and header
-    answer_body: str = "json"  # "bytes": the response body is the content; metadata goes in headers
-    takes_steps: bool = False  # has a JSON body but needs several transactions and the ordered log
+    response_body: str = "json"  # "bytes": the response body is the content; metadata goes in headers
+    is_multi_transaction: bool = False  # has a JSON body but needs several transactions and the ordered log
     flag: str | None = None  # the query flag that selects this operation among those with the same path
     tool: Tool = None  # the MCP tool set that includes the operation
     many: Verb | str | None = None  # a variant that handles many callers' requests together
@@ -62,22 +62,26 @@ class Row(Struct, frozen=True, dict=True):
     @cached_property
     def name(self) -> str:
         """The operation's name, which is the same in the library, in MCP and in the docs."""
-        return self.does.rpartition(".")[2] if isinstance(self.does, str) else str(self.does.__name__)
+        return (
+            self.function_path.rpartition(".")[2]
+            if isinstance(self.function_path, str)
+            else str(self.function_path.__name__)
+        )
 
     @cached_property
-    def verb(self) -> Verb:
+    def function(self) -> Verb:
         """The function that implements the operation."""
-        return _import_function(self.does)
+        return _import_function(self.function_path)
 
     @cached_property
-    def ask(self) -> type[Model]:
+    def request(self) -> type[Model]:
         """The request model."""
-        return _model(self.takes)
+        return _model(self.request_name)
 
     @cached_property
-    def answer(self) -> type[Answer]:
+    def response(self) -> type[Answer]:
         """The response model."""
-        return _model(self.gives)
+        return _model(self.response_name)
 
     @property
     def reads(self) -> bool:
@@ -99,7 +103,7 @@ class Row(Struct, frozen=True, dict=True):
     def start(self, caller: Caller, *arguments: object) -> Operation[Any]:
         """Authorize the caller of a multi-transaction operation, and return the operation's generator."""
         self.authorize(caller)
-        return self.verb(*arguments)
+        return self.function(*arguments)
 
     def run(self) -> Guarded:
         """Return the operation's function, wrapped so that the caller's API key is checked first."""
@@ -107,7 +111,7 @@ class Row(Struct, frozen=True, dict=True):
 
         many = None if self.many is None else _import_function(self.many)
         return Guarded(
-            self.verb,
+            self.function,
             many,
             authorize=self.authorize,
             provisional=self.provisional,
@@ -428,7 +432,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "steps.blobs.step_blob", "ReadStepBlob", "Content", "/v1/tasks/{task_id}/steps/blobs/{sha256}",
-        _QUEUE, "steps", "GET", header="range", answer_body="bytes", shows_steps=True,
+        _QUEUE, "steps", "GET", header="range", response_body="bytes", shows_steps=True,
     ),
     Row(
         "queue.jobs.model_jobs.register_job", "RegisterJob", "Job", "/v1/jobs", _HOLDER, "jobs register",
@@ -477,27 +481,27 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "erasure.tasks.erase_tasks", "EraseTasks", "ErasedTasks", "/v1/erase/tasks",
-        "admin", "tasks erase", takes_steps=True, idempotent=True, slow=True,
+        "admin", "tasks erase", is_multi_transaction=True, idempotent=True, slow=True,
     ),
     Row(
         "erasure.records.erase_records", "EraseRecords", "ErasedKeys", "/v1/erase/records",
-        "admin with store scope", "records erase", takes_steps=True, idempotent=True, slow=True,
+        "admin with store scope", "records erase", is_multi_transaction=True, idempotent=True, slow=True,
     ),
     Row(
         "erasure.objects.erase_objects", "EraseObjects", "ErasedKeys", "/v1/erase/objects",
-        "admin with store scope", "objects erase", takes_steps=True, idempotent=True, slow=True,
+        "admin with store scope", "objects erase", is_multi_transaction=True, idempotent=True, slow=True,
     ),
     Row(
         "erasure.blobs.erase_blob", "EraseBlob", "ErasedBlob", "/v1/erase/blob",
-        "admin with store scope", "blobs erase", takes_steps=True, idempotent=True, slow=True,
+        "admin with store scope", "blobs erase", is_multi_transaction=True, idempotent=True, slow=True,
     ),
     Row(
         "erasure.queues.remove_queue", "RemoveQueue", "RemovedQueue", "/v1/queues/remove",
-        "admin", "queues remove", takes_steps=True, idempotent=True, slow=True,
+        "admin", "queues remove", is_multi_transaction=True, idempotent=True, slow=True,
     ),
     Row(
         "erasure.purging.purge", "Nothing", "Erasure", "/v1/purge",
-        "admin", "purge", takes_steps=True, slow=True,
+        "admin", "purge", is_multi_transaction=True, slow=True,
     ),
     Row(
         "upkeep.export_entries.export_entries", "ExportEntries", "Exported", "/v1/export", "admin", "export",
@@ -569,7 +573,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "data.files.blobs.get_blob", "GetBlob", "Content", "/v1/blobs/{sha256}", _STORE, "blobs get", "GET",
-        header="range", answer_body="bytes",
+        header="range", response_body="bytes",
     ),
     Row(
         "data.files.blobs.blob_meta", "BlobRef", "Blob", "/v1/blobs/{sha256}", _STORE, "blobs show", "GET",
@@ -586,7 +590,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "data.files.objects.get_object", "GetObject", "Content", _OBJECT, _STORE, "objects get", "GET",
-        header="range", answer_body="bytes",
+        header="range", response_body="bytes",
     ),
     Row(
         "data.files.objects.object_meta", "ObjectRef", "ObjectMeta", _OBJECT, _STORE, "objects show", "GET",
@@ -631,11 +635,11 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "lite.claim_next.claim_next", "ClaimNext", "Claimed", "/v1/queues/{queue_id}/claim-next", _AGENT,
-        "lite claim-next", takes_steps=True, tool="wide", idempotent=True,
+        "lite claim-next", is_multi_transaction=True, tool="wide", idempotent=True,
     ),
     Row(
         "lite.claim_next.claim_task", "ClaimTask", "Claimed", "/v1/tasks/{task_id}/claim", _AGENT,
-        "lite claim", takes_steps=True, idempotent=True,
+        "lite claim", is_multi_transaction=True, idempotent=True,
     ),
     Row(
         "lite.define_workspace.define_workspace", "DefineWorkspace", "Workspace", f"{_LITE}/workspaces",
@@ -643,7 +647,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "lite.define_workspace.define_role", "DefineRole", "Role", f"{_LITE}/roles", "admin",
-        "lite role define", takes_steps=True, idempotent=True,
+        "lite role define", is_multi_transaction=True, idempotent=True,
     ),
     Row(
         "lite.define_workspace.assign_queue", "AssignQueue", "WorkspaceQueue", f"{_LITE}/queues", "admin",
@@ -663,12 +667,12 @@ _ROWS: tuple[Row, ...] = (
         _WORKSPACE, "lite workspace show", "GET"),
     Row("lite.queries.claims", "ListClaims", "Claims", f"{_LITE}/claims", _WORKSPACE, "lite claims", "GET"),
     Row("lite.export.topic_messages", "TopicRows", "TopicMessages", f"{_LITE}/topics/{{role_id}}/messages",
-        _WORKSPACE, "lite export", "GET", takes_steps=True),
+        _WORKSPACE, "lite export", "GET", is_multi_transaction=True),
     Row("lite.export.workspace_secret", "WorkspaceRef", "WorkspaceSecret", None,
         "the owner, on the store's machine", "lite secret", "GET"),
     Row(
         "lite.recover_claims.recover_claims", "Nothing", "Recovered", f"{_LITE}/recover", "admin",
-        "lite recover", takes_steps=True, idempotent=True,
+        "lite recover", is_multi_transaction=True, idempotent=True,
     ),
     Row(
         "access.keys.issue_approval", "ApprovalBody", "Approval", None,

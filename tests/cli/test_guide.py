@@ -104,7 +104,7 @@ def _state_after(command: str) -> str:
 def test_guide_mentions_only_existing_fields_and_codes() -> None:
     """The fields and error codes that the guide mentions exist."""
     for _, command, fields in (row for row in ROWS if len(row) == 3 and "tessera" in row[1]):
-        request_fields = {field.name for field in msgspec.structs.fields(SURFACE[command.split()[1]].ask)}
+        request_fields = {field.name for field in msgspec.structs.fields(SURFACE[command.split()[1]].request)}
         assert set(re.findall(r"`(\w+)`", fields)) <= request_fields
     codes = {code for row in ROWS if len(row) == 2 for code in re.findall(r"`(\w+)`", row[0])}
     known = {

@@ -142,7 +142,7 @@ def test_every_operation_has_a_command() -> None:
 def test_every_list_is_paged_by_the_same_options() -> None:
     """Every paginated command has `--limit` and `--after` with the same help."""
     known = dict(commands())
-    lists = [row for row in SURFACE.values() if {"limit", "after"} <= set(row.ask.__struct_fields__)]
+    lists = [row for row in SURFACE.values() if {"limit", "after"} <= set(row.request.__struct_fields__)]
     assert len(lists) > 12
     for row in lists:
         if row.name in ("topic_messages", "export_entries", "transcript", "steps", "group_results"):

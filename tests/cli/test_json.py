@@ -198,10 +198,10 @@ def test_json_matches_the_http_response(outputs: Outputs, index: int) -> None:
     operation, text = outputs[index]
     printed = json.loads(text)
     row = SURFACE[operation]
-    if row.answer is Content:  # for bytes, the metadata that HTTP sends in headers
+    if row.response is Content:  # for bytes, the metadata that HTTP sends in headers
         assert printed.keys() == set(Content.__struct_fields__) - {"pieces"}
         return
-    kinds = RESPONSE_MODELS.get(row.answer, [row.answer, *row.answer.__subclasses__()])
+    kinds = RESPONSE_MODELS.get(row.response, [row.response, *row.response.__subclasses__()])
     forms = [_round_trip(text, kind) for kind in kinds]
     if operation == "issue_key":  # the grant's fields are repeated at the top level for scripts
         grant = printed["grant"]

@@ -229,7 +229,7 @@ def test_backoff_is_capped_and_retries_are_limited() -> None:
 def test_idempotency_fields_exist() -> None:
     """A row's `idempotent_with` names a field of the request, or of the items of one of its lists."""
     for row in SURFACE.values():
-        kind = type_info(row.ask) if row.idempotent_with else None
+        kind = type_info(row.request) if row.idempotent_with else None
         for name in filter(None, row.idempotent_with.split(".")):
             fields = {field.name: field.type for field in getattr(kind, "item_type", kind).fields}
             assert name in fields, row.name

@@ -101,10 +101,10 @@ def test_no_place_is_made_up_of_a_name(end: str) -> None:
 def test_no_request_has_so_many_fields_that_a_refusal_is_cut() -> None:
     """Every request's field list, plus the longest repeated name, fits in an error message."""
     for row in SURFACE.values():
-        said = refusal({"~" * FIELD_CHARS_SHOWN_MAX: 1}, row.ask)
+        said = refusal({"~" * FIELD_CHARS_SHOWN_MAX: 1}, row.request)
         assert said.endswith(")")
         assert len(said) < DETAIL_CHARS_MAX - len("tasks[999]: ")
-        assert all(len(name) < FIELD_CHARS_SHOWN_MAX for name in row.ask.__struct_fields__)
+        assert all(len(name) < FIELD_CHARS_SHOWN_MAX for name in row.request.__struct_fields__)
 
 
 @pytest.mark.parametrize(

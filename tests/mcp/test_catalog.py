@@ -63,7 +63,7 @@ def test_schemas_and_operations_accept_the_same_arguments(name: str) -> None:
     tool = catalog(True)[name]
     validator = jsonschema_rs.validator_for(tool.takes)
     assert validator.is_valid(VALID_ARGUMENTS[name])
-    assert isinstance(tool.ask(VALID_ARGUMENTS[name])[0], tool.row.ask)
+    assert isinstance(tool.ask(VALID_ARGUMENTS[name])[0], tool.row.request)
     assert not validator.is_valid({**VALID_ARGUMENTS[name], "unknown": 1})
     with pytest.raises(InvalidRequest, match="unknown"):
         tool.ask({**VALID_ARGUMENTS[name], "unknown": 1})

@@ -12,7 +12,7 @@ from tests.service.running import RunningService
 
 @pytest.mark.parametrize(
     "name",
-    [name for name, row in ROWS.items() if row.method == "GET" and "after" in row.ask.__struct_fields__],
+    [name for name, row in ROWS.items() if row.method == "GET" and "after" in row.request.__struct_fields__],
 )
 def test_an_empty_after_is_the_same_as_omitting_it(service: RunningService, name: str) -> None:
     """An empty `after` is the same as omitting it."""

@@ -32,13 +32,13 @@ def test_each_operation_succeeds_with_a_sufficient_key(service: RunningService, 
 
     assert reply.status == row.status, reply.body
     assert reply.headers["x-content-type-options"] == "nosniff"
-    if row.answer_body == "bytes":
+    if row.response_body == "bytes":
         assert reply.body
         return
     assert reply.headers["content-type"] == "application/json"
     assert reply.headers["cache-control"] == "no-store"
-    fields = msgspec.structs.fields(row.answer)
-    tag = {row.answer.__struct_config__.tag_field} - {None}
+    fields = msgspec.structs.fields(row.response)
+    tag = {row.response.__struct_config__.tag_field} - {None}
     names = {field.name for field in fields if field.required} | tag, {field.name for field in fields} | tag
     assert names[0] <= reply.json.keys() <= names[1]
 

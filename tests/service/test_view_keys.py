@@ -178,7 +178,7 @@ def test_no_route_or_page_has_a_steps_values(service, key, ui):
 
 def test_every_response_with_a_step_is_marked():
     for row in SURFACE.values():
-        if row.reads and repr(models.Step) in repr(msgspec.inspect.type_info(row.answer)):
+        if row.reads and repr(models.Step) in repr(msgspec.inspect.type_info(row.response)):
             assert row.shows_steps, row.name
 
 

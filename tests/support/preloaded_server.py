@@ -41,7 +41,7 @@ def preload() -> None:
     for name in MODULES:
         import_module(f"tessera.{name}")
     for row in import_module("tessera.surface").SURFACE.values():
-        assert row.verb
+        assert row.function
     dict(import_module("tessera.storage.catalogue").stores())
     templates = import_module("tessera.service.pages.templates_rendering")._environment()
     for name in templates.list_templates():

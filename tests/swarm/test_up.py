@@ -21,7 +21,7 @@ import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
-from tessera.core.system.supervised_process import Part
+from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.service import lifecycle
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
@@ -172,14 +172,14 @@ def test_restart_backoff() -> None:
     """The delay grows while a process keeps exiting."""
     world = World()
     messages = []
-    part = Part("one", ["true"], os.environ, world.runtime())
+    process = SupervisedProcess("one", ["true"], os.environ, world.runtime())
     for delay in (1, 2, 4):
-        part.start_if_due()
-        until(lambda: part.has_exited(messages.append))
+        process.start_if_due()
+        until(lambda: process.has_exited(messages.append))
         assert messages[-1].endswith(f"restarting it in {delay} s")
         world.pass_seconds(delay - 1)
-        part.start_if_due()
-        assert not part.is_running
+        process.start_if_due()
+        assert not process.is_running
         world.pass_seconds(1)
 
 

@@ -254,9 +254,10 @@ def test_wakes_are_delivered_in_admission_order(wake_harness: WakeHarness) -> No
 
 def test_transition_table_covers_every_state() -> None:
     """Every state is reachable, only `acknowledged` is final, and the retry delays match the schedule."""
-    assert {after for _, after in states.DELIVERY} == set(states.DELIVERY_STATES)
+    all_states = {states.PENDING, states.AWAITING_ACK, states.INJECTED, states.ACKNOWLEDGED, states.FAILED}
+    assert {after for _, after in states.DELIVERY} == all_states
     leaving = {before for before, _ in states.DELIVERY} - {None}
-    assert leaving == set(states.DELIVERY_STATES) - {"acknowledged"}
+    assert leaving == all_states - {"acknowledged"}
     delays = [transitions.retry_delay_ms(number) for number in range(1, 7)]
     assert delays == [5_000, 15_000, 60_000, 300_000, 300_000, 300_000]
 

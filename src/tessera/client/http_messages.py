@@ -204,11 +204,11 @@ class Wire:
         if not 200 <= status < 300:
             raise self._error(sent, received)
         try:
-            if row.answer_body == "bytes":
+            if row.response_body == "bytes":
                 response = _content(sent, headers, content, partial=status == 206)
             else:
-                read = _READERS.get(row.answer.__name__, _read)
-                response = _with_other_briefs(read(content, row.answer), headers)
+                read = _READERS.get(row.response.__name__, _read)
+                response = _with_other_briefs(read(content, row.response), headers)
         except (msgspec.MsgspecError, ValueError, KeyError) as error:
             detail = f"unexpected response to {row.name}"
             raise error_responses.unexpected(detail, has_contact=self.endpoint.has_contact) from error
@@ -295,7 +295,7 @@ def _required(model: type[models.Model]) -> frozenset[str]:
 
 def _without_nulls(row: Row, fields: dict[str, Raw]) -> dict[str, Raw]:
     """Drop optional request fields that are null. A required field is always sent, even if it is null."""
-    required = _required(row.ask)
+    required = _required(row.request)
     return {name: value for name, value in fields.items() if name in required or value != _NULL}
 
 
@@ -318,7 +318,7 @@ def _in_header(row: Row, document: bytes, value: Raw) -> str:
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
-        models.decode(document, row.ask)  # validate the request, to raise the same error as the service
+        models.decode(document, row.request)  # validate the request, to raise the same error as the service
     return str(decoded)
 
 
@@ -330,7 +330,7 @@ def _in_path(row: Row, document: bytes, value: Raw) -> str:
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):
-        models.decode(document, row.ask)  # validate the request, to raise the same error as the service
+        models.decode(document, row.request)  # validate the request, to raise the same error as the service
     return str(decoded)
 
 

@@ -51,7 +51,7 @@ class TaskTransport:
             raise Unavailable(detail, definite=False) from error
         if outcome.problem is not None:
             raise from_problem(outcome.problem)
-        return msgspec.json.decode(outcome.response, type=SURFACE[verb].answer)
+        return msgspec.json.decode(outcome.response, type=SURFACE[verb].response)
 
     def as_key(self, secret: str) -> TaskTransport:
         """Return this transport unchanged, and ignore `secret`.

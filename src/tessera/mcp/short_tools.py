@@ -507,7 +507,7 @@ def short_tool(row: Row) -> ShortTool:
     """Build the tool that a row defines."""
     operation = SURFACE[row.operation]
     takes = input_schema(
-        operation.ask, {name: text for name, text in row.takes.items() if text}, frozenset(row.required)
+        operation.request, {name: text for name, text in row.takes.items() if text}, frozenset(row.required)
     )
     gives = {} if row.gives is None else shortened(output_schema(row.gives))
     return ShortTool(

@@ -74,7 +74,7 @@ class Tool(Struct, frozen=True):
             wait = arguments.get(name)
             if isinstance(wait, int | float) and wait > TOOL_WAIT_SECONDS_MAX:
                 raise InvalidRequest(f"{name}: an MCP call can wait at most {TOOL_WAIT_SECONDS_MAX} seconds")
-        return decode(document, self.row.ask), document
+        return decode(document, self.row.request), document
 
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
         """Call the tool and return its result. If the operation fails, return the error as text.
@@ -108,7 +108,7 @@ class Tool(Struct, frozen=True):
         The response to a claim is wrapped in `ClaimResult`, whose `lease` is null if no task was claimed.
         Fields that are newer than the tool, in a regular or a `short` tool set, are omitted.
         """
-        if issubclass(self.row.ask, Claim):
+        if issubclass(self.row.request, Claim):
             is_empty = isinstance(response, Empty)
             response = ClaimResult(None, response.retry_after_seconds) if is_empty else ClaimResult(response)
         return _encode(as_released(response, short=short))
@@ -149,9 +149,9 @@ def tool_of(row: Row, *, short: bool = False) -> Tool:
     """Build an operation's MCP tool, with the fields released in the regular or the `short` tool sets."""
     hidden = partial(hidden_fields, short=short)
     name = row.name
-    response = ClaimResult if issubclass(row.ask, Claim) else row.answer
+    response = ClaimResult if issubclass(row.request, Claim) else row.response
     required = frozenset({row.header} if row.header is not None and row.needs_header else ())
-    takes = input_schema(row.ask, tool_texts.FIELDS.get(name, {}), required, hidden)
+    takes = input_schema(row.request, tool_texts.FIELDS.get(name, {}), required, hidden)
     for wait in waitable.FIELDS:
         if wait in takes["properties"]:
             takes["properties"][wait]["maximum"] = TOOL_WAIT_SECONDS_MAX
@@ -167,5 +167,5 @@ def tool_of(row: Row, *, short: bool = False) -> Tool:
         row.reads,
         row.reads or name in _REPEATABLE,
         name in _DESTRUCTIVE,
-        hidden(row.ask),
+        hidden(row.request),
     )

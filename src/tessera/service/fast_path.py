@@ -98,10 +98,10 @@ def _is_one_transaction(target: RoutedOperation) -> bool:
     row = target.row
     return not (
         row.reads
-        or row.takes_steps
+        or row.is_multi_transaction
         or row.body == "bytes"
         or row.needs == "nothing"
-        or issubclass(row.ask, BATCHES)
+        or issubclass(row.request, BATCHES)
     )
 
 

@@ -102,7 +102,9 @@ def _timers(parts: ServiceParts, engine: AsyncEngine, service: Service) -> Itera
     reap = SURFACE["reap"].run()
 
     def finish_interrupted_lite_claims() -> Awaitable[Any]:
-        return run_steps_async(SURFACE["recover_claims"].verb(Nothing(), parts.ordered_log), engine, OWNER)
+        return run_steps_async(
+            SURFACE["recover_claims"].function(Nothing(), parts.ordered_log), engine, OWNER
+        )
 
     yield run_slot_timer(engine, parts.runtime, service.listening, rest_seconds)
     yield every(parts.settings.reap_seconds, lambda: engine.submit(reap, OWNER, Nothing()))

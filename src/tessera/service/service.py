@@ -206,7 +206,7 @@ class Service(Application):
         if target.row.body == "bytes":
             params = params_from_url(target.row, path_params, fields, request.headers)
             return await self._blobs.put(target, caller, params, request)
-        if target.row.answer_body == "bytes":
+        if target.row.response_body == "bytes":
             return await self._blobs.get(route, target, caller, (path_params, fields), request)
         params = await self._parse_params(request, target, path_params, fields)
         return await self._run(request, target, caller, params)
@@ -283,7 +283,7 @@ class Service(Application):
             return await self._polling.lite_claim(target, caller, params, is_disconnected)
         since_us = self._runtime.elapsed_us()
         try:
-            if target.row.takes_steps:
+            if target.row.is_multi_transaction:
                 operation = target.row.start(caller, params, self._ordered_log)
                 return await run_steps_async(operation, self._engine, caller)
             if target.row.reads:

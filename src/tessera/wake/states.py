@@ -11,7 +11,7 @@ AWAITING_ACK: Final = "awaiting_ack"
 INJECTED: Final = "injected"
 ACKNOWLEDGED: Final = "acknowledged"
 FAILED: Final = "failed"
-DELIVERY_STATES: Final = (PENDING, AWAITING_ACK, INJECTED, ACKNOWLEDGED, FAILED)
+
 WITHDRAWN: Final = "withdrawn"  # An event and a reason for `failed`, because the protocol fixes the states.
 
 

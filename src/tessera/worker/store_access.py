@@ -79,7 +79,7 @@ class LoopTransport(ThreadedTransport):
     async def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation and return its response once the changes are durable."""
         row = SURFACE[verb]
-        if row.reads or row.body == "bytes" or row.takes_steps:
+        if row.reads or row.body == "bytes" or row.is_multi_transaction:
             return await super().call(verb, ask, body)
         if self._caller is None:
             self._caller = await asyncio.get_running_loop().run_in_executor(self._threads, self._local.caller)

@@ -24,7 +24,7 @@ def answers(store: Tessera, verb: str, asks: Asks, together: bool) -> list[Any]:
     """Run requests in order, in one shared transaction or separately, and return the responses."""
     engine = store._transport._engine
     run = SURFACE[verb].run()
-    model = SURFACE[verb].ask
+    model = SURFACE[verb].request
     asked = [(holder._transport.caller(), decode(msgspec.json.encode(ask), model)) for holder, ask in asks]
     if together:
         found = engine.submit(lambda tx, runtime: run.for_many(tx, runtime, asked)).result()

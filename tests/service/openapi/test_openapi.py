@@ -77,7 +77,7 @@ def test_every_operation_is_documented(name: str) -> None:
     if row.body == "json" and row.method != "GET":
         (content,) = operation["requestBody"]["content"].values()
         body = set(resolve(content["schema"])["properties"])
-    fields = set(row.ask.__struct_fields__) - ({"content_type"} if row.body == "bytes" else set())
+    fields = set(row.request.__struct_fields__) - ({"content_type"} if row.body == "bytes" else set())
     assert fields <= parameters | body
     assert not parameters & body
 
@@ -106,7 +106,7 @@ def test_scanned_errors_match_those_raised_in_tests(name: str) -> None:
     """
     found = {kind.code for kind in raised_by(SURFACE[name])}
     common_errors = EVERY_VERB | {"invalid_request"}  # raised by validation, before any operation runs
-    if SURFACE[name].answer.__struct_config__.tag is not None:
+    if SURFACE[name].response.__struct_config__.tag is not None:
         assert RECORDS[name].refusals - common_errors <= found
         return
     assert found - common_errors == RECORDS[name].refusals - common_errors
@@ -189,7 +189,7 @@ def test_request_examples_are_valid() -> None:
                 for parameter in operation["parameters"]
                 if parameter["in"] == "path"
             }
-            models.decode(json.dumps({**content["example"], **path_values}).encode(), row.ask)
+            models.decode(json.dumps({**content["example"], **path_values}).encode(), row.request)
 
 
 def assert_documented(name: str, reply: Reply) -> None:
@@ -213,7 +213,7 @@ def test_every_response_matches_the_document(service: RunningService, name: str)
     """A real response from each operation matches the document."""
     data = OperationData(service)
     row = ROWS[name]
-    worker = row.needs.startswith("the key that claimed") or issubclass(row.ask, Claim)
+    worker = row.needs.startswith("the key that claimed") or issubclass(row.request, Claim)
     reply = call_operation(data, row, data.worker_key if worker else service.admin)
 
     assert reply.status == row.status

@@ -98,7 +98,7 @@ def test_unknown_and_missing_fields_are_rejected(populated: StoreHarness, operat
     """An unknown field is rejected, and so is a missing required field."""
     error = refused(populated, "invalid_request", populated.raw, operation, body(operation, spare=None))
     assert "'spare'" in error.detail
-    for field in msgspec.structs.fields(SURFACE[operation].ask):
+    for field in msgspec.structs.fields(SURFACE[operation].request):
         if field.required:
             request = {
                 name: value for name, value in RECORDS[operation].example.items() if name != field.name
@@ -112,7 +112,7 @@ def test_unknown_and_missing_fields_are_rejected(populated: StoreHarness, operat
 @pytest.mark.parametrize("operation", VERBS)
 def test_fields_of_any_type(populated: StoreHarness, operation: str) -> None:
     """Any JSON value in any field gives a result or one of the operation's listed error codes."""
-    for field in SURFACE[operation].ask.__struct_fields__:
+    for field in SURFACE[operation].request.__struct_fields__:
         for value in JSON_VALUES:
             try:
                 with refusals_store_nothing(populated.path):

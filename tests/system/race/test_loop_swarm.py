@@ -54,7 +54,7 @@ class Caller:
     async def call(self, operation: str, **fields: Any) -> Any:
         """Run an operation on the event loop engine."""
         return await self.engine.submit(
-            OPERATIONS[operation], OWNER, decode(strict_json(fields), SURFACE[operation].ask)
+            OPERATIONS[operation], OWNER, decode(strict_json(fields), SURFACE[operation].request)
         )
 
     async def run(self) -> None:
@@ -89,7 +89,7 @@ class Caller:
     async def claim(self) -> None:
         if self.rng.random() < 0.7:
             lease = await self.call("claim", queue="q", worker=self.name)
-            self.leases += [lease] if isinstance(lease, SURFACE["claim"].answer) else []
+            self.leases += [lease] if isinstance(lease, SURFACE["claim"].response) else []
         else:
             response = await self.call("claim_batch", queue="q", worker=self.name, limit=3)
             self.leases += getattr(response, "leases", [])
@@ -160,7 +160,9 @@ def buggy_operation(tx: Any, runtime: Any) -> None:
 async def run_callers(path: str, receipts: dict[str, str]) -> None:
     """Run all callers concurrently while another process uses the same store."""
     engine = LoopEngine(path, real_runtime(), asyncio.get_running_loop())
-    request = decode(b'{"name":"q","backoff_base_seconds":0,"max_attempts":2}', SURFACE["define_queue"].ask)
+    request = decode(
+        b'{"name":"q","backoff_base_seconds":0,"max_attempts":2}', SURFACE["define_queue"].request
+    )
     await engine.submit(OPERATIONS["define_queue"], OWNER, request)
     neighbour = subprocess.Popen(
         [sys.executable, "-c", NEIGHBOUR, path, str(ACTIONS * 5)], stdout=subprocess.PIPE, text=True

@@ -30,7 +30,6 @@ BANNED = {
         "messages/mail.py",
         "worker/worker.py",
         "testing/loop_thread.py",
-        "testing/subprocesses.py",
         "testing_postgres.py",
     ),
     r"^\s*(import|from) (time|random|secrets|uuid|datetime)\b": (

@@ -42,6 +42,6 @@ def test_every_operation_that_takes_a_list_has_a_case() -> None:
     take_lists = {
         name
         for name, row in SURFACE.items()
-        if any("list[" in str(field.type) for field in msgspec.structs.fields(row.ask))
+        if any("list[" in str(field.type) for field in msgspec.structs.fields(row.request))
     }
     assert take_lists <= covered <= SURFACE.keys()

@@ -15,7 +15,7 @@ from tessera.core import settings
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system import temporary_directories
-from tessera.core.system.supervised_process import FINISH, Part
+from tessera.core.system.supervised_process import FINISH, SupervisedProcess
 from tessera.worker import metrics, program, reports, shutdown
 
 BACKOFF_SECONDS_MAX: Final = 8.0  # short, because healthy tasks wait while one task keeps crashing workers
@@ -32,8 +32,8 @@ class Supervisor:
         self._kill_at_us = 0.0
         self._stop_seconds = (shutdown.APP_GRACE_SECONDS if grace is None else grace) + shutdown.KILL_SECONDS
         self._directory = temporary_directories.TemporaryDirectory(program.SCRATCH_PREFIX)
-        self._parts = {
-            file: Part(
+        self._processes = {
+            file: SupervisedProcess(
                 f"worker process {file.name}",
                 (sys.executable, "-P", "-m", supervised.__name__, str(file), *sys.argv[1:]),
                 os.environ,
@@ -57,25 +57,25 @@ class Supervisor:
             signal.signal(number, lambda number, _: signals.append(number))
         final_codes = (*supervised.FAILED, supervised.ENDED) if drain else supervised.FAILED
         with self._directory:
-            while not all(part.has_ended for part in self._parts.values()):
+            while not all(process.has_ended for process in self._processes.values()):
                 while signals:
                     self._forward(signals.pop(0))
-                for file, part in self._parts.items():
-                    part.start_if_due()
-                    if part.has_exited(reports.log.warning, final_codes):
+                for file, process in self._processes.items():
+                    process.start_if_due()
+                    if process.has_exited(reports.log.warning, final_codes):
                         exits.inc()
                         file.unlink(missing_ok=True)
-                    if part.code in supervised.FAILED and not self._kill_at_us:
+                    if process.code in supervised.FAILED and not self._kill_at_us:
                         self._forward(signal.SIGTERM)
                     if 0 < self._kill_at_us < self._runtime.elapsed_us():
-                        part.finish(signal.SIGKILL)
+                        process.finish(signal.SIGKILL)
                 self._runtime.sleep(POLL_SECONDS)
-        return max(supervised.FAILED.get(part.code or 0, 0) for part in self._parts.values())
+        return max(supervised.FAILED.get(process.code or 0, 0) for process in self._processes.values())
 
     def collect(self) -> list[Metric]:
         """Return the metrics of all processes, with the label `process`."""
         merged: dict[str, Metric] = {}
-        for file in self._parts:
+        for file in self._processes:
             with suppress(FileNotFoundError):  # the process is starting
                 is_silent = self._runtime.now_us() / SECOND_US - file.stat().st_mtime > SILENT_SECONDS_MAX
                 for each in parser.text_string_to_metric_families(file.read_text()):
@@ -97,5 +97,5 @@ class Supervisor:
         if number != FINISH:
             number = signal.SIGINT if self._kill_at_us else signal.SIGTERM  # they ignore a second SIGTERM
             self._kill_at_us = self._kill_at_us or self._runtime.elapsed_us() + self._stop_seconds * SECOND_US
-        for part in self._parts.values():
-            part.finish(number)
+        for process in self._processes.values():
+            process.finish(number)

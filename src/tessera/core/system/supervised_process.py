@@ -16,7 +16,7 @@ FINISH: Final = signal.SIGUSR1  # stop claiming, and exit when the running tasks
 BACKOFF_SECONDS_MAX: Final = 60.0  # between two starts of a process that keeps exiting
 
 
-class Part:
+class SupervisedProcess:
     """A child process that is restarted with exponential backoff whenever it exits.
 
     The backoff is reset once the child has run for `backoff_seconds_max`. The child is killed if this process

@@ -89,7 +89,7 @@ class Meter:
         """True if there are signs that the step calls a model. This never changes an amount."""
         execution = self._execution
         has_paid = execution.held.lease.kind in _paying_kinds
-        return bool(execution.has_budget or self.permit or self.has_emitted or has_paid)
+        return bool(execution.may_have_budget or self.permit or self.has_emitted or has_paid)
 
     def _count_thread(self, thread: Future[Any]) -> None:
         error = None if thread.cancelled() else thread.exception()
@@ -155,7 +155,7 @@ class Meter:
 
 def warn_of_unpriced(execution: Execution, rows: Sequence[Row]) -> None:
     """Warn if the task's budget cannot count some tokens, because their price is unknown."""
-    for row in rows if execution.has_budget else ():
+    for row in rows if execution.may_have_budget else ():
         if "cost_usd" not in row and (row.get("input_tokens") or row.get("output_tokens")):
             prices.warn_of_unpriced(row.get("model", "(not named)"))
 

@@ -182,8 +182,8 @@ class StoreSetup:
         wanted = {**({} if current else NEW_QUEUE), **self._settings, **more}
         stored = to_builtins(current) or {}
         changes: Any = {key: value for key, value in wanted.items() if stored.get(key) != value}
-        has_budget = "max_crashes" in wanted or (current and current.max_crashes)
-        budget: Any = {} if has_budget else {"max_crashes": MAX_CRASHES}
+        has_crash_limit = "max_crashes" in wanted or (current and current.max_crashes)
+        budget: Any = {} if has_crash_limit else {"max_crashes": MAX_CRASHES}
         if not (changes or budget):
             return
         try:

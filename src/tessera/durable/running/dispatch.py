@@ -304,13 +304,13 @@ class Dispatcher:
         """Give the task its declared budget. Whoever enqueued it may not have known the declaration."""
         execution = self.execution
         held = self.execution.held
-        has_own = execution.has_budget and not held.lease.labels  # labels also set `has_budget`
+        has_own = execution.may_have_budget and not held.lease.labels  # any label may have a budget
         is_settled = has_own and execution.history.records  # by an earlier run
         if execution.policy.budget and not (is_settled or execution.policy.is_dry_run):
             await held.request(
                 partial(held.link.store.start_step, held.lease.task_id, **execution.policy.budget)
             )
-            execution.has_budget = True
+            execution.may_have_budget = True
 
     def _branch(self) -> Branch:
         if threading.get_ident() != self._thread:  # known by what it works on, because pools reuse threads

@@ -144,7 +144,7 @@ class Execution:
         self.coroutines: list[tuple[Coroutine[Any, Any, Any], str, bool]] = []
         self.unawaited: Exception | None = None
         self.is_open = self.is_over = self.needs_cleanup = self.has_run_step = False
-        self.has_budget = self.held.lease.has_budget is True
+        self.may_have_budget = self.held.lease.has_budget is True
         self.redone: dict[int, Callable[[], object]] = {}
         self.sharing = Sharing()
         self.collected: dict[Entry, BaseException] = {}

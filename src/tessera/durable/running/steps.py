@@ -390,7 +390,7 @@ class StepCall(Call):
 
     @property
     def _needs_admission(self) -> bool:
-        return (self._execution.has_budget and not self._options.ignore_budget) or bool(self._uses)
+        return (self._execution.may_have_budget and not self._options.ignore_budget) or bool(self._uses)
 
     async def _prepare(self, rest: Callable[[], object], stop: Future[None] | None = None) -> None:
         execution = self._execution

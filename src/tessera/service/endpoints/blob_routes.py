@@ -93,7 +93,7 @@ class BlobRoutes:
         """Fetch the metadata of a blob or object, such as its hash, as a GET with `?meta=true` would."""
         target = route.target("GET", {"meta": "true"})
         assert target is not None
-        params = models.convert({**path_params, **fields}, target.row.ask)
+        params = models.convert({**path_params, **fields}, target.row.request)
         return await self._engine.read(target.run, caller, params)
 
 

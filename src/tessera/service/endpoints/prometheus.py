@@ -56,7 +56,11 @@ ALERTING: Final = (
         if row.path
         for outcome in ("internal", "unavailable")
     ),
-    *((name, "stale_lease") for name, row in SURFACE.items() if "fencing_token" in row.ask.__struct_fields__),
+    *(
+        (name, "stale_lease")
+        for name, row in SURFACE.items()
+        if "fencing_token" in row.request.__struct_fields__
+    ),
 )
 
 

@@ -127,12 +127,12 @@ def params_from_url(row: Row, path_params: dict[str, str], fields: dict[str, str
     if duplicates := path_params.keys() & fields.keys():
         raise InvalidRequest(f"{min(duplicates)}: already in the URL path; remove it from the query string")
     if row.header is None:
-        return models.convert({**path_params, **fields}, row.ask)
+        return models.convert({**path_params, **fields}, row.request)
     if row.header in fields:
         raise InvalidRequest(f"{row.header}: send this as an HTTP header, not in the query string")
     value = headers.single(row.header.replace("_", "-").encode())
     from_header = {} if value is None else {row.header: value.decode("latin-1")}
-    return models.convert({**path_params, **fields, **from_header}, row.ask)
+    return models.convert({**path_params, **fields, **from_header}, row.request)
 
 
 def params_from_body(
@@ -147,10 +147,10 @@ def params_from_body(
     document = strip_bom(body) or b"{}"
     if body:
         check_content_type(headers.get(b"content-type"))
-        check_duplicate_fields(document, row.ask)
+        check_duplicate_fields(document, row.request)
     if path_params:
         document = _with_path_params(document, path_params)
-    params = models.decode(document, row.ask, {*path_params, row.header or ""})
+    params = models.decode(document, row.request, {*path_params, row.header or ""})
     return _with_header(params, row.header, headers) if row.header is not None else params
 
 

@@ -53,7 +53,7 @@ class Response:
 
 def from_result(row: Row, result: Any) -> Response:
     """Build the response for an operation's result. A claim that found no task becomes a 204."""
-    if type(result) is row.answer and not isinstance(result, REPLAYED_RESULTS):  # the common case
+    if type(result) is row.response and not isinstance(result, REPLAYED_RESULTS):  # the common case
         return Response(row.status, PLAIN, _encode(result))
     if isinstance(result, models.Empty):
         return Response(HTTPStatus.NO_CONTENT, [NO_STORE, _retry_after(result.retry_after_seconds)])

@@ -54,7 +54,7 @@ class Operations:
 
     def _parameters(self, rows: list[Row]) -> list[dict[str, Any]]:
         row = rows[0]
-        fields = {field.encode_name: field for field in structs.fields(row.ask)}
+        fields = {field.encode_name: field for field in structs.fields(row.request)}
         found = [self._parameter(row, "path", fields[name], required=True) for name in _path_params(row)]
         described = set(_path_params(row))
         for variant in rows:
@@ -62,7 +62,7 @@ class Operations:
                 text = f"Instead: {_lower(_summary(variant))}."
                 found.append({"name": variant.flag, "in": "query", "description": text, "schema": _FLAG})
             is_in_url = variant.method == "GET" or variant.body == "bytes"
-            for field in structs.fields(variant.ask) if is_in_url else ():
+            for field in structs.fields(variant.request) if is_in_url else ():
                 if field.encode_name not in {*described, variant.header}:
                     described.add(field.encode_name)
                     found.append(self._parameter(variant, "query", field, field.required))
@@ -73,9 +73,9 @@ class Operations:
         # for raw bytes the header is Content-Type, which the body describes
         if row.header is not None and row.body != "bytes":
             found.append(self._parameter(row, "header", fields[row.header], row.needs_header))
-        if row.answer_body == "bytes":
+        if row.response_body == "bytes":
             found += [_header(name, text) for name, text in _CONDITIONS.items()]
-        if issubclass(row.ask, Followed):
+        if issubclass(row.request, Followed):
             found.append(_header("Last-Event-ID", _LAST_EVENT))
         return found
 
@@ -83,7 +83,7 @@ class Operations:
         name = field.encode_name
         if location == "header":
             name = "-".join(part.capitalize() for part in name.split("_"))
-        schema = _not_null(self._schemas.field(row.ask, field, is_request=True))
+        schema = _not_null(self._schemas.field(row.request, field, is_request=True))
         example = Examples(self._schemas.definitions).field(field.encode_name, schema)
         parameter = {
             "name": name,
@@ -105,7 +105,7 @@ class Operations:
                 "content": {media_type: {"schema": {}}},
             }
         outside_body = frozenset(_path_params(row)) | ({row.header} if row.header is not None else set())
-        schema = self._schemas.for_request(row.ask, outside_body)
+        schema = self._schemas.for_request(row.request, outside_body)
         definitions = self._schemas.definitions[schema["$ref"].rsplit("/", 1)[-1]]
         return {
             "required": "required" in definitions,
@@ -139,11 +139,11 @@ def _not_null(schema: Schema) -> Schema:
 
 def _summary(row: Row) -> str:
     """Return the first sentence of an operation's docstring, without the final period."""
-    return prose(row.verb).partition(". ")[0].removesuffix(".")
+    return prose(row.function).partition(". ")[0].removesuffix(".")
 
 
 def _text(row: Row) -> str:
-    return prose(row.verb) if row.flag is None else f"With `{row.flag}`: {_lower(prose(row.verb))}"
+    return prose(row.function) if row.flag is None else f"With `{row.flag}`: {_lower(prose(row.function))}"
 
 
 def _lower(text: str) -> str:

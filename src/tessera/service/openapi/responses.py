@@ -130,24 +130,24 @@ class Responses:
         return found
 
     def _successes(self, row: Row) -> dict[HTTPStatus, dict[str, Any]]:
-        if row.answer is Content:
+        if row.response is Content:
             return _bytes(row)
         result_models = _result_models(row)
         text = " Or: ".join(map(prose, result_models))
         schema = self._schemas.for_response(result_models)
         example = Examples(self._schemas.definitions).for_response(schema)
         content: dict[str, Any] = {JSON: {"schema": schema, "example": example}}
-        if row.ask in _EVENT_STREAMS:
-            description, events = _EVENT_STREAMS[row.ask]
+        if row.request in _EVENT_STREAMS:
+            description, events = _EVENT_STREAMS[row.request]
             content[EVENTS] = {"schema": {"type": "string", "description": description}, "example": events}
         found = {HTTPStatus(row.status): {"description": text, "headers": headers(), "content": content}}
         for kind in REPLAYED_RESULTS:
-            if issubclass(kind, row.answer) and row.status != HTTPStatus.OK:
+            if issubclass(kind, row.response) and row.status != HTTPStatus.OK:
                 found[HTTPStatus.OK] = {"description": prose(kind), "headers": headers(), "content": content}
-        if row.ask is ReadStream:
+        if row.request is ReadStream:
             description = "With `follow`: the client has already received the `end` event."
             found[HTTPStatus.NO_CONTENT] = {"description": description, "headers": headers()}
-        if issubclass(row.ask, Claim):
+        if issubclass(row.request, Claim):
             description = "No task is available. Retry after the delay in `Retry-After`."
             found[HTTPStatus.NO_CONTENT] = {"description": description, "headers": headers("Retry-After")}
         return found
@@ -158,12 +158,12 @@ def _result_models(row: Row) -> list[type[Any]]:
 
     Most operations have one. Those that return a tagged union have one for each member of the union.
     """
-    if row.answer.__struct_config__.tag is None:
-        return [row.answer]
-    annotation = get_type_hints(row.verb)["return"]
+    if row.response.__struct_config__.tag is None:
+        return [row.response]
+    annotation = get_type_hints(row.function)["return"]
     if get_origin(annotation) not in (None, UnionType):
         annotation = get_args(annotation)[-1]
-    return list(get_args(annotation)) or [row.answer]
+    return list(get_args(annotation)) or [row.response]
 
 
 def _bytes(row: Row) -> dict[HTTPStatus, dict[str, Any]]:
@@ -171,9 +171,9 @@ def _bytes(row: Row) -> dict[HTTPStatus, dict[str, Any]]:
         "ETag",
         "X-Sha256",
         "Accept-Ranges",
-        *(["X-Version", "X-Created-At"] if row.ask is GetObject else []),
+        *(["X-Version", "X-Created-At"] if row.request is GetObject else []),
     ]
-    media_type = BYTES if row.ask is GetObject else OCTETS  # an object keeps the type it was stored with
+    media_type = BYTES if row.request is GetObject else OCTETS  # an object keeps the type it was stored with
     content: dict[str, Any] = {media_type: {"schema": {}}}  # raw bytes have no JSON type
     return {
         HTTPStatus.OK: {"description": "The content.", "headers": headers(*names), "content": content},

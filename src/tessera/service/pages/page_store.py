@@ -23,7 +23,7 @@ async def with_store(actions: PageActions, request: PageRequest, action: Callabl
         row = SURFACE[verb]
         run = actions.read if row.reads else actions.write
         return asyncio.run_coroutine_threadsafe(
-            run(request, verb, models.decode(ask, row.ask)), loop
+            run(request, verb, models.decode(ask, row.request)), loop
         ).result()
 
     name = (request.session.key_name if request.session else None) or "a user of the web UI"

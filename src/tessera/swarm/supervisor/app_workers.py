@@ -14,7 +14,7 @@ from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.system.atomic_write import atomic_write
-from tessera.core.system.supervised_process import Part
+from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.durable import App, Task
 from tessera.durable.deploying.dry_run import DryRun, ReadOnlyTransport, unfinished
 from tessera.features.triage.models import FoundTask
@@ -43,7 +43,7 @@ class AppWorkers:
         call = hashlib.sha256(msgspec.json.encode([task and task.name, brief], order="sorted"))
         self._file = checkout.control_path(f"workflow.{call.hexdigest()[:16]}")
 
-    def part(self, name: str, env: Mapping[str, str], runtime: Runtime) -> Part:
+    def process(self, name: str, env: Mapping[str, str], runtime: Runtime) -> SupervisedProcess:
         """Return the process of the worker `name`. Raise `InvalidRequest` if the app has another store."""
         if (
             self._app._connection.given is not None
@@ -53,7 +53,7 @@ class AppWorkers:
                 f"{self._address} uses {self._app.location}, which is not the swarm's store: remove the"
                 " store from `tessera.App(...)`, or pass it as --store"
             )
-        return Part(
+        return SupervisedProcess(
             name,
             (*TESSERA, "work", self._address, "--worker", name, "--quiet", "--grace", "20"),
             env,

@@ -16,7 +16,7 @@ from typing import Final
 import psutil
 
 from tessera.core.runtime import Runtime
-from tessera.core.system.supervised_process import Part
+from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.storage.writers import exclusive_writers
 from tessera.swarm.processes import strays
 
@@ -26,12 +26,12 @@ PAUSED: Final = b"\nthe swarm is paused. To continue it: fg\n"
 
 
 @contextmanager
-def pausing(parts: Sequence[Part], store_url: str, runtime: Runtime) -> Iterator[None]:
-    """Context manager in which SIGTSTP also stops `parts` and the commands in their worktrees."""
+def pausing(supervised: Sequence[SupervisedProcess], store_url: str, runtime: Runtime) -> Iterator[None]:
+    """Context manager in which SIGTSTP also stops `supervised` and the commands in their worktrees."""
 
     def pause(*_: object) -> None:
         signal.signal(signal.SIGTSTP, signal.SIG_IGN)
-        pids = [part.pid for part in parts if part.pid is not None]
+        pids = [process.pid for process in supervised if process.pid is not None]
         with ExitStack() as stopped:
             stopped.callback(signal.signal, signal.SIGTSTP, pause)
             stopped.enter_context(_workers_stopped(pids, store_url, runtime))

@@ -17,7 +17,7 @@ import msgspec
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked, try_lock
-from tessera.core.system.supervised_process import FINISH, Part
+from tessera.core.system.supervised_process import FINISH, SupervisedProcess
 from tessera.swarm.spec import WorkerSpec
 from tessera.wake.system.processes import started
 
@@ -26,22 +26,22 @@ STOP_SECONDS: Final = 30.0  # for a worker to release its tasks
 _WORKER: Final = (sys.executable, "-P", "-m", "tessera.swarm.supervisor.worker_process")
 
 
-def worker_part(spec: WorkerSpec, env: Mapping[str, str], runtime: Runtime) -> Part:
+def supervised_worker(spec: WorkerSpec, env: Mapping[str, str], runtime: Runtime) -> SupervisedProcess:
     """Return a supervised process that runs the worker described by `spec`.
 
     The worker reads `spec` from stdin. Its command-line argument (`work` or `land`) is only a label for
     `ps`.
     """
     role = "land" if spec.agents is None else "work"
-    return Part(spec.name, (*_WORKER, role), env, runtime, msgspec.json.encode(spec))
+    return SupervisedProcess(spec.name, (*_WORKER, role), env, runtime, msgspec.json.encode(spec))
 
 
-def stop_all(parts: Sequence[Part]) -> None:
+def stop_all(supervised: Sequence[SupervisedProcess]) -> None:
     """Stop processes concurrently."""
-    for part in parts:
-        part.finish(signal.SIGTERM)
-    for part in parts:
-        part.wait(STOP_SECONDS)
+    for process in supervised:
+        process.finish(signal.SIGTERM)
+    for process in supervised:
+        process.wait(STOP_SECONDS)
 
 
 class Signals:

@@ -13,7 +13,7 @@ from tessera.core.errors import InvalidRequest, RateLimited, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import Runtime
-from tessera.core.system.supervised_process import Part
+from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.library import Tessera
 from tessera.swarm import gates
@@ -31,7 +31,7 @@ from tessera.swarm.supervisor import job_control, last_target, leftovers, parts,
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
-from tessera.swarm.supervisor.processes import Signals, stop_all, worker_part
+from tessera.swarm.supervisor.processes import Signals, stop_all, supervised_worker
 from tessera.swarm.supervisor.progress import OpenQuestions
 from tessera.swarm.supervisor.queues import define_queues
 from tessera.swarm.supervisor.report import Run
@@ -86,16 +86,16 @@ class RunningSwarm:
         root = repository.root
         if not landing.push and (others := other_clones.holding_leases(store, swarm.queues, root)):
             raise InvalidRequest(other_clones.explanation(others))
-        workflows = [app.part(other_clones.worker_name("workflows", root), env, runtime)] if app else []
+        workflows = [app.process(other_clones.worker_name("workflows", root), env, runtime)] if app else []
         self._app = app
         app_queues = app.start(store, say, runtime) if app else []
         self._drain = Drain(store, swarm.queues, runtime, app_queues)
         self._questions = OpenQuestions(store, [*swarm.queues, *app_queues], say)
         self._serves_web_ui = not is_service(env["TESSERA_STORE"])
-        self._agents = [worker_part(spec, env, runtime) for spec in parts.agent_specs(swarm, root)]
-        lander = worker_part(parts.lander_spec(swarm, root), env, runtime)
-        self._parts = [*self._services(env), *self._agents, lander, *workflows]
-        self._exited: set[str] = set()  # the names of parts that have not been cleaned up after
+        self._agents = [supervised_worker(spec, env, runtime) for spec in parts.agent_specs(swarm, root)]
+        lander = supervised_worker(parts.lander_spec(swarm, root), env, runtime)
+        self._processes = [*self._services(env), *self._agents, lander, *workflows]
+        self._exited: set[str] = set()  # the names of processes that have not been cleaned up after
         self._other_clones: set[str] = set()
         self._maintain_at_us = self._news_at_us = 0
         self._is_finishing = False
@@ -109,7 +109,7 @@ class RunningSwarm:
         failed during this run, or if an item of the plan has failed or was lost at any time. Raise
         `InvalidRequest` if the preflight checks fail.
         """
-        with job_control.pausing(self._parts, self._store_url, self._runtime):
+        with job_control.pausing(self._processes, self._store_url, self._runtime):
             return self._run(signals, run, drain=drain)
 
     def _run(self, signals: Signals, run: Run, *, drain: bool) -> bool:
@@ -143,7 +143,7 @@ class RunningSwarm:
                     self._say(f"retrying: {error}")
                 signals.stop.wait(POLL_SECONDS)
         finally:
-            stop_all(self._parts)
+            stop_all(self._processes)
         self._clean_up_after_all()
         with suppress(OSError):  # a full disk must not prevent the summary
             last_target.record(self._repository, self._swarm.queues, self._store.counts().as_of)
@@ -158,7 +158,7 @@ class RunningSwarm:
         polling = [queues[0] + POLLING_QUEUE_SUFFIX] if self._polls else []
         define_queues(self._store, [*queues, *map(landing_tasks.queue_for, queues), *polling])
 
-    def _services(self, env: Mapping[str, str]) -> list[Part]:
+    def _services(self, env: Mapping[str, str]) -> list[SupervisedProcess]:
         swarm = self._swarm
         services = {}
         if self._serves_web_ui:
@@ -170,7 +170,9 @@ class RunningSwarm:
         if parts.needs_wake_service(swarm, self._repository.root, env, self._runtime):
             services["the wake service"] = ["wake", "serve"]
         env = {"TESSERA_LOG_REQUESTS": "errors", **env}  # an open page would flood the terminal
-        return [Part(name, (*TESSERA, *args), env, self._runtime) for name, args in services.items()]
+        return [
+            SupervisedProcess(name, (*TESSERA, *args), env, self._runtime) for name, args in services.items()
+        ]
 
     def _supervise(self, *, finish: bool, drain: bool) -> bool:
         """Run one pass of the supervisor loop. Return True if `tessera up` should stop.
@@ -179,10 +181,10 @@ class RunningSwarm:
         """
         if finish and not self._is_finishing:
             self._is_finishing = True
-            for part in self._agents:
-                part.finish()
+            for process in self._agents:
+                process.finish()
             self._say("no new tasks will start; the running tasks will finish and land")
-        self._exited |= {part.name for part in self._parts if part.has_exited(self._say)}
+        self._exited |= {process.name for process in self._processes if process.has_exited(self._say)}
         now_us = self._runtime.elapsed_us()
         if self._exited or now_us >= self._maintain_at_us:
             self._maintain()
@@ -195,10 +197,14 @@ class RunningSwarm:
             return True
         if drain and (self._drain.is_empty() or self._drain.is_stuck()) and self._has_polled():
             return True
-        if finish and not any(part.is_running for part in self._agents) and not self._drain.is_landing():
+        if (
+            finish
+            and not any(process.is_running for process in self._agents)
+            and not self._drain.is_landing()
+        ):
             return True
-        for part in self._parts:
-            part.start_if_due()
+        for process in self._processes:
+            process.start_if_due()
         return False
 
     def _has_polled(self) -> bool:

@@ -77,8 +77,8 @@ def test_invalid_batches_are_rejected(harness: StoreHarness) -> None:
 def test_concurrent_writes_behave_as_if_serial(harness: StoreHarness) -> None:
     """Concurrent writes behave as if serial: the first for each key wins and the others see its version."""
     run = SURFACE["put_record"].run()
-    ask = SURFACE["put_record"].ask
-    batch = SURFACE["put_records"].ask
+    ask = SURFACE["put_record"].request
+    batch = SURFACE["put_records"].request
     engine = harness.store._transport._engine
     documents = [b'{"store": "s", "key": "k%d", "value": %d}' % (n % 3, n) for n in range(9)]
     jobs = [Job(run, (OWNER, decode(document, ask))) for document in documents]
@@ -99,7 +99,7 @@ def test_failed_batch_writes_nothing_in_a_shared_transaction(harness: StoreHarne
     """A batch that fails partway writes nothing, even when it shares a transaction with other batches."""
     harness.store.put_record("s", "taken", 0)
     run = SURFACE["put_records"].run()
-    ask = SURFACE["put_records"].ask
+    ask = SURFACE["put_records"].request
     batches = [
         [write("s", "new", "lost"), write("s", "taken", "lost")],
         [write("s", "new", "won")],
