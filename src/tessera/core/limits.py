@@ -27,9 +27,6 @@ DETAIL_CHARS_MAX: Final = 300  # an error message that quotes a parser
 WORKER_CHARS_MAX: Final = 200
 LABEL_CHARS_MAX: Final = 200  # an API key's label
 
-NAMES_PER_GRANT_MAX: Final = 1_000  # queue names or task kinds
-KINDS_PER_CLAIM_MAX: Final = 1_000
-QUEUES_PER_CLAIM_MAX: Final = 100
 CLAIMS_PER_BATCH_MAX: Final = 100
 SUBMITS_PER_BATCH_MAX: Final = 100
 HEARTBEATS_PER_BATCH_MAX: Final = 100
@@ -37,8 +34,6 @@ TASKS_PER_BATCH_MAX: Final = 1_000
 RESOURCES_PER_TASK_MAX: Final = 32
 LABELS_PER_TASK_MAX: Final = 8
 CONCURRENCY_MAX: Final = 1_000_000
-PER_MINUTE_MAX: Final = 1_000_000
-PAUSE_SECONDS_MAX: Final = 30 * DAY_SECONDS
 HELD_BACK_COUNTED_MAX: Final = 1_000  # a queue's backlog counts at most this many tasks blocked by limits
 WORKER_PAUSE_SECONDS_MAX: Final = 3_600  # the longest pause that a non-admin key can request
 BATCH_BYTES_MAX: Final = 2 << 20  # one batch of tasks from a file; the service accepts 4 MiB
@@ -47,33 +42,20 @@ MODEL_CHARS_MAX: Final = 200  # an LLM's name
 USAGE_BYTES_MAX: Final = 64 << 10  # the usage report of a model job
 
 CHILDREN_PER_SPLIT_MAX: Final = 100
-CHILDREN_PER_FAN_OUT_MAX: Final = 10_000
 CHILDREN_PER_UPDATE_MAX: Final = 1_000
-GROUPS_AWAITED_MAX: Final = 100_000
-QUESTIONS_AWAITED_MAX: Final = 10_000
 DEPENDENCIES_PER_TASK_MAX: Final = 100
 PRIORITY_MAX: Final = 1_000
-WEIGHT_MAX: Final = 1_000
 
-PARK_SECONDS_MAX: Final = 30 * DAY_SECONDS
 DELAY_SECONDS_MAX: Final = 30 * DAY_SECONDS
-EXPIRY_SECONDS_MAX: Final = 366 * DAY_SECONDS  # the longest time after which a task can be set to expire
-BACKOFF_SECONDS_MAX: Final = 30 * DAY_SECONDS
-KEY_DAYS_MAX: Final = 14
 KEY_REMINDER_SECONDS: Final = 3_600  # between the warnings of a process whose API key expires soon
 RETRY_AFTER_SECONDS_MAX: Final = 30
 
-CRON_CHARS_MAX: Final = 200
-ZONE_CHARS_MAX: Final = 64
-EVERY_SECONDS_MAX: Final = 366 * DAY_SECONDS
 
 QUERY_CHARS_MAX: Final = 4_096
-SCENTS_DEFAULT: Final = 10
 SCENTS_MAX: Final = 100  # results, steps or warnings in one search response
 NOUN_TEXT_BYTES_MAX: Final = 32 << 10  # only this much of an item's text is indexed, which takes a few ms
 TRIGGER_CHARS_MAX: Final = 1_000  # the text of a reflex trigger that queries are compared with
 SLICE_BYTES_DEFAULT: Final = 4 << 10
-SLICE_BYTES_MAX: Final = 64 << 10  # the part of a text returned in one response
 DOCUMENT_FILE_BYTES_MAX: Final = 16 << 20  # a file or pipe with one document, which may be mostly whitespace
 KEY_FILE_BYTES_MAX: Final = 64 << 10
 PAGE_DEFAULT: Final = 100
@@ -132,9 +114,6 @@ TOPIC_MESSAGE_BYTES_MAX: Final = 1_024  # a message in the ordered log must fit 
 
 LEASE_SECONDS_MAX: Final = 3_600
 TITLE_CHARS_MAX: Final = 200  # the title of a workspace task
-ROLES_PER_AGENT_MAX: Final = 100
-CAPABILITIES_MAX: Final = 100  # capabilities that an agent has or a task requires
-ACCOUNTS_PER_ROLE_MAX: Final = 16  # accounts whose messages are accepted in a role's topic
 CONTESTS_PER_CLAIM: Final = 3  # default number of tasks that one claim-next competes for before giving up
 MISSED_RETRY_SECONDS: Final = 1  # suggested retry delay after a lost contest
 CLAIM_REPLAY_SECONDS: Final = 86_400  # how long a claim's idempotency key replays the first response
@@ -144,7 +123,6 @@ CLAIM_STEPS_SECONDS: Final = 60
 CLAIM_POLLS_MAX: Final = 100
 CLAIM_POLL_SECONDS: Final = 0.1  # the interval between those polls
 
-FILTER_CHARS_MAX: Final = 1_000  # the search text in a task filter
 TASKS_PER_CHANGE_MAX: Final = 200  # requeued or cancelled in one transaction
 TASKS_SCANNED_MAX: Final = 10_000  # tasks scanned at a time for matches to a filter
 FAILURES_SCANNED_MAX: Final = 5_000
@@ -156,7 +134,6 @@ ALERT_CHARS_MAX: Final = 600  # a question or error quoted in an alert
 ALERT_TASKS_NAMED: Final = 20  # tasks named in an alert about many tasks
 ALERT_ROLE_SECONDS: Final = 15  # how long a silent node keeps the role of sending alerts
 
-RETENTION_DAYS_MIN: Final = 0  # 0 removes items as soon as they have ended
 RETENTION_DAYS_MAX: Final = 36_500
 REMOVED_TASKS_PAGE: Final = 200  # tasks removed per transaction, which takes a few milliseconds
 REMOVED_ROWS_PAGE: Final = 1_000  # rows without documents removed per transaction
@@ -169,7 +146,6 @@ INTEGER_MAX: Final = 2**53 - 1  # the largest integer that JavaScript represents
 TRANSCRIPT_ENTRY_BYTES_MAX: Final = 64 << 10
 TRANSCRIPT_LABEL_CHARS_MAX: Final = 200
 TRANSCRIPT_ENTRIES_PER_APPEND_MAX: Final = 100
-TRANSCRIPT_OMITTED_BYTES_MAX: Final = 2**44  # before one entry
 TRANSCRIPT_HEAD_BYTES: Final = 1 << 20  # kept from the beginning of an attempt
 TRANSCRIPT_TAIL_BYTES: Final = 1 << 20  # kept from its end
 TRANSCRIPT_ENTRY_OVERHEAD_BYTES: Final = 256  # counted for each entry, which also limits their number
@@ -187,7 +163,6 @@ BLOBS_PER_STEP_MAX: Final = 64
 STEP_INPUT_CHARS_MAX: Final = 16_000
 MESSAGE_VALUE_BYTES_MAX: Final = 128 << 10
 MESSAGES_PER_PAGE_MAX: Final = 20  # each may have the maximum size
-MAILBOXES_AWAITED_MAX: Final = 20
 REMOVED_STEPS_PAGE: Final = 2_000  # per transaction, unless one task and its descendants have more
 
 # Statistics

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import partial
 from operator import is_
-from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta, Raw, Struct, structs
@@ -13,7 +13,11 @@ from msgspec import Meta, Raw, Struct, structs
 from tessera.core import limits, names
 from tessera.core.canonical_json import call_on_fresh_stack, canonical
 from tessera.core.errors import InvalidRequest
+from tessera.core.limits import DAY_SECONDS
 from tessera.core.text import label_text
+
+EXPIRY_SECONDS_MAX: Final = 366 * DAY_SECONDS  # the longest time after which a task can be set to expire
+SLICE_BYTES_MAX: Final = 64 << 10  # the part of a text returned in one response
 
 Name = Annotated[str, Meta(pattern=names.NAME_PATTERN)]
 NameOrAll = Annotated[str, Meta(pattern=names.NAME_OR_ALL_PATTERN)]
@@ -29,14 +33,14 @@ EffectClass = Literal["read", "write-internal", "write-repo", "public"]
 Scope = Literal["admin", "store", "agent:runtime", "delegate", "view"]
 Dependencies = Annotated[list[TaskId], Meta(max_length=limits.DEPENDENCIES_PER_TASK_MAX)]
 Delay = Annotated[float, Meta(ge=0, le=limits.DELAY_SECONDS_MAX)]
-Expiry = Annotated[float, Meta(ge=0, le=limits.EXPIRY_SECONDS_MAX)]
+Expiry = Annotated[float, Meta(ge=0, le=EXPIRY_SECONDS_MAX)]
 Wait = Annotated[float, Meta(ge=0, le=limits.WAIT_SECONDS_MAX)]
 Reason = Annotated[str, Meta(max_length=limits.REASON_BYTES_MAX)]
 State = Literal["ready", "leased", "waiting", "done", "dead", "cancelled"]
 Limit = Annotated[int, Meta(ge=1, le=limits.PAGE_MAX)]
 AfterId = Annotated[str, Meta(max_length=128)]  # last id of the previous page; empty for the first page
 After = Annotated[int, Meta(ge=0, le=limits.INTEGER_MAX)]  # a numeric cursor
-Slice = Annotated[int, Meta(ge=1, le=limits.SLICE_BYTES_MAX)]  # the length of a text slice in bytes
+Slice = Annotated[int, Meta(ge=1, le=SLICE_BYTES_MAX)]  # the length of a text slice in bytes
 Key = Annotated[str, Meta(pattern=names.KEY_PATTERN)]  # the key of a record or object
 BudgetUsd = Annotated[float, Meta(gt=0, le=limits.INTEGER_MAX)]
 BudgetTokens = Annotated[int, Meta(ge=1, le=limits.INTEGER_MAX)]

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.core.limits import BACKOFF_SECONDS_MAX
+from tessera.features.queue.models import BACKOFF_SECONDS_MAX
 from tessera.features.queue.state.retry_delay import delay_seconds, delay_us
 from tests.support.sample_rows import SECOND, a_queue
 

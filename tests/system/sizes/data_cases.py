@@ -7,10 +7,11 @@ from functools import partial
 from typing import Any
 
 from tessera.core import limits
+from tessera.features.access.models import NAMES_PER_GRANT_MAX
 from tessera.features.alerts import node_role, stored_alerts
 from tessera.features.alerts.detection import DetectorState, detect
 from tessera.features.alerts.rules_file import Channel, Rule, Rules
-from tessera.features.lite.models import Claimed
+from tessera.features.lite.models import ACCOUNTS_PER_ROLE_MAX, CAPABILITIES_MAX, ROLES_PER_AGENT_MAX, Claimed
 from tessera.features.lite.recover_claims import CLAIMS_PER_RECOVERY_MAX
 from tessera.library import Tessera
 from tessera.testing import temporary_store
@@ -278,7 +279,7 @@ def tasks_die_together(fixture: QueueFixture, size: int) -> None:
     assert [message.alert.outcome for message in opened + closed] == ([None, "dismissed"] if size else [])
 
 
-@case("issue_key", "issue_approval", minimum=1, maximum=limits.NAMES_PER_GRANT_MAX, error="queues|kinds")
+@case("issue_key", "issue_approval", minimum=1, maximum=NAMES_PER_GRANT_MAX, error="queues|kinds")
 def names_in_a_grant(fixture: QueueFixture, size: int) -> None:
     """The last queue and the last kind of a key's lists are covered."""
     queues, kinds = ([*fixture.names(size), last][1:] for last in (fixture.queue, "k"))
@@ -294,7 +295,7 @@ def _workspace(fixture: QueueFixture) -> str:
     return workspace
 
 
-@case("define_agent", "define_lite_task", maximum=limits.CAPABILITIES_MAX, error="capabilities")
+@case("define_agent", "define_lite_task", maximum=CAPABILITIES_MAX, error="capabilities")
 def capabilities_of_an_agent(fixture: QueueFixture, size: int) -> None:
     """A task that needs every capability and depends on as many tasks is claimed."""
     workspace = _workspace(fixture)
@@ -307,12 +308,12 @@ def capabilities_of_an_agent(fixture: QueueFixture, size: int) -> None:
     assert sorted(outcome.task_id for outcome in claimed.dependencies) == sorted(ids)
 
 
-@case("define_agent", "claim_next", "claim_task", maximum=limits.ROLES_PER_AGENT_MAX, error="role_ids")
+@case("define_agent", "claim_next", "claim_task", maximum=ROLES_PER_AGENT_MAX, error="role_ids")
 def roles_of_an_agent(fixture: QueueFixture, size: int) -> None:
     """An agent claims the task of its last role, and nothing without a role."""
     workspace = _workspace(fixture)
     roles = [f"role_{number}" for number in range(size)]
-    for role in roles if size <= limits.ROLES_PER_AGENT_MAX else ():
+    for role in roles if size <= ROLES_PER_AGENT_MAX else ():
         fixture.store.define_role(workspace, role, role)
     fixture.store.define_agent(workspace, "agt_ann", roles)
     put(fixture.store, workspace, fixture.queue, required_role_id=[ROLE, *roles][-1])
@@ -321,7 +322,7 @@ def roles_of_an_agent(fixture: QueueFixture, size: int) -> None:
     )
 
 
-@case("define_role", maximum=limits.ACCOUNTS_PER_ROLE_MAX, error="accounts")
+@case("define_role", maximum=ACCOUNTS_PER_ROLE_MAX, error="accounts")
 def accounts_of_a_role(fixture: QueueFixture, size: int) -> None:
     """Every account is stored."""
     accounts = [f"0.0.{1_000 + number}" for number in range(size)]

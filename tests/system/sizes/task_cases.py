@@ -7,6 +7,8 @@ import pytest
 from tessera.core import limits
 from tessera.errors import InvalidRequest, StaleLease
 from tessera.features.queue.creating.split import DESCENDANTS_UNFINISHED_MAX
+from tessera.features.queue.models import CHILDREN_PER_FAN_OUT_MAX, KINDS_PER_CLAIM_MAX, QUEUES_PER_CLAIM_MAX
+from tessera.features.queue.waits.models import QUESTIONS_AWAITED_MAX
 from tests.system.sizes.queue_fixture import LEASE_SECONDS, QueueFixture, nonzero, submission
 from tests.system.sizes.table import case
 
@@ -37,10 +39,10 @@ def enqueue_a_chain(fixture: QueueFixture, size: int) -> None:
     assert fixture.store.task(ids[-1]).depends_on == ids[-2:-1]
 
 
-@case("enqueue_batch", "claim", "claim_batch", maximum=limits.KINDS_PER_CLAIM_MAX, error="kinds")
+@case("enqueue_batch", "claim", "claim_batch", maximum=KINDS_PER_CLAIM_MAX, error="kinds")
 def claim_among_kinds(fixture: QueueFixture, size: int) -> None:
     """Every task has a kind of its own, and the claim lists them all."""
-    kinds = fixture.names(min(size, limits.KINDS_PER_CLAIM_MAX))
+    kinds = fixture.names(min(size, KINDS_PER_CLAIM_MAX))
     fixture.enqueue(fixture.spec(kind, kind=kind, priority=n) for n, kind in enumerate(kinds))
     leases = fixture.store.claim_batch(fixture.queue, "worker", 3, kinds=fixture.names(size))
     assert [lease.kind for lease in leases] == kinds[::-1][:3]
@@ -110,11 +112,11 @@ def claim_and_repeat(fixture: QueueFixture, size: int) -> None:
     assert fixture.counts() == {"leased": size, "ready": 1}
 
 
-@case("claim_batch", minimum=1, maximum=limits.QUEUES_PER_CLAIM_MAX, error="queue", slow_from={"d1": 100})
+@case("claim_batch", minimum=1, maximum=QUEUES_PER_CLAIM_MAX, error="queue", slow_from={"d1": 100})
 def claim_from_many_queues(fixture: QueueFixture, size: int) -> None:
     """Each queue has a delayed task that the claim must make ready first."""
     queues = fixture.names(size)
-    if size <= limits.QUEUES_PER_CLAIM_MAX:
+    if size <= QUEUES_PER_CLAIM_MAX:
         fixture.enqueue(fixture.with_queue(queue).spec(queue, delay_seconds=1) for queue in queues)
     fixture.world.pass_seconds(1)
     leases = fixture.store.claim_batch(queues, "worker", limits.CLAIMS_PER_BATCH_MAX)
@@ -128,11 +130,11 @@ def list_many_claimable_tasks(fixture: QueueFixture, size: int) -> None:
     assert len(fixture.store.claimable(fixture.queue, ["k"], limit=size)) == size
 
 
-@case("announce_worker", minimum=1, maximum=limits.QUEUES_PER_CLAIM_MAX, error="queue", slow_from={"d1": 100})
+@case("announce_worker", minimum=1, maximum=QUEUES_PER_CLAIM_MAX, error="queue", slow_from={"d1": 100})
 def announce_on_many_queues(fixture: QueueFixture, size: int) -> None:
     """A worker can announce itself on as many queues as it can claim from."""
     queues = fixture.names(size)
-    for queue in queues[: limits.QUEUES_PER_CLAIM_MAX]:
+    for queue in queues[:QUEUES_PER_CLAIM_MAX]:
         fixture.with_queue(queue)
     fixture.store.announce_worker("announced", queues, 1)
     assert fixture.store.workers_page().alive == {"announced": True}
@@ -209,7 +211,7 @@ def children_of_one_task(fixture: QueueFixture, size: int) -> None:
     "fan_out",
     "child_results",
     minimum=1,
-    maximum=limits.CHILDREN_PER_FAN_OUT_MAX,
+    maximum=CHILDREN_PER_FAN_OUT_MAX,
     error="children",
     slow_from={"d1": 10_000},
 )
@@ -251,7 +253,7 @@ def groups_of_children(fixture: QueueFixture, size: int) -> None:
 
 @case(
     "update_waits",
-    maximum=limits.QUESTIONS_AWAITED_MAX,
+    maximum=QUESTIONS_AWAITED_MAX,
     error="questions",
     slow_from={"postgres": 10_000, "d1": 10_000},
 )

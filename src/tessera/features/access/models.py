@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Final
 
 from msgspec import Meta, field
 
 from tessera.core import limits, names
 from tessera.core.models import Answer, EffectClass, KnownId, Model, NameOrAll, Scope, WorkspaceId
 
-Covered = Annotated[list[NameOrAll], Meta(min_length=1, max_length=limits.NAMES_PER_GRANT_MAX)]
+NAMES_PER_GRANT_MAX: Final = 1_000  # queue names or task kinds
+KEY_DAYS_MAX: Final = 14
+
+Covered = Annotated[list[NameOrAll], Meta(min_length=1, max_length=NAMES_PER_GRANT_MAX)]
 Effects = Annotated[list[EffectClass], Meta(min_length=1, max_length=len(names.EFFECT_CLASSES))]
 
 
@@ -30,7 +33,7 @@ class ApprovalBody(Model, frozen=True):
     tasks with `claim_next` or `claim_task`). `delegate` instead forbids claiming tasks and answering
     questions, and `view` forbids all changes and reading recorded steps. Records and files are shared by all
     queues, so `queues` does not limit `store`."""
-    days: Annotated[int, Meta(ge=1, le=limits.KEY_DAYS_MAX)] = limits.KEY_DAYS_MAX
+    days: Annotated[int, Meta(ge=1, le=KEY_DAYS_MAX)] = KEY_DAYS_MAX
     """The key's lifetime."""
     workspace_id: WorkspaceId | None = None
     """The tenant (workspace). Required with the `agent:runtime` scope, and otherwise not allowed."""

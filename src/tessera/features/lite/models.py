@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, ClassVar, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
@@ -25,11 +25,15 @@ from tessera.core.models import (
 )
 from tessera.features.queue.models import Input, Outcome
 
+ROLES_PER_AGENT_MAX: Final = 100
+CAPABILITIES_MAX: Final = 100  # capabilities that an agent has or a task requires
+ACCOUNTS_PER_ROLE_MAX: Final = 16  # accounts whose messages are accepted in a role's topic
+
 AgentId = Annotated[str, Meta(pattern=names.AGENT_PATTERN)]
 RoleId = Annotated[str, Meta(pattern=names.ROLE_PATTERN)]
 Label = Annotated[str, Meta(min_length=1, max_length=limits.LABEL_CHARS_MAX)]
-Roles = Annotated[list[RoleId], Meta(max_length=limits.ROLES_PER_AGENT_MAX)]
-Capabilities = Annotated[list[Name], Meta(max_length=limits.CAPABILITIES_MAX)]
+Roles = Annotated[list[RoleId], Meta(max_length=ROLES_PER_AGENT_MAX)]
+Capabilities = Annotated[list[Name], Meta(max_length=CAPABILITIES_MAX)]
 LeaseSeconds = Annotated[int, Meta(ge=1, le=limits.LEASE_SECONDS_MAX)]
 Number = Annotated[int, Meta(ge=-limits.INTEGER_MAX, le=limits.INTEGER_MAX)]
 Reason = Literal[
@@ -94,7 +98,7 @@ class DefineRole(Model, frozen=True):
     name: Label
     topic_id: TopicId | None = None
     lease_seconds: LeaseSeconds | UnsetType | None = UNSET
-    accounts: Annotated[list[AccountId], Meta(max_length=limits.ACCOUNTS_PER_ROLE_MAX)] | UnsetType = UNSET
+    accounts: Annotated[list[AccountId], Meta(max_length=ACCOUNTS_PER_ROLE_MAX)] | UnsetType = UNSET
 
 
 class Role(Answer, frozen=True):
@@ -191,7 +195,7 @@ class _Attempt(Model, frozen=True):
 
     agent_id: KnownId
     idempotency_key: IdempotencyKey
-    role_ids: Annotated[list[KnownId], Meta(max_length=limits.ROLES_PER_AGENT_MAX)] | None = None
+    role_ids: Annotated[list[KnownId], Meta(max_length=ROLES_PER_AGENT_MAX)] | None = None
     lease_seconds: Number | None = None  # values outside 1 to 3,600 are rejected with invalid_lease
 
 

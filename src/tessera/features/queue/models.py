@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
 from tessera.core import limits, names
 from tessera.core.initial_values import Initial
+from tessera.core.limits import DAY_SECONDS
 from tessera.core.models import (
     NULL,
     After,
@@ -41,6 +42,15 @@ from tessera.core.models import (
 )
 from tessera.core.purposes import Purpose, Subject
 
+KINDS_PER_CLAIM_MAX: Final = 1_000
+QUEUES_PER_CLAIM_MAX: Final = 100
+PER_MINUTE_MAX: Final = 1_000_000
+PAUSE_SECONDS_MAX: Final = 30 * DAY_SECONDS
+CHILDREN_PER_FAN_OUT_MAX: Final = 10_000
+WEIGHT_MAX: Final = 1_000
+PARK_SECONDS_MAX: Final = 30 * DAY_SECONDS
+BACKOFF_SECONDS_MAX: Final = 30 * DAY_SECONDS
+
 Line = Annotated[str, Meta(max_length=limits.PROGRESS_BYTES_MAX)]
 Fraction = Annotated[float, Meta(ge=0, le=1)]
 Title = Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]
@@ -63,8 +73,8 @@ class QueueConfig(Answer, frozen=True):
 
 
 AfterResource = Annotated[str, Meta(max_length=200)]
-Pause = Annotated[float, Meta(ge=0, le=limits.PAUSE_SECONDS_MAX)]
-Backoff = Annotated[int, Meta(ge=0, le=limits.BACKOFF_SECONDS_MAX)]
+Pause = Annotated[float, Meta(ge=0, le=PAUSE_SECONDS_MAX)]
+Backoff = Annotated[int, Meta(ge=0, le=BACKOFF_SECONDS_MAX)]
 
 
 class DefineQueue(Model, frozen=True):
@@ -86,7 +96,7 @@ class DefineQueue(Model, frozen=True):
     """The longest delay before the first retry. It doubles after each further failure."""
     backoff_cap_seconds: Annotated[Backoff, Initial(900)] | UnsetType = UNSET
     """The longest delay before any retry."""
-    weight: Annotated[int, Meta(ge=1, le=limits.WEIGHT_MAX), Initial(1)] | UnsetType = UNSET
+    weight: Annotated[int, Meta(ge=1, le=WEIGHT_MAX), Initial(1)] | UnsetType = UNSET
     """The queue's relative share of a worker that serves several queues."""
     paused: Annotated[bool, Initial(False)] | UnsetType = UNSET
     """Whether the queue is paused, so that no tasks can be claimed."""
@@ -150,7 +160,7 @@ class DefineLimit(Model, frozen=True):
     kind: Name | None = None
     resource: ResourceOrAll | None = None
     at_once: Annotated[int, Meta(ge=1, le=limits.CONCURRENCY_MAX)] | None = None
-    per_minute: Annotated[int, Meta(ge=1, le=limits.PER_MINUTE_MAX)] | None = None
+    per_minute: Annotated[int, Meta(ge=1, le=PER_MINUTE_MAX)] | None = None
 
 
 class QueueLimit(Answer, frozen=True):
@@ -174,7 +184,7 @@ class DefineSharedLimit(Model, frozen=True):
 
     resource: ResourceOrAll
     at_once: Annotated[int, Meta(ge=1, le=limits.CONCURRENCY_MAX)] | None = None
-    per_minute: Annotated[int, Meta(ge=1, le=limits.PER_MINUTE_MAX)] | None = None
+    per_minute: Annotated[int, Meta(ge=1, le=PER_MINUTE_MAX)] | None = None
     tokens_per_minute: BudgetTokens | None = None
     """The tokens that durable steps may use in any minute."""
 
@@ -497,8 +507,8 @@ class Tasks(Answer, frozen=True):
     next: str | None
 
 
-QueueNames = Annotated[list[Name], Meta(min_length=1, max_length=limits.QUEUES_PER_CLAIM_MAX)]
-Kinds = Annotated[list[Name], Meta(max_length=limits.KINDS_PER_CLAIM_MAX)]
+QueueNames = Annotated[list[Name], Meta(min_length=1, max_length=QUEUES_PER_CLAIM_MAX)]
+Kinds = Annotated[list[Name], Meta(max_length=KINDS_PER_CLAIM_MAX)]
 EffectClasses = Annotated[list[EffectClass], Meta(max_length=len(names.EFFECT_CLASSES))]
 ClaimLimit = Annotated[int, Meta(ge=1, le=limits.CLAIMS_PER_BATCH_MAX)]
 
@@ -965,7 +975,7 @@ class FanOut(Model, frozen=True):
 
     task_id: KnownId
     fencing_token: Token
-    children: Annotated[list[Child], Meta(min_length=1, max_length=limits.CHILDREN_PER_FAN_OUT_MAX)]
+    children: Annotated[list[Child], Meta(min_length=1, max_length=CHILDREN_PER_FAN_OUT_MAX)]
 
 
 class Children(Answer, frozen=True):
@@ -1019,7 +1029,7 @@ class Park(Model, frozen=True):
     task_id: KnownId
     fencing_token: Token
     reason: Reason
-    resume_within: Annotated[float, Meta(gt=0, le=limits.PARK_SECONDS_MAX)] | None = None
+    resume_within: Annotated[float, Meta(gt=0, le=PARK_SECONDS_MAX)] | None = None
     """Seconds after which the task resumes even without an answer."""
     input_schema: Document = NULL
     """A JSON Schema that the answer must match."""

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
-from tessera.core.limits import INTEGER_MAX, RETENTION_DAYS_MAX, RETENTION_DAYS_MIN
+from tessera.core.limits import INTEGER_MAX, RETENTION_DAYS_MAX
 from tessera.core.models import Answer, KnownId, Model, NameOrAll
+
+RETENTION_DAYS_MIN: Final = 0  # 0 removes items as soon as they have ended
 
 Leaves = Annotated[int, Meta(ge=1, le=INTEGER_MAX)]
 What = Literal["tasks", "outputs", "transcripts", "events", "items", "records", "objects"]

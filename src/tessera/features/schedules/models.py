@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
-from tessera.core import limits
 from tessera.core.initial_values import Initial
+from tessera.core.limits import DAY_SECONDS
 from tessera.core.models import NULL, Answer, Document, Model, Name
 
-Cron = Annotated[str, Meta(min_length=1, max_length=limits.CRON_CHARS_MAX)]
-Zone = Annotated[str, Meta(min_length=1, max_length=limits.ZONE_CHARS_MAX)]
-Every = Annotated[int, Meta(ge=1, le=limits.EVERY_SECONDS_MAX)]
+CRON_CHARS_MAX: Final = 200
+ZONE_CHARS_MAX: Final = 64
+EVERY_SECONDS_MAX: Final = 366 * DAY_SECONDS
+
+Cron = Annotated[str, Meta(min_length=1, max_length=CRON_CHARS_MAX)]
+Zone = Annotated[str, Meta(min_length=1, max_length=ZONE_CHARS_MAX)]
+Every = Annotated[int, Meta(ge=1, le=EVERY_SECONDS_MAX)]
 Missed = Literal["none", "last", "all"]
 Overlap = Literal["wait", "skip", "cancel", "allow"]
 

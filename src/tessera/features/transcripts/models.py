@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 import msgspec
 from msgspec import Meta
@@ -10,6 +10,8 @@ from msgspec import Meta
 from tessera.core import limits
 from tessera.core.models import After, Answer, Document, KnownId, Limit, Model, Token, Version
 from tessera.core.names import STREAM_ID_PATTERN
+
+TRANSCRIPT_OMITTED_BYTES_MAX: Final = 2**44  # before one entry
 
 EntryKind = Literal[
     "prompt", "message", "thought", "tool", "command", "output", "exit", "permission", "notice"
@@ -33,7 +35,7 @@ class NewTranscriptEntry(Model, frozen=True):
     label: Label = ""
     """The command or step that the entry belongs to."""
     exit_code: ExitCode | None = None
-    omitted_bytes: Annotated[int, Meta(ge=0, le=limits.TRANSCRIPT_OMITTED_BYTES_MAX)] = 0
+    omitted_bytes: Annotated[int, Meta(ge=0, le=TRANSCRIPT_OMITTED_BYTES_MAX)] = 0
 
 
 class AppendTranscript(Model, frozen=True):
@@ -113,7 +115,7 @@ class StreamPart(Model, frozen=True):
     """The step's name, for people."""
     chunks: EntryText | None
     """The text of a JSON array of chunks, up to 64 KiB. Null for a reset."""
-    omitted_bytes: Annotated[int, Meta(ge=0, le=limits.TRANSCRIPT_OMITTED_BYTES_MAX)] = 0
+    omitted_bytes: Annotated[int, Meta(ge=0, le=TRANSCRIPT_OMITTED_BYTES_MAX)] = 0
 
 
 class StreamEnd(Model, frozen=True):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
@@ -27,7 +27,9 @@ from tessera.core.models import (
 from tessera.features.queue.limits.models import Budget
 from tessera.features.queue.models import Question, Title
 
-Words = Annotated[str, Meta(max_length=limits.FILTER_CHARS_MAX)]
+FILTER_CHARS_MAX: Final = 1_000  # the search text in a task filter
+
+Words = Annotated[str, Meta(max_length=FILTER_CHARS_MAX)]
 Instant = Annotated[str, Meta(max_length=40)]
 ChangeId = Annotated[str, Meta(pattern=names.CHANGE_PATTERN)]
 Sort = Literal["newest", "oldest", "changed", "priority"]

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
 from tessera.core import limits
 from tessera.core.models import After, Answer, Document, Key, Model, Name, Slice, Version
+
+SCENTS_DEFAULT: Final = 10
 
 Query = Annotated[str, Meta(max_length=limits.QUERY_CHARS_MAX)]
 Scents = Annotated[int, Meta(ge=1, le=limits.SCENTS_MAX)]
@@ -24,7 +26,7 @@ class SearchNouns(Model, frozen=True):
     query: Query
     store: Name | None = None
     bucket: Name | None = None
-    limit: Scents = limits.SCENTS_DEFAULT
+    limit: Scents = SCENTS_DEFAULT
 
 
 class NounScent(Answer, frozen=True):
@@ -131,7 +133,7 @@ class MatchReflex(Model, frozen=True):
     """
 
     query: Query
-    limit: Scents = limits.SCENTS_DEFAULT
+    limit: Scents = SCENTS_DEFAULT
 
 
 class ReflexMatch(Answer, frozen=True):

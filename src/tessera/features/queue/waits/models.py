@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Final
 
 from msgspec import Meta
 
@@ -22,8 +22,12 @@ from tessera.core.models import (
 )
 from tessera.features.queue.models import Child
 
+GROUPS_AWAITED_MAX: Final = 100_000
+QUESTIONS_AWAITED_MAX: Final = 10_000
+MAILBOXES_AWAITED_MAX: Final = 20
+
 WaitName = Annotated[str, Meta(pattern=names.STEP_KEY_PATTERN)]
-GroupNames = Annotated[list[WaitName], Meta(max_length=limits.GROUPS_AWAITED_MAX)]
+GroupNames = Annotated[list[WaitName], Meta(max_length=GROUPS_AWAITED_MAX)]
 
 
 class GroupChild(Child, frozen=True, kw_only=True):
@@ -68,9 +72,9 @@ class UpdateWaits(Model, frozen=True):
     """The groups whose unfinished children to cancel."""
     groups: GroupNames = []
     """The groups that the task waits for."""
-    questions: Annotated[list[WaitQuestion], Meta(max_length=limits.QUESTIONS_AWAITED_MAX)] | None = None
+    questions: Annotated[list[WaitQuestion], Meta(max_length=QUESTIONS_AWAITED_MAX)] | None = None
     """All questions that the task waits for. Default: unchanged."""
-    mailboxes: Annotated[list[WaitMailbox], Meta(max_length=limits.MAILBOXES_AWAITED_MAX)] = []
+    mailboxes: Annotated[list[WaitMailbox], Meta(max_length=MAILBOXES_AWAITED_MAX)] = []
     """The mailboxes that the task waits for."""
     await_budget: bool = False
     """With `suspend`, wait only until a person has raised the task's spent budget."""
