@@ -88,6 +88,16 @@ def paused(dsn, *jobs):
         running.result()
 
 
+def test_concurrent_changes_to_a_queue_are_both_kept(store, dsn):
+    with ThreadPoolExecutor() as threads, paused(dsn, job("pause_queue", name="q")):
+        second = threads.submit(store.define_queue, "q", weight=7)
+        wait_for_lock_waiter(dsn)
+    second.result()
+
+    (queue,) = store.queues()
+    assert (queue.paused, queue.weight) == (True, 7)
+
+
 def test_a_step_with_room_starts_and_ends_in_one_round_trip_each(store, trips):
     store.define_shared_limit("x", at_once=9, per_minute=900, tokens_per_minute=10**6)
     store.define_budget("tenant", usd=900)

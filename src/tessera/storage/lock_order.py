@@ -17,6 +17,7 @@ class Kind(IntEnum):
     `storage/postgres/locks/statements.sql` describes the keys of each kind.
     """
 
+    QUEUE_SETTINGS = auto()
     REQUEUES = auto()
     CLAIM_KEYS = auto()
     SHARED_RULES = auto()

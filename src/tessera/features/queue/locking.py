@@ -29,6 +29,8 @@ def _add_locks(locks: Locks, planner: Planner, operation: str, request: Any) -> 
         locks.others.add(Lock(Kind.CLAIM_KEYS, (key,)))
     if operation in ("requeue", "requeue_tasks"):  # these also lock relatives that the request does not name
         locks.others.add(Lock(Kind.REQUEUES))
+    if operation in ("define_queue", "pause_queue", "resume_queue"):
+        locks.others.add(Lock(Kind.QUEUE_SETTINGS))
     parts = [request, *(part for name in _LISTS for part in getattr(request, name, ()))]
     ids = {part.task_id for part in parts if isinstance(getattr(part, "task_id", None), str)}
     ids.update(getattr(request, "task_ids", None) or ())

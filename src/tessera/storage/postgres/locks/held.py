@@ -22,6 +22,7 @@ from tessera.storage.postgres.statements import PendingResult, Pipeline
 Bound = tuple[Prepared, tuple[object, ...]]
 Keys = list[tuple[Any, ...]]
 _STATEMENTS: Final = {
+    Kind.QUEUE_SETTINGS: "lock_queue_settings",
     Kind.REQUEUES: "lock_requeues",
     Kind.CLAIM_KEYS: "lock_claim_keys",
     Kind.SHARED_RULES: "lock_shared_rules",

@@ -7,6 +7,10 @@
 --
 -- Version 0.5 takes the locks 27 and 35 exclusively, for all limits and for all budgets. Sharing them excludes it.
 
+-- name: lock_queue_settings
+-- Serialize changes to queues, which read all of a queue's settings and write them back.
+select pg_advisory_xact_lock(1413829459, 39);
+
 -- name: lock_requeues
 -- Serialize requeues, which discover the tasks of a family one after another.
 select pg_advisory_xact_lock(1413829459, 9);
