@@ -13,6 +13,7 @@ import tessera
 from tessera.core.errors import REGISTRY, InvalidRequest, StaleLease, TesseraError
 from tessera.features.queue.models import Empty, QueueConfig, Queues
 from tessera.mcp import tool_server, tool_texts
+from tessera.mcp.short_tools import short_catalog
 from tessera.mcp.tool_catalog import catalog, problem, tool_of
 from tessera.surface import SURFACE
 from tests.support import tool_rules
@@ -179,6 +180,17 @@ def test_a_new_field_is_not_returned(tmp_path):
     result = json.loads(tool.encode(with_new_field(Queues)([queue], None)))
 
     assert result["queues"][0].keys() & {"max_attempts", "max_crashes", "added"} == {"max_attempts"}
+    jsonschema_rs.validate(tool.gives, result)
+
+
+def test_a_task_that_expires_matches_the_short_tools_schema(tmp_path):
+    tool = short_catalog(True)["task"]
+    with tessera.open(tmp_path / "store.db") as store:
+        store.define_queue("q")
+        store.enqueue(queue="q", kind="k", brief={}, task_id="t", cancel_after_seconds=60)
+        result = json.loads(tool.encode(store.task("t"), short=True))
+
+    assert "cancel_at" in result
     jsonschema_rs.validate(tool.gives, result)
 
 

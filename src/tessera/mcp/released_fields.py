@@ -97,7 +97,7 @@ _SHORT_FIELDS: Final = {
         "cancel_after_seconds title unique_key unique_until unique_seconds uses alone budget_usd "
         "budget_tokens labels"
     ),
-    "TaskView": "cancel_at",  # returned, although the output schemas omit it
+    "TaskView": "cancel_at",
 }
 
 

@@ -161,9 +161,9 @@ def tool_of(row: Row, *, short: bool = False) -> Tool:
         tool_texts.TITLES[name],
         tool_texts.DESCRIPTIONS[name],
         takes,
-        tagged_output_schema(get_args(ClaimAnswer), hidden_fields)
+        tagged_output_schema(get_args(ClaimAnswer), hidden)
         if name == "claim_next"
-        else output_schema(response, hidden_fields),
+        else output_schema(response, hidden),
         row.reads,
         row.reads or name in _REPEATABLE,
         name in _DESTRUCTIVE,
