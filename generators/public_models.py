@@ -53,7 +53,7 @@ OTHERS: Final = {
 
 def files() -> dict[Path, str]:
     """Return the generated module, by path."""
-    paths = sorted([*PACKAGE.glob("*/models.py"), *PACKAGE.glob("features/**/models.py")])
+    paths = sorted([PACKAGE / "core/models.py", *PACKAGE.glob("features/**/models.py")])
     names = {".".join(path.parent.relative_to(PACKAGE).parts): sorted(_public(path)) for path in paths}
     imports = "\n".join(
         f"    from tessera.{feature}.models import {', '.join(members)}" for feature, members in names.items()

@@ -6,7 +6,7 @@ from io import BytesIO
 from pathlib import Path
 from zipfile import ZipFile
 
-LAST_RELEASE = "ce57eb98d66c0b11b3b061608f1b30e9b8a28529"  # 0.4.0
+LAST_RELEASE = "0781d31c88564d9201986d45b1a4e75ac8daf4a5"  # 0.5.0
 ROOT = Path(__file__).parents[2]
 UNPACKED = ROOT / "build" / "released"
 

@@ -104,6 +104,7 @@ _MERGES: Final = (
     (".service.pages", "sparklines", "charts"),
     (".service.pages", "time_ranges", "periods"),
 )
+_FILES: Final = ("tessera.queue", "tessera.queue.models")  # old paths that Python finds by itself
 _CURRENT: Final = {
     f"tessera{old}.{name}": f"tessera{new}.{name}" for old, new, names in _MOVES for name in names.split()
 } | {f"tessera{parent}.{old}": f"tessera{parent}.{new}" for parent, old, new in _MERGES}
@@ -124,7 +125,10 @@ class MovedModules:
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         """Return a specification if `name` is the old path of an existing module."""
-        if not name.startswith("tessera.") or (current := current_name(name)) == name:
+        if not name.startswith("tessera.") or name in _FILES:
+            return None
+        current = current_name(name)
+        if current == name:
             return None
         from importlib.util import find_spec  # imported lazily, for the start-up of commands
 

@@ -1,4 +1,4 @@
-"""The module paths of the last release still work: in imports, pickles and stored histories."""
+"""The module paths of earlier releases still work: in imports, pickles and stored histories."""
 
 from __future__ import annotations
 
@@ -64,19 +64,27 @@ if not is_old:
 """
 
 
-@pytest.fixture(scope="module")
-def source():
-    return released_source()
+@pytest.fixture(scope="module", params=["ce57eb98", "0781d31c"])
+def source(request):
+    return released_source(request.param)
 
 
 def test_every_module_is_found(source) -> None:
     paths = (path.relative_to(source).with_suffix("") for path in source.rglob("*.py"))
     names = {".".join(path.parts).removesuffix(".__init__") for path in paths}
-    assert {name for name in names if find_spec(name) is None} == REMOVED
+    assert {name for name in names if find_spec(name) is None} == REMOVED & names
 
 
 @pytest.mark.parametrize(
-    "old", ["queue.models", "lineage.lineages", "durable.task", "plans.formats.markdown"]
+    "old",
+    [
+        "queue.models",
+        "queue.claim",
+        "core.paging",
+        "lineage.lineages",
+        "durable.task",
+        "plans.formats.markdown",
+    ],
 )
 def test_an_old_path_yields_the_current_module(old) -> None:
     name = f"tessera.{old}"

@@ -22,7 +22,7 @@ PAGE = (ROOT / "docs/reference/compatibility.md").read_text(encoding="utf-8")
 MODULES = re.findall(r"^\| `(tessera[\w.]*)` \|[^|]*\|$", PAGE, re.MULTILINE)
 OLDER_PATHS = re.findall(r"^\| `(tessera[\w.]*)` \| (.*) \| `(.*)` \|$", PAGE, re.MULTILINE)
 # Changes since the last release that Griffe reports, but that cannot break a program.
-HARMLESS = {"tessera.durable.handle.Handle.__init__"}  # only Tessera creates handles
+HARMLESS: set[str] = set()
 IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tessera(?:\.\w+)+)")
 
 
