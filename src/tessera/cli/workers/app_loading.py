@@ -59,8 +59,8 @@ def _import_file(path: Path) -> ModuleType:
     root = file.parent
     parts = [] if file.stem == "__init__" else [file.stem]
     while (root / "__init__.py").exists():
-        root = root.parent
         parts = [root.name, *parts]
+        root = root.parent
     module = _import(".".join(parts), str(root))
     found = getattr(module, "__file__", None) or root
     if not file.samefile(found):
