@@ -142,8 +142,8 @@ class TextReader:
                 yield from whole
             if not rest.endswith(("\r", "\n")):
                 partial.append(rest)
+                length += len(rest)
                 rest = ""
-                length = length + len(rest)
             if length > _LINE_CHARS_MAX:
                 raise TooLong(f"line {self._line} is too long: more than {_LINE_CHARS_MAX:,} characters")
         if last := "".join([*partial, rest]):
