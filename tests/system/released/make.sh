@@ -117,6 +117,9 @@ fail retried && tessera requeue retried
 put wide --alone path:src --priority 1 && put narrow --alone path:src/api && put shared --uses account:acme
 tessera enqueue flow picture "{\"blob\": \"$(printf 'A picture.' | tessera blobs put - --json | id sha256)\"}" --task-id picture
 for one in 1 2; do tessera records put facts fact-1 "\"version $((one + 1))\"" --expected-version $one; done
+tessera queues define tenants --turns-by tenant
+queue=tenants put forgotten --label tenant=gone && queue=tenants succeed forgotten 1 && tessera tasks erase forgotten --yes
+queue=tenants put kept --label tenant=stays
 tessera retention set tasks old 0 --yes && tessera retention set outputs hollow 0 --yes
 tessera retention set records facts 0 --yes && tessera retention run
 tessera verify

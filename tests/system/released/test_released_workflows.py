@@ -129,6 +129,16 @@ def test_workflows_continue(workflows: tuple[str, Tessera], released: Path) -> N
     assert len(store.task("parent").children) == 2
 
 
+@pytest.mark.parametrize("released", ["0.6.0"], indirect=True)
+@pytest.mark.parametrize("workflows", ["store", "backup", "export", "postgres"], indirect=True)
+def test_turns_and_erasures_are_kept(workflows: tuple[str, Tessera]) -> None:
+    _, store = workflows
+    assert store.define_queue("tenants").turns_by == "tenant"
+    assert store.claim("tenants", "now").task_id == "kept"
+    with pytest.raises(tessera.errors.NotFound, match="erased"):
+        store.task("forgotten")
+
+
 @pytest.mark.parametrize("released", LATER, indirect=True)
 def test_an_export_imports_completely(released: Path, store: Tessera) -> None:
     lines = released_lines(released)
