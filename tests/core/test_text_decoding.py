@@ -10,7 +10,7 @@ import pytest
 
 from tessera.core.locations.store_urls import resolve_store_url
 from tessera.core.settings import from_environ
-from tessera.core.text.text_decoding import NotText, decoded, read, setting
+from tessera.core.text.text_decoding import NotText, TextReader, TooLong, decoded, read, setting
 
 TEXT = '{"grün": "日本 🎄"}\r\n'
 
@@ -81,3 +81,9 @@ def test_a_windows_env_makes_no_second_store(tmp_path: Path, monkeypatch: pytest
     with tessera.open() as store:
         store.define_queue("q")
     assert {path.name for path in tmp_path.iterdir()} == {"prod.db"}
+
+
+def test_an_endless_line_is_rejected() -> None:
+    reader = TextReader(io.BytesIO(b"first\n" + b"x" * (65 << 20)))
+    with pytest.raises(TooLong, match="line 2 is too long"):
+        list(reader.lines())
