@@ -22,7 +22,7 @@ Name = tuple[str, str]  # a record store or bucket, and a key
 
 def read(tx: Transaction, kind: Kind, names: Iterable[Name]) -> dict[Name, int]:
     """Return the last erased version of those `names` that have one."""
-    by_hash = {_hash(kind, name): name for name in names}
+    by_hash = {hashed_name(kind, name): name for name in names}
     return {by_hash[name_hash]: version for name_hash, version in read_hashed(tx, by_hash).items()}
 
 
@@ -35,9 +35,10 @@ def read_hashed(tx: Transaction, hashes: Iterable[str]) -> dict[str, int]:
 
 def save(tx: Transaction, kind: Kind, place: str, last: Mapping[str, int]) -> None:
     """Record the `last` erased version of keys in a record store or bucket."""
-    rows = [ErasedVersion(_hash(kind, (place, key)), version) for key, version in last.items()]
+    rows = [ErasedVersion(hashed_name(kind, (place, key)), version) for key, version in last.items()]
     tx.save_all("save_erased_version", rows)
 
 
-def _hash(kind: Kind, name: Name) -> str:
+def hashed_name(kind: Kind, name: Name) -> str:
+    """Return the hash under which a name's last erased version is stored."""
     return hashlib.sha256("/".join((kind, *name)).encode()).hexdigest()
