@@ -14,7 +14,7 @@ import subprocess
 import tempfile
 import tomllib
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -23,6 +23,8 @@ from release.build import ROOT, UV, git
 from release.pythons import NEWEST, OLDEST, TUTORIAL, find_python
 from release.test_artifacts import WHEEL
 from tessera.core.names import VERSION
+from tests.system.agents import homes, test_coordination
+from tests.system.agents.model import Model
 from tests.system.repository.test_doc_examples import AGENT, BLOCK, OFFLINE_MODEL, PROLOGUE, free_port
 
 TIMEOUT_SECONDS = 300
@@ -110,6 +112,14 @@ def test_the_quick_starts_and_the_demo_work(installer: str, source: str, python:
     installed = shutil.which("python", path=env["PATH"])
     subprocess.run([UV, "pip", "install", "-q", f"--python={installed}", "openai"], cwd=home, check=True)
     assert "in five words: Exports" in shell(PIPELINE, home / "pipeline", env)
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_the_quick_start_wakes_a_real_agent(source: str, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    scripts, _ = install("uv", SOURCES[source], find_python(TUTORIAL), home)
+    monkeypatch.setattr(homes, "TESSERA", scripts)
+    with closing(Model()) as model:
+        test_coordination.test_the_readme_quick_start(model)
 
 
 def test_uvx_runs_the_wheel(python: str, home: Path) -> None:

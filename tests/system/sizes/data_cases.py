@@ -104,6 +104,16 @@ def record_many_costs(fixture: QueueFixture, size: int) -> None:
     assert fixture.store.workflow_cost(lease.task_id).usd == size
 
 
+@case("check_budget", maximum=1_000, error="shared_with", slow_from={"postgres": 1_000, "d1": 300})
+def share_a_budget_with_many_tasks(fixture: QueueFixture, size: int) -> None:
+    """Each task's cost counts once."""
+    first, *others = fixture.leased(size + 1)
+    for lease in others:
+        fixture.store.record_costs(lease.task_id, lease.fencing_token, [{"key": "c", "cost_usd": 1}])
+    budget = fixture.store.check_budget("task", first.task_id, shared_with=[each.task_id for each in others])
+    assert budget.spent_usd == size
+
+
 @case("answer")
 def wake_many_tasks_with_more_budget(fixture: QueueFixture, size: int) -> None:
     """One answer wakes all children that wait for their parent's budget."""

@@ -14,8 +14,6 @@ from tests.system.sizes import bulk_cases, data_cases, task_cases  # noqa: F401 
 from tests.system.sizes.queue_fixture import QueueFixture
 from tests.system.sizes.table import CASES, ENGINES, Case
 
-pytestmark = pytest.mark.slow
-
 # These leave hundreds of queues behind, which every later reap has to visit.
 LAST = (task_cases.claim_from_many_queues, bulk_cases.many_queues_are_due_together)
 RUNS = [
@@ -26,6 +24,7 @@ RUNS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("url", "case", "size"), RUNS, indirect=["url"], scope="module")
 def test_size(fixture: QueueFixture, case: Case, size: int) -> None:
     """An operation works at every size within its limits, and names the problem outside them."""
