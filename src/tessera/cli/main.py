@@ -35,7 +35,7 @@ COMMANDS: Final[Headings] = {
         "alerts": ("monitoring.alerts", "Get notified of questions, failures and stalled queues."),
     },
     "Tasks": {
-        "enqueue": ("tasks.commands", "Add a task, given its kind and JSON input."),
+        "enqueue": ("tasks.enqueue", "Add a task, given its kind and JSON input."),
         "enqueue-batch": ("tasks.batches", "Add many tasks from a JSON, CSV or Markdown file."),
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),

@@ -62,7 +62,7 @@ FEATURES = (
     "features/erasure",
     "features/upkeep",
 )
-_NAME = re.compile(r"^-- name: (\w+)\n", re.MULTILINE)
+_NAME = re.compile(r"-- name: (\w+)\n")  # without `^`, which would make every command scan far more slowly
 _ROW = re.compile(r"^-- row: (\w+)\n", re.MULTILINE)
 _REMEMBERED = re.compile(r"^-- remembered until: ([\w, ]+)\n", re.MULTILINE)
 _AS_ROWS = re.compile(r"^-- rows: as arrays\n", re.MULTILINE)

@@ -1,4 +1,4 @@
-"""Commands that enqueue, inspect, wait for, cancel and requeue individual tasks."""
+"""Commands that inspect, wait for, cancel and requeue individual tasks."""
 
 from __future__ import annotations
 
@@ -11,10 +11,8 @@ import click
 
 from tessera import models
 from tessera.cli.common import answers, options
-from tessera.cli.common.model_options import TASK_HELP
 from tessera.cli.tasks import bulk, erase, handled_failures, landing_hints, logs, search
 from tessera.cli.tasks.swarm_queues import swarm_queues
-from tessera.cli.tasks.waiting_hints import hint_at_agents
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
 from tessera.core.names import DEFAULT_MAILBOX
@@ -24,72 +22,6 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 _follow = click.option("--follow", is_flag=True, help="If the task was requeued, use its latest successor.")
-
-
-@click.command()
-@options.queue
-@click.argument("kind")
-@click.argument("brief", type=options.DOCUMENT)
-@click.option("--effect", "effect_class", type=options.EFFECT, help=TASK_HELP["effect_class"])
-@click.option("--priority", type=int, help=TASK_HELP["priority"])
-@click.option(
-    "--depends-on",
-    multiple=True,
-    metavar="ID",
-    type=options.TASK_ID,
-    help="Start after this task ends, even if it fails or is cancelled. Repeatable.",
-)
-@click.option("--task-id", "--id", "task_id", metavar="ID", help=TASK_HELP["task_id"])
-@click.option(
-    "--delay", "delay_seconds", type=options.SECONDS, metavar="SECONDS", help=TASK_HELP["delay_seconds"]
-)
-@click.option(
-    "--cancel-after",
-    "--expires-in",
-    "cancel_after_seconds",
-    type=options.SECONDS,
-    metavar="SECONDS",
-    help=TASK_HELP["cancel_after_seconds"],
-)
-@click.option("--title", help=TASK_HELP["title"])
-@click.option("--uses", "--resource", "uses", multiple=True, metavar="NAME", help=TASK_HELP["uses"])
-@click.option("--alone", "--lock", "alone", multiple=True, metavar="NAME", help=TASK_HELP["alone"])
-@click.option("--traceparent", help=TASK_HELP["traceparent"])
-@click.option("--unique-key", "--dedupe-key", "unique_key", metavar="KEY", help=TASK_HELP["unique_key"])
-@click.option("--unique-until", type=click.Choice(["claimed", "ended"]), help=TASK_HELP["unique_until"])
-@click.option(
-    "--unique-for",
-    "unique_seconds",
-    type=options.SECONDS,
-    metavar="SECONDS",
-    help=TASK_HELP["unique_seconds"],
-)
-@options.new_labels
-@click.option(
-    "--budget-usd", type=options.Dollars(min=0, min_open=True), metavar="USD", help=TASK_HELP["budget_usd"]
-)
-@click.option("--budget-tokens", type=click.IntRange(min=1), metavar="N", help=TASK_HELP["budget_tokens"])
-@options.prints
-@options.takes_store
-def enqueue(store: Tessera, emit: Any, **spec: Any) -> None:
-    """Add a task to a queue and print its id.
-
-    KIND is a name of your choice that workers can filter by. BRIEF is the task's input: a JSON object,
-    @FILE, or - for standard input. Create the queue first with `tessera queues define`.
-
-    \b
-    Example:
-      tessera enqueue builds compile '{"target": "docs"}' --priority 5
-      tessera enqueue builds compile @brief.json --depends-on t_0198c2
-      tessera enqueue builds compile '{"target": "docs"}' --unique-key docs
-    """
-    from tessera.core.canonical_json import strict_json
-
-    result = store.door.call("enqueue", strict_json(options.given(**spec)))
-    emit(models.Enqueued(result.task_id))
-    if isinstance(result, models.EnqueuedElsewise):
-        click.echo(f"warning: {result.task_id} already exists and keeps its original brief", err=True)
-    hint_at_agents(spec["queue"])
 
 
 class _TaskCommands(click.Group):
