@@ -50,6 +50,8 @@ def option(field: Field) -> str:
         case inspect.BoolType():
             flag = f"{flag}/--no-{flag}"
             argument = "default=None"
+        case inspect.IntType() | inspect.FloatType() if field.is_nullable:
+            raise TypeError(f"{field.name}: an option cannot reset a number to null: use a numeric default")
         case inspect.IntType():
             argument = "type=options.WHOLE_SECONDS" if is_duration else "type=int"
         case inspect.FloatType():

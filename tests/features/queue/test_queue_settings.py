@@ -45,6 +45,8 @@ def test_a_setting_is_stored_exported_and_reset(name, tmp_path):
     result = CliRunner().invoke(main, ["queues", "define", "q", option, "--store", str(tmp_path / "a.db")])
 
     assert result.exit_code == 0, result.output
+    if name in queue_settings.JSON_SETTINGS:
+        assert f"{name.replace('_', ' ')} {value}" in result.output
     with tessera.open(tmp_path / "a.db") as source, tessera.open(tmp_path / "b.db") as target:
         unchanged = source.define_queue("q")
         assert getattr(unchanged, name) == value

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, view
+from tessera.features.queue import queue_settings
 
 
 @view
@@ -24,7 +25,8 @@ def _backlog(answer: models.Backlog) -> Renderable:
 
 def _state(queue: models.QueueConfig) -> str:
     state = "paused" if queue.paused else "open"
-    return f"{state}, turns by {queue.turns_by}" if queue.turns_by else state
+    settings = (f"{name} {value}" for name, value in queue_settings.for_display(queue).items())
+    return ", ".join([state, *settings])
 
 
 @view

@@ -14,7 +14,7 @@ import msgspec
 
 from tessera.core.canonical_json import json_text
 from tessera.core.initial_values import initial_values
-from tessera.features.queue.models import DefineQueue
+from tessera.features.queue.models import DefineQueue, QueueConfig
 from tessera.features.queue.rows import QueueRow
 from tessera.storage.port import Transaction
 
@@ -53,6 +53,12 @@ def save(tx: Transaction, queue: int, settings: Settings) -> None:
 def json_by_queue(tx: Transaction) -> Mapping[int, Settings]:
     """Return the stored JSON objects, by queue number."""
     return _decoded(tx.one("queue_settings").value)
+
+
+def for_display(config: QueueConfig) -> Settings:
+    """Return those `JSON_SETTINGS` that differ from their defaults, with their names written as words."""
+    values = {name.replace("_", " "): getattr(config, name) for name in JSON_SETTINGS}
+    return {words: value for words, value in values.items() if value is not msgspec.UNSET}
 
 
 def _combined(queue: QueueRow, stored: Settings) -> Settings:

@@ -8,6 +8,7 @@ from tessera import models
 from tessera.core.models import Nothing
 from tessera.features.access.guard import Guarded
 from tessera.features.handover.notes import notes_on_queue
+from tessera.features.queue import queue_settings
 from tessera.service.http.responses import Response
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.monitoring.attention import QUEUES, ROOT_CAUSES
@@ -41,6 +42,7 @@ class QueuePage(Handlers):
             request, "failures", models.AskFailures(queue=params.queue)
         )
         configs: list[models.QueueConfig] = await self._actions.read(request, QUEUES, Nothing())
+        config = next(config for config in configs if config.name == params.queue)
         return await self._attention.page(
             request,
             "queue.html",
@@ -56,7 +58,8 @@ class QueuePage(Handlers):
             slow={item.worker: item for item in slow_workers(params.queue, workers.series)},
             failures=failures,
             causes=await self._actions.read(request, ROOT_CAUSES, failures.failures),
-            config=next(config for config in configs if config.name == params.queue),
+            config=config,
+            other_settings=queue_settings.for_display(config),
             this=path_of("admin", "queues", params.queue),
         )
 
