@@ -3,7 +3,7 @@
 #
 # DIRECTORY receives three stores, backups, an export, a wake store, a message catalog and a repository with a stopped
 # swarm. answers/ records some queries with their output. Services that this script starts are stopped when it exits.
-# The wake store records the path, so choose a DIRECTORY that exists on no other machine.
+# The wake store records the path, so choose a DIRECTORY that exists on no other machine, and delete it afterwards.
 #
 # For NAME = tessera and workflows, copy NAME.db to an empty PostgreSQL database and dump it. Then pack DIRECTORY:
 #
@@ -23,7 +23,7 @@ lease() { tessera claim "$1" --worker "$2" --json > lease.json; task=$(id task_i
 
 # The main store: a task in each state, and one of every other kind of object.
 export TESSERA_STORE=$here/tessera.db
-tessera queues define builds --max-attempts 2 --backoff-base-seconds 0 --weight 3
+tessera queues define builds --max-attempts 2 --backoff-base-seconds 0 --weight 3 --heartbeat-seconds 600 --lease-seconds 3600
 tessera queues define paused && tessera queues pause paused
 tessera enqueue builds compile '{"target": "docs", "text": "naïve 🙂", "number": 0.1}' --task-id done --priority 9 --label tenant=first
 lease builds w1
