@@ -5,7 +5,6 @@ from __future__ import annotations
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, view
-from tessera.features.queue import queue_settings
 
 
 @view
@@ -24,6 +23,8 @@ def _backlog(answer: models.Backlog) -> Renderable:
 
 
 def _state(queue: models.QueueConfig) -> str:
+    from tessera.features.queue import queue_settings  # imported lazily, because it loads `storage`
+
     state = "paused" if queue.paused else "open"
     settings = (f"{name} {value}" for name, value in queue_settings.for_display(queue).items())
     return ", ".join([state, *settings])

@@ -13,7 +13,8 @@ USE_WSL: Final = (
 )
 _POSIX_ONLY: Final = (
     *("demo", "durable", "messages", "service", "swarm", "testing", "testing_postgres", "wake", "worker"),
-    *("client.task_socket", "core.disk_sync", "core.file_lock", "core.service_address"),
+    *("core.locations.service_address", "core.system.disk_sync", "core.system.file_lock"),
+    "client.task_socket",
     *("storage.d1", "storage.disk_state", "storage.forks", "storage.postgres", "storage.sqlite"),
 )
 
