@@ -32,8 +32,8 @@ MODULES = (
     "storage.postgres.engine",
     "storage.sqlite.thread_engine",
     "testing",
-    "wake.daemon",
-    "wake.hooks",
+    "wake.server.daemon",
+    "wake.reporting.hooks",
 )
 
 
