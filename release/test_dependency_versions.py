@@ -40,6 +40,7 @@ TESTS = {
 }
 
 
+@pytest.mark.timeout(1800)  # it runs about 500 tests
 @pytest.mark.parametrize("extras", TESTS)
 @pytest.mark.parametrize(
     ("resolution", "version"), [("lowest-direct", OLDEST), ("highest", TUTORIAL), ("highest", NEWEST)]

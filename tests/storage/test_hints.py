@@ -24,6 +24,7 @@ def test_hints_of_several_features_are_merged() -> None:
         "access",
         "queue",
         "files",
+        "records",
         "upkeep",
     }
 
