@@ -104,7 +104,7 @@ _MERGES: Final = (
     (".service.pages", "sparklines", "charts"),
     (".service.pages", "time_ranges", "periods"),
 )
-_FILES: Final = ("tessera.queue", "tessera.queue.models")  # old paths that Python finds by itself
+_FILES: Final = ("tessera.queue", "tessera.queue.models")  # old paths that need no hook
 _CURRENT: Final = {
     f"tessera{old}.{name}": f"tessera{new}.{name}" for old, new, names in _MOVES for name in names.split()
 } | {f"tessera{parent}.{old}": f"tessera{parent}.{new}" for parent, old, new in _MERGES}
