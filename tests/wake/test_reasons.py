@@ -43,7 +43,7 @@ def _texts(node: ast.AST | None) -> Iterator[str]:
 
 def _reasons_in_source() -> set[str]:
     found: set[str] = set()
-    for path in [*WAKE.glob("*.py"), *(WAKE / "endpoints").glob("*.py"), *(WAKE / "sessions").glob("*.py")]:
+    for path in WAKE.rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Call):
                 place = REASON_ARGUMENTS.get(getattr(node.func, "id", getattr(node.func, "attr", "")))

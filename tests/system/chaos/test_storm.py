@@ -56,10 +56,10 @@ def test_n01_postgres_nodes_on_one_database(tmp_path: Path, seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_n01_postgres_beside_a_node_of_the_last_release(tmp_path: Path, seed: int) -> None:
+def test_n01_postgres_beside_a_node_of_version_0_4(tmp_path: Path, seed: int) -> None:
     """N01: a node from before the upgrade writes records and follows the log, and refuses tasks."""
     with cluster() as (server, dsn):
-        older = Node("older", dsn, tmp_path, released_source())
+        older = Node("older", dsn, tmp_path, released_source("ce57eb98"))
         try:
             with running_deployment(dsn, tmp_path, 2, 4, server, older) as deployment:
                 client = FailoverClient([older.url], deployment.key)
