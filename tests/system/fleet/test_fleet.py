@@ -15,6 +15,7 @@ import pytest
 
 import tessera
 from tessera.testing_postgres import Server, database
+from tests.support.machine_pauses import watching_for_pauses
 from tests.support.postgres_roles import owner_of
 from tests.support.waiting import until
 from tests.system.fleet import workflows
@@ -29,11 +30,12 @@ TENANTS = [f"tenant-{number}" for number in range(8)]
 class Fleet:
     """Workers with an ordinary role, and an operator whose connections do not count towards its limit."""
 
-    def __init__(self, server, role, store, research):
+    def __init__(self, server, role, store, research, was_paused):
         self.server = server
         self.role = role
         self.store = store
         self.research = research
+        self.was_paused = was_paused
         self.workflows = self.most_connections = 0
 
     def enqueue(self, count):
@@ -61,17 +63,23 @@ class Fleet:
     def is_finished(self):
         time.sleep(0.2)  # leaves the processors to the workers
         assert self.supervisor.poll() is None, Path("log").read_text()
-        self.most_connections = max(self.most_connections, self.role.sessions())
+        connections = self.role.sessions()
+        if not self.was_paused():  # workers then replace connections that the server still counts
+            self.most_connections = max(self.most_connections, connections)
         return not self.count("tasks where state < 3")
 
     def check(self):
-        """Assert that each call was made and charged once, without a deadlock or a lost lease."""
+        """Assert that each call was made and charged once, without a deadlock or a lost lease.
+
+        Leases rightly lapse while the machine sleeps. Everything else must hold even then.
+        """
         log = self.server.log.read_text()
         assert "deadlock detected" not in log, log[log.find("deadlock detected") :][:3_000]
         assert self.count("tasks where state = 3") == self.workflows
         after = 0
         while events := self.store.events(after, limit=10_000):
-            assert not [event for event in events if event.type == "lease_lapsed"]
+            lapses = [event for event in events if event.type == "lease_lapsed"]
+            assert not lapses or self.was_paused()
             after = events[-1].seq
         calls = [line.split()[0] for line in Path("calls").read_text().splitlines()]
         assert len(calls) == len(set(calls)) == self.workflows * STEPS
@@ -95,8 +103,8 @@ def fleet(tmp_path, monkeypatch, at_once):
         tessera.open(role.url).close()
         monkeypatch.setenv("TESSERA_STORE", dsn)
         module = runpy.run_path("workflows.py", run_name="workflows")
-        with closing(module["app"]) as app:
-            yield Fleet(server, role, app.store, module["research"])
+        with closing(module["app"]) as app, watching_for_pauses() as was_paused:
+            yield Fleet(server, role, app.store, module["research"], was_paused)
 
 
 @pytest.mark.parametrize(
@@ -123,10 +131,18 @@ def test_a_fleet_finishes_while_budgets_run_out_and_are_raised(fleet, processes,
             else:
                 store.answer(budget.question_id, "allow")
 
+    def supervise():
+        try:
+            raise_spent_budgets()
+        except tessera.Unavailable:
+            if not fleet.was_paused():  # a statement that spans a pause times out
+                raise
+        return fleet.is_finished()
+
     fleet.enqueue(count)
     store.define_budget("tenant", usd=fleet.tenant_usd / 4, per="total")
     with fleet.running(processes):
-        until(lambda: raise_spent_budgets() or fleet.is_finished(), SECONDS_MAX)
+        until(supervise, SECONDS_MAX)
         until(lambda: fleet.role.sessions() == 2 * processes)
     assert raised == set(TENANTS)
     assert fleet.most_connections <= 4 * processes
