@@ -29,6 +29,7 @@ class Job:
         self.log = logs / f"{group.name}.log"
         self.collected = 0
         self.outcomes: dict[str, str] = {}  # by test: running, passed, skipped, failed or stopped
+        self.causes: dict[str, str] = {}  # the first error of each failed test
         self.seconds = 0.0
         self.cpu_seconds = 0.0
         self.status: int | None = None
@@ -93,10 +94,11 @@ class Job:
                     self.outcomes[test] = "skipped"
                 case ["finished", test] if self.outcomes[test] == "running":
                     self.outcomes[test] = "passed"
-                case ["failed", test, report] if not self.interrupted:
+                case ["failed", test, cause, report] if not self.interrupted:
                     self.outcomes[test] = "failed"
+                    self.causes.setdefault(test, cause)
                     yield test, report
-                case ["failed", test, _] if self.outcomes.get(test) != "failed":
+                case ["failed", test, _, _] if self.outcomes.get(test) != "failed":
                     self.outcomes[test] = "stopped"
 
     def interrupt(self) -> None:

@@ -51,7 +51,16 @@ class _Reporter:
 
     def _write_failure(self, report: pytest.CollectReport | pytest.TestReport) -> None:
         captured = [f"--- {title} ---\n{text}" for title, text in report.sections]
-        self._write("failed", report.nodeid, "\n".join([report.longreprtext, *captured]))
+        self._write("failed", report.nodeid, _cause(report), "\n".join([report.longreprtext, *captured]))
 
     def _write(self, *event: object) -> None:
         self._file.write(json.dumps(event) + "\n")
+
+
+def _cause(report: pytest.CollectReport | pytest.TestReport) -> str:
+    """Return one line with the error, and with its location if that is known."""
+    crash = getattr(report.longrepr, "reprcrash", None)
+    if crash is None:
+        return report.longreprtext.rpartition("\n")[2]
+    message = crash.message.partition("\n")[0]
+    return f"{Path(crash.path).name}:{crash.lineno}: {message}"

@@ -13,6 +13,7 @@ from make.runner.job import Job, pytest_command
 
 PROGRESS_INTERVAL_SECONDS = 60  # without a terminal
 LOG_LINES_MAX = 200
+CAUSE_CHARS_MAX = 200
 RERUN_TESTS_MAX = 20  # with more failures, the command reruns the whole group
 
 
@@ -61,7 +62,7 @@ class Report:
             self.failure(job, job.problem, "\n".join(lines[-LOG_LINES_MAX:]))
         self.print(_row(job.state, job))
 
-    def summary(self, jobs: list[Job]) -> None:
+    def summary(self, jobs: list[Job], paused_seconds: float) -> None:
         """Print what failed, the commands that rerun it, and the total."""
         failed = [job for job in jobs if job.state == "failed"]
         unfinished = [job.group for job in jobs if job.interrupted] + self._groups[len(jobs) :]
@@ -69,8 +70,12 @@ class Report:
             self.print(f"\n{job.group.name} (log: {job.log})")
             for test in job.tests("failed", "running") if job.problem else job.tests("failed"):
                 self.print(f"FAILED {test}")
+                if cause := job.causes.get(test):
+                    self.print(f"  {cause[:CAUSE_CHARS_MAX]}")
             if job.problem:
                 self.print(f"FAILED {job.group.name} - {job.problem}")
+        if failed and paused_seconds:
+            self.print(f"\nThe run was paused for {_duration(paused_seconds)}, so leases may have expired.")
         if failed:
             self.print("\nTo rerun what failed:")
             self.print("\n".join(f"  {self._rerun(job)}" for job in failed))

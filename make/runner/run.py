@@ -11,6 +11,7 @@ from make.runner.job import Job
 from make.runner.report import Report
 
 POLL_SECONDS = 0.25
+PAUSE_SECONDS_MIN = 5  # a poll that is this late shows a pause, such as a laptop's sleep
 CLEANUP_SECONDS_MAX = 20
 
 
@@ -21,6 +22,7 @@ class Run:
         self._waiting = list(groups)
         self._jobs: list[Job] = []
         self._signals: list[int] = []
+        self._paused_seconds = 0.0
         self._logs = Path("build", "logs", target)
         self._report = Report(target, groups)
 
@@ -38,7 +40,7 @@ class Run:
                     break
         finally:
             self._stop()
-        self._report.summary(self._jobs)
+        self._report.summary(self._jobs, self._paused_seconds)
         if self._signals:
             return 128 + self._signals[0]
         return 0 if all(job.state == "passed" for job in self._jobs) else 1
@@ -53,8 +55,15 @@ class Run:
     def _running(self) -> list[Job]:
         return [job for job in self._jobs if job.status is None]
 
-    def _poll(self) -> None:
+    def _sleep(self) -> None:
+        start = time.time()  # the monotonic clock stops with the machine
         time.sleep(POLL_SECONDS)
+        seconds = time.time() - start
+        if seconds >= PAUSE_SECONDS_MIN:
+            self._paused_seconds += seconds
+
+    def _poll(self) -> None:
+        self._sleep()
         for job in self._running():
             for test, text in job.poll():
                 self._report.failure(job, test, text)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import signal
 import subprocess
 import sys
+import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,6 +19,7 @@ import pytest
 from make.runner import groups
 from make.runner.groups import Check, Group
 from make.runner.report import Report
+from make.runner.run import Run
 from tests.support.waiting import until
 
 ROOT = Path(__file__).parents[2]
@@ -114,6 +117,24 @@ def test_a_broken_group_fails(source: str, expected: str) -> None:
     assert expected in lines
     assert "  make test ONLY=a" in lines
     assert lines[-1].startswith("Failed: 0 of 1 groups")
+
+
+def test_the_summary_says_why_each_test_failed() -> None:
+    lines = run(group("a", FAILS), group("b", "import missing"), status=1)
+
+    following = dict(itertools.pairwise(lines))
+    assert following["FAILED test_a.py::test_fails"] == "  test_a.py:1: assert 1 == 2"
+    assert following["FAILED test_b.py"].endswith("No module named 'missing'")
+
+
+@pytest.mark.parametrize(("seconds", "is_mentioned"), [(1, False), (60, True)])
+def test_the_summary_of_a_failed_run_mentions_a_pause(capsys, monkeypatch, seconds, is_mentioned) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(signal, "signal", lambda *_: None)
+        patch.setattr(time, "time", itertools.count(step=seconds).__next__)
+        assert Run("test", [Check("a", "false")]).execute(1, stop_early=False) == 1
+
+    assert ("The run was paused for" in capsys.readouterr().out) == is_mentioned
 
 
 def test_a_failed_check_and_a_missing_python_fail() -> None:
