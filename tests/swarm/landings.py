@@ -16,7 +16,7 @@ from unittest import mock
 from tessera.core.runtime import real_runtime
 from tessera.swarm import blockers
 from tessera.swarm.attestation import archive
-from tessera.swarm.config import Landing, Provenance
+from tessera.swarm.config import Landing, Provenance, Workspace
 from tessera.swarm.lander import create_worker
 from tessera.swarm.landing import turns
 from tessera.swarm.spec import WorkerSpec
@@ -68,7 +68,9 @@ def independent(count: int) -> dict[str, dict[str, str]]:
 
 
 @contextmanager
-def lander(project: Project, publish: bool = False, **settings: Any) -> Iterator[list[str]]:
+def lander(
+    project: Project, publish: bool = False, workspace: Workspace | None = None, **settings: Any
+) -> Iterator[list[str]]:
     """Run a lander with these `[landing]` settings in a thread. Yield the list of its messages."""
     messages: list[str] = []
     landing = Landing(**{"into": "main", "batch": 8} | settings)
@@ -77,6 +79,7 @@ def lander(project: Project, publish: bool = False, **settings: Any) -> Iterator
         str(project.path),
         (QUEUE,),
         landing=landing,
+        workspace=workspace or Workspace(),
         poll_seconds=0.05,
         provenance=Provenance(publish),
     )

@@ -1,4 +1,4 @@
-"""The merge queue repeats no check needlessly, abandons outdated ones, and lands while the gates judge."""
+"""The merge queue repeats no check needlessly, abandons outdated ones, and runs one at a time."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.swarm.config import Workspace
 from tessera.swarm.gates.findings import Rule
 from tessera.swarm.landing import target_watch
 from tests.swarm.landings import (
@@ -103,23 +104,25 @@ def test_an_outdated_check_is_abandoned(project: Project, tmp_path: Path, push: 
     assert "nothing can land while main changes faster than the check runs" in "".join(messages)
 
 
-def test_a_branch_lands_while_another_is_judged_and_does_not_falsify_its_verdict(
+def test_a_comparison_of_tests_shares_no_installation_with_another_check(
     project: Project, tmp_path: Path
 ) -> None:
-    """The run of the loosened test on the old code fails once, as if the other check had taken its port."""
+    """Setup installs into a shared directory. The first check leaves time for another setup to interfere."""
     project.commit("value", "1")
     project.commit("value.expected", "1")
-    is_decisive = f"grep 1 value && grep -F . value.expected && mkdir {tmp_path}/judging"
-    check = f"if {is_decisive}; then {wait_for(tmp_path / 'continue')}; exit 1; fi; {MATCHES}"
-    finish(project, {"loose": {"value": "2", "value.expected": "."}})
+    log = tmp_path / "phases"
+    workspace = Workspace(
+        setup=f"cp value value.expected {tmp_path}; echo setup >> {log}", teardown=f"echo teardown >> {log}"
+    )
+    pause = f"for _ in $(seq 30); do test $(grep -c setup {log}) = 1 || break; sleep 0.1; done"
+    check = f"{pause}; echo check >> {log}; cd {tmp_path}; {MATCHES}"
+    finish(project, {"loose": {"value": "2", "value.expected": "."}, "broken": {"value": "3"}})
 
-    with lander(project, check=check, gates=True):
-        until((tmp_path / "judging").exists, "the experiment to start")
-        finish(project, independent(1))
-        until(lambda: project.outputs("land:t000"), "the other branch to land")
-        (tmp_path / "continue").touch()
-        until(lambda: project.outputs("land:loose"), "the verdict")
+    land(project, workspace=workspace, check=check, gates=True)
 
-    assert outcome(project, "t000")["landed"]
+    phases = log.read_text().split()
+    assert phases == ["setup", "check", "teardown"] * phases.count("setup")
+    assert project.git("show", "main:value") == "1"
+    assert outcome(project, "broken")["sent_back_as"]
     assert Rule.WEAKENED in outcome(project, "loose")["why"]
     assert project.worktrees() == []

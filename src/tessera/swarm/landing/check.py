@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from signal import SIGKILL
 from typing import Final
@@ -18,17 +17,15 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.git.worktrees import CHECK_WORKTREE, REVIEW_WORKTREE
+from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.landing import passed_trees
 from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
-from tessera.swarm.workspace import temporary
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Failed
 from tessera.worker.program import CANNOT_RUN
 
 SHOWN_CHARS: Final = 100  # of a command or a title in a progress line
-_running: set[threading.Event] = set()  # for each check in this process, whether another has run beside it
 
 
 @dataclass(frozen=True)
@@ -83,8 +80,6 @@ class Checker:
         self._say = say or (lambda _: None)
         self._repository = repository
         self._workspaces = workspaces
-        self._aside_lock = repository.clone.state / "check-aside.lock"
-        self._may_overlap = True
 
     @contextmanager
     def worktree(self, commit: str) -> Iterator[Worktree]:
@@ -100,52 +95,27 @@ class Checker:
             yield worktree
 
     def run(
-        self,
-        commit: str,
-        should_stop: Callable[[], bool] = lambda: False,
-        *,
-        label: str = "checking",
-        aside: bool = False,
+        self, commit: str, should_stop: Callable[[], bool] = lambda: False, *, label: str = "checking"
     ) -> CheckFailure | None:
         """Run the user's setup, check and teardown commands on `commit`. Return None if it passes.
 
-        Each progress line starts with `label`. With `aside`, the check runs in a temporary worktree, so that
-        other branches can land meanwhile. Two checks may compete for a port or a database, so one that fails
-        beside another is repeated alone.
+        Each progress line starts with `label`. One lock covers all three commands, because checks may share
+        an installation, a port or a database, and would then test each other's code.
 
         Raises:
             Stopped: `should_stop` returned True.
             Blocked: The worktree cannot be created, or the sandbox is not available.
             Failed: The check was killed before it gave a result, perhaps for lack of memory.
         """
-        place = self._temporary_worktree if aside and self._may_overlap else self.worktree
         try:
             self._workspaces.adopt_sandbox()
         except SandboxUnavailable as error:
             raise Blocked(Kind.SETUP, str(error)) from error
-        with place(commit) as worktree, _noting_overlap() as overlap:
+        with self.worktree(commit) as worktree:
             failure = self._run_in(worktree, commit, should_stop, label)
-        if failure and overlap.is_set():
-            with locked(self._aside_lock), self.worktree(commit) as worktree:
-                failure = self._run_in(worktree, commit, should_stop, label)
-            if failure is None:
-                self._may_overlap = False
-                self._say(
-                    "warning: the check is flaky, or fails beside another: checks now run one at a time"
-                )
-        if self._repository.landing.check:
-            passed_trees.record(self._workspaces, commit, has_passed=failure is None)
+            if self._repository.landing.check:
+                passed_trees.record(self._workspaces, commit, has_passed=failure is None)
         return failure
-
-    @contextmanager
-    def _temporary_worktree(self, commit: str) -> Iterator[Worktree]:
-        with locked(self._aside_lock), ExitStack() as cleanup:
-            try:
-                new = temporary.worktree_at(self._workspaces, commit, REVIEW_WORKTREE, f".{CHECK_WORKTREE}")
-                worktree = cleanup.enter_context(new)
-            except (GitError, OSError) as error:
-                raise Blocked(Kind.SETUP, self._repository.explain_worktree_error(error)) from error
-            yield worktree
 
     def _run_in(
         self, worktree: Worktree, commit: str, should_stop: Callable[[], bool], label: str
@@ -199,18 +169,3 @@ class Checker:
                     return worktree
             worktrees.discard(worktree)
         return worktrees.add(CHECK_WORKTREE, commit)
-
-
-@contextmanager
-def _noting_overlap() -> Iterator[threading.Event]:
-    """Yield an event that is set if another check runs at any time during the block."""
-    own = threading.Event()
-    _running.add(own)
-    concurrent = _running.copy()
-    if len(concurrent) > 1:
-        for event in concurrent:
-            event.set()
-    try:
-        yield own
-    finally:
-        _running.remove(own)

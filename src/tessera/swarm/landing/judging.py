@@ -98,9 +98,7 @@ class Trial:
         with recording.shared_by([context]):
             recording.current().add("notice", "The gates are comparing the old and new tests, which may fail")
             label = label_for([f"test comparison {next(self._runs)} for {candidate.title}"])
-            failure = self._checker.run(
-                commit, lambda: context.lost or context.stopping, label=label, aside=True
-            )
+            failure = self._checker.run(commit, lambda: context.lost or context.stopping, label=label)
         if failure is None and commit == self.will_land:
             candidate.passed.add(self._git.tree(commit))
         return failure is None

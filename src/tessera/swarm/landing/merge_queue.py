@@ -97,7 +97,7 @@ class MergeQueue:
         self._results[candidate] = None
         try:
             while isinstance(result := self._wait(candidate), Trial):
-                result.run()  # the queue continues without this branch
+                result.run()  # the queue continues between this trial's checks
                 self._results[candidate] = None
         finally:
             del self._results[candidate]

@@ -200,7 +200,7 @@ class Workspaces:
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
         included_files.copy(repository.checkout, worktree, settings.copy)
         self._learn_secrets(worktree)
-        if worktree.name.rpartition(".")[2] != CHECK_WORKTREE:
+        if worktree.name != CHECK_WORKTREE:
             agent_settings.copy(repository, worktree)
             submodules.provide(worktree)
         if settings.setup is not None:
