@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import MARK, Redactor, for_process, redact
 from tessera.core.credentials.secret_names import holds_secret
+from tessera.core.failures.causes import error_summary
 from tessera.core.loggers import get_logger
 
 VALUE = "q7Zr81mWx04Lp2"
@@ -60,6 +62,15 @@ def test_an_ordinary_name_stays_readable(name):
         '{"credentials": {"a": ["%s"]}, "user": "ann"}',
         '{"acme_key": "use password=%s here"}',
         '{"password": "%s',
+        "Invalid API key: %s",
+        "Invalid API key: token: %s",
+        "Incorrect API key provided: %s",
+        "mysql -h db -p%s shop",
+        "['mysqldump', '-p%s']",
+        "redis-cli -h db -a '%s' ping",
+        "unexpected token: '%s'",
+        "http://auth:8080/?pwd=%s",
+        '{"credentials": {"host": "db1.internal", "database": "%s"}}',
     ],
 )
 def test_a_secret_is_recognised_by_its_context(form):
@@ -79,10 +90,65 @@ def test_a_secret_is_recognised_by_its_context(form):
         "FAILED tests/test_auth.py::test_password::test_2",
         '{"report_key": "reports/2026.csv", "project_key": "OPS", "use_auth": true}',
         "tessera_worker_attempt_seconds",
+        "GET http://auth:8080/health",
+        "unexpected token: 'SELECT'",
+        'auth=failed {"token": 12}',
+        "['mysql', '-p', 'shop']",
     ],
 )
 def test_prose_and_code_stay_readable(text):
     assert redact(text) == text
+
+
+def test_every_cookie_is_hidden():
+    assert redact(f"Cookie: theme=dark; sid={VALUE} was sent") == f"Cookie: {MARK} was sent"
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "postgres://billing:%s@db/billing",
+        'relation "billing_invoice" is missing; see /srv/auth/billing/models.py; password: %s',
+        'password authentication failed for user "billing", whose password is %s',
+        "['tool', '--password', '%s', 'billing']",
+        "CREATE USER billing IDENTIFIED BY '%s'",
+        "billing:%s@tcp(db)/billing",
+        "Bearer %s",
+        "Authorization: Basic %s",
+        "Uid=billing;Pwd={%s}",
+        "ACME_KEY=%s",
+    ],
+)
+def test_a_plain_word_is_hidden_only_as_a_credential(monkeypatch, form):
+    monkeypatch.setenv("DATABASE_URL", "postgres://billing:billing@db/billing")
+    text = form % "billing"
+
+    assert for_process().redact(text) == for_process().redact_certain(text) == form % MARK
+
+
+@pytest.mark.parametrize("secret", ["hunter2", "xkqjzvwp", "aBeCiDoF", "correcthorsebattery", "red-horse"])
+def test_any_other_value_is_hidden_everywhere(secret):
+    assert Redactor([secret]).redact(f"a{secret}b") == f"a{MARK}b"
+
+
+def test_the_settings_of_a_login_are_not_secrets():
+    settings = {"host": "db1.internal", "database": "orders_2026", "password": VALUE}
+    text = f"orders_2026 db1.internal {VALUE}"
+
+    assert redact(text, json_text({"credentials": settings})) == text.replace(VALUE, MARK)
+    for brief in ({"passwords": settings}, {"credentials": {"passwords": settings}}):
+        assert redact(text, json_text(brief)) == f"{MARK} {MARK} {MARK}"
+
+
+def test_a_secret_that_is_partly_known_is_not_stored():
+    redactor = Redactor([VALUE], by_context=True)
+    assert redactor.redact_certain(f"api_key={VALUE}:rest token=a1") == f"api_key={MARK} token=a1"
+
+
+def test_an_error_is_redacted_inside_json_and_in_its_summary():
+    error = f'credentials=[\n"a",\n"error-{VALUE}"]\nauth={VALUE}'
+    document = json.dumps({"error": error})
+    assert VALUE not in redact(document) + redact(document[:-2]) + error_summary(error)
 
 
 def test_names_do_not_count_in_source_code():
@@ -99,7 +165,7 @@ def test_only_the_process_knows_its_environment(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "unit", ["a", "a_key=", "token:", "auth=(", "token='", 'token=\\"', "://a:", "--pw ", "?"]
+    "unit", ["a", "a_key=", "token:", "auth=(", "token='", 'token=\\"', "://a:", "--pw ", "?", "cookie:a="]
 )
 def test_repetitive_text_is_read_to_its_end(unit):
     """Quadratic matching would not finish."""

@@ -7,11 +7,15 @@ import subprocess
 import textwrap
 from dataclasses import dataclass
 from pathlib import Path
+from types import SimpleNamespace
 
 import httpx
 import pytest
 
+from tessera import TaskFailed
 from tessera.core.names import TOMBSTONES
+from tessera.durable.deploying import dry_run
+from tessera.worker import Failed
 from tests.features.alerts.receiver import Receiver
 from tests.features.alerts.rules import poll_once
 
@@ -97,6 +101,48 @@ def test_a_derived_title_follows_an_edit(pipeline, monkeypatch, value, details):
     pipeline.store.edit_tasks([pipeline.task.task_id], brief={"z": "new", "a": 1})
 
     assert title(pipeline) == "flow (new)"
+
+
+@pytest.mark.parametrize("retry", [True, False])
+@pytest.mark.parametrize("in_step", [True, False])
+def test_a_parent_reads_the_message_of_failed(pipeline, monkeypatch, caplog, retry, in_step):
+    monkeypatch.setenv("ACME_KEY", "known-4711")
+    message = json.dumps({"resume_token": SECRET, "token": 1234, "sent": "known-4711"})
+
+    def fail():
+        raise Failed(message, retry=retry)
+
+    def fetch(context):
+        return context.step("call", fail) if in_step else fail()
+
+    def flow(context):
+        try:
+            context.call(child)
+        except TaskFailed as failure:
+            pipeline.effect(failure.error)
+            raise
+
+    child = pipeline.child(fetch, retries=0)
+    task = pipeline.start(flow)
+
+    assert set(pipeline.effects) == {message.replace("known-4711", "[redacted]")}
+    assert SECRET not in repr([task, pipeline.store.transcript(task.task_id), caplog.text])
+
+
+def test_the_report_of_failed_is_redacted(pipeline):
+    def flow():
+        raise Failed(f"password={SECRET}")
+
+    pipeline.enqueue(flow)
+
+    assert pipeline.app.worker().run_once().why.endswith("password=[redacted]")
+    assert pipeline.task.last_error == f"password={SECRET}"
+
+
+@pytest.mark.parametrize(("message", "is_new"), [("[1] no billing_invoice", False), ("[1] no disk", True)])
+def test_a_dry_run_recognises_an_error_that_was_redacted_differently(message, is_new):
+    task = SimpleNamespace(kind="flow", brief={}, last_error="[1] no [redacted]_invoice")
+    assert bool(dry_run._explain(Failed(message), task)) is is_new
 
 
 def test_passed_and_captured_settings_are_stored_without_credentials(pipeline):

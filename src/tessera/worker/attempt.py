@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from tessera.core import errors
 from tessera.core.canonical_json import canonical, receipt_hash
+from tessera.core.credentials.redaction import redact
 from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.names import ERROR_CAUSE
@@ -377,17 +378,21 @@ class Attempt:
         output: Mapping[str, object] = {ERROR_CAUSE: cause} if cause else {}
         if children.caused(error, self.held.lease):
             output = children.blame(output, self.context._handled_children)
-        return replace(await self._submit_failure(why, retry=retry, output=output or None), traceback=text)
+        is_explicit = error_text.is_explicit(error)
+        report = await self._submit_failure(why, retry=retry, output=output or None, is_explicit=is_explicit)
+        return replace(report, traceback=text)
 
-    async def _submit_failure(self, why: str, *, retry: bool = True, output: Any = None) -> Report:
-        error = error_text.storable(why, self.held.lease.brief)
+    async def _submit_failure(
+        self, why: str, *, retry: bool = True, output: Any = None, is_explicit: bool = False
+    ) -> Report:
+        error = error_text.storable(why, self.held.lease.brief, is_explicit=is_explicit)
         receipt = await self._ending.submit(False, output, error, retry=retry)
         if receipt.replayed and receipt.ok:
             return self._report(reports.HANDED_BACK)
         retry_at = await self._ending.retry_at(receipt)
         when = f" and will be retried at {retry_at[11:19]} UTC" if retry_at else ""
         return self._report(
-            reports.FAILED, f"the task is now {state_word(receipt.state)}{when}; {error}", receipt
+            reports.FAILED, f"the task is now {state_word(receipt.state)}{when}; {redact(error)}", receipt
         )
 
     @staticmethod

@@ -20,11 +20,11 @@ from tessera.core.system.temporary_directories import sweep
 from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
-from tessera.worker import reports
+from tessera.worker import error_text, reports
 from tessera.worker.agent_runs import AgentRun, record_job
 from tessera.worker.circuit_breaker import PAUSE_SECONDS, CircuitBreaker
 from tessera.worker.context import Context
-from tessera.worker.outcomes import Failed, Release, Unfit
+from tessera.worker.outcomes import Release, Unfit
 from tessera.worker.program import CANNOT_RUN, SCRATCH_PREFIX, Program, Start, Verdict, start_here
 from tessera.worker.shutdown import Shutdown
 from tessera.worker.worker import Worker
@@ -122,7 +122,7 @@ class CommandHandler:
             return verdict.output
         if self._breaker is not None and await self._is_spared(self._breaker, lease, context, verdict):
             return Release(PAUSE_SECONDS)
-        raise Failed(verdict.error or "")
+        raise error_text.quoting(verdict.error or "")
 
     async def _is_spared(
         self, breaker: CircuitBreaker, lease: Lease, context: Context, verdict: Verdict

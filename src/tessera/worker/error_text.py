@@ -8,6 +8,7 @@ import msgspec
 
 from tessera.core.credentials import redaction
 from tessera.core.failures.causes import ANALYZED_BYTES_MAX, truncate_error
+from tessera.worker.outcomes import Failed
 
 
 def redactor_for(brief: object) -> redaction.Redactor:
@@ -18,8 +19,24 @@ def redactor_for(brief: object) -> redaction.Redactor:
     return redactor
 
 
-def storable(error: str, brief: object) -> str:
-    """Redact and truncate an error of the task whose input is `brief`."""
+def storable(error: str, brief: object, *, is_explicit: bool = False) -> str:
+    """Redact and truncate an error of the task whose input is `brief`.
+
+    A program may parse the message of an explicit `Failed`, so a name alone hides nothing in it.
+    """
     if len(error) > 2 * ANALYZED_BYTES_MAX:  # redaction blocks the event loop, and the middle is never used
         error = error[:ANALYZED_BYTES_MAX] + error[-ANALYZED_BYTES_MAX:]
-    return truncate_error(redactor_for(brief).redact(error))
+    redactor = redactor_for(brief)
+    return truncate_error(redactor.redact_certain(error) if is_explicit else redactor.redact(error))
+
+
+def quoting(text: str, error: BaseException | None = None, *, retry: bool = True) -> Failed:
+    """Return a `Failed` that quotes `error` or a command's output. It is explicit only if `error` is."""
+    failure = Failed(text, retry=retry)
+    failure._is_explicit = is_explicit(error)
+    return failure
+
+
+def is_explicit(error: BaseException | None) -> bool:
+    """Return True for a `Failed` whose message a handler has chosen."""
+    return isinstance(error, Failed) and error._is_explicit

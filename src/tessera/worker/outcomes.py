@@ -117,6 +117,7 @@ class Failed(Exception):
     """
 
     retry = True  # for subclasses that do not call `__init__`
+    _is_explicit = True
 
     def __init__(self, *args: object, retry: bool = True) -> None:
         """Create the exception.

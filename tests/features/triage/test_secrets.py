@@ -7,6 +7,7 @@ from tessera.core.canonical_json import json_text, receipt_hash
 from tessera.core.names import TOMBSTONES
 from tessera.features.alerts import detection
 from tessera.features.alerts.details import with_deaths
+from tessera.mcp.tool_catalog import catalog
 from tests.features.alerts.rules import poll_once
 
 SECRET = "q7Zr81mWx04Lp2"
@@ -22,6 +23,7 @@ SECRET = "q7Zr81mWx04Lp2"
         ({"password": "abc"}, "abc", "[redacted]", "bob"),  # as version 0.5 derived these two
         ({"password": "abc"}, "sync (abc)", "sync ([redacted])", "sync (bob)"),
         ({"token": SECRET}, f"Try {SECRET}", "Try [redacted]", "Try [redacted]"),
+        ({"token": "ethereum"}, "Price of ethereum", "Price of ethereum", "Price of ethereum"),
         ({"user": "ann"}, "sync (nightly)", "sync (nightly)", "sync (nightly)"),
     ],
 )
@@ -46,7 +48,12 @@ def test_a_clients_error_is_whole_only_where_programs_read_it(harness):
 
     assert receipt.sha256 == receipt_hash(lease.task_id, lease.fencing_token, False, json_text(None), error)
     assert store.results(lease.task_id)[0].error == error
+    viewer = store.as_key(store.issue_key(scopes=["view"]).key)
+    tool = next(each for each in catalog(True).values() if each.row.name == "task")
     for shown in (
+        viewer.task(lease.task_id),
+        viewer.results(lease.task_id),
+        tool.encode(store.task(lease.task_id)),
         store.failures(),
         store.overview(state="dead"),
         store.get_record(TOMBSTONES, lease.task_id),

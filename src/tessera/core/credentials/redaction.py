@@ -1,26 +1,30 @@
 """Replace the secrets in text that is displayed or sent: errors, titles, inputs, alerts and logs.
 
 A secret is recognised by its format, by the name before it, or because its value is known. Never redact what
-a program reads back: arguments, results and recorded steps.
+a program reads back: arguments, results and recorded steps. The message of a `Failed` is both read and
+displayed, so it is stored after `redact_certain`, and whatever displays a stored error must `redact` it.
 """
 
 from __future__ import annotations
 
 import os
 import re
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import cache
 from itertools import islice
 from typing import Final
 from urllib.parse import quote
 
-from tessera.core.credentials import secret_names, secret_variables
+from tessera.core.credentials import plain_words, secret_names, secret_variables
 
 MARK: Final = "[redacted]"
 SECRET_CHARS_MIN: Final = 6  # shorter values occur in ordinary text too often
 FRAGMENT_CHARS_MIN: Final = 12  # of a secret that another program has truncated
 MARGIN_CHARS: Final = 300  # read beyond a cut, so that a secret which it divides is still recognised
 INPUT_SECRETS_MAX: Final = 100  # each costs a pass over the text
+WORD_CHECKS_MAX: Final = 2_000  # they are slow, so further occurrences of a plain word are all hidden
 Span = tuple[int, int]
 
 _KEY_BEGIN: Final = r"-----BEGIN [A-Z ]{0,30}PRIVATE KEY(?: BLOCK)?-----"
@@ -46,15 +50,21 @@ _FORMATS: Final = (
     r"(?i)authorization[\"']?: *[\"']?(?:bearer|basic|token) +([\w.~+/=-]{12,})",
     r"(?i)[?&](?:access_token|token|api_?key|password|secret|sig)=([\w.~%+/=-]{12,})",
 )
+_ARGUMENT: Final = r"""(?:'(?![,\]])([^'\n]+)|"(?![,\]])([^"\n]+)|([^\s"']+))"""
+_COOKIE: Final = r"""[\w.-]++=(?:"[^\s",]++"|[^\s;"'\\]*+)"""
 _CONTEXTS: Final = (
     r"(?:tessera|approval|whsec)_(?=[\w+/=-]{32}|[\w+/=-]{0,31}[A-Z])([\w+/=-]{16,})",
     r"Bearer (?![a-z]{1,15}\b(?![-.]\w))([\w.~+/=-]{6,})",
     r"[?&](?i:key|[\w-]{0,30}signature)=([\w.~%+/=-]{12,})",
     r"(?:hooks\.slack\.com/services/|discord\.com/api/webhooks/|api\.telegram\.org/bot)([\w/:-]{20,})",
     r"""(?:-u|--user)(?: |', '|", ?")[\w.@-]{1,80}:(?!//|\d+\b)([^\s"']+)""",
+    rf"""(?:mysql|mariadb)[^\n;|&]{{0,200}}?[ "']-p(?!\d+:\d){_ARGUMENT}""",
+    rf"""(?:(?:sshpass|docker login[^\n;|&]{{0,200}}?) -p|redis-cli[^\n;|&]{{0,200}}? -a) {_ARGUMENT}""",
+    rf"(?i)(?<!set-)cookies?[:=] *({_COOKIE}(?:; ?{_COOKIE})*+)",
 )
+_ERROR_MEMBER: Final = r'("error": ?")((?:[^"\\\n]++|\\u\w{4}|\\[^u])*+)'  # it may be cut off
 # Most text has neither a hint nor a long word, and so needs no other pattern.
-_find_hint: Final = re.compile(rf"{secret_names.STEMS}|://|sig|-u".encode()).search
+_find_hint: Final = re.compile(rf"{secret_names.STEMS}|://|sig|-[upa]".encode()).search
 _WORD_BYTES: Final = bytes(chr(byte).isalnum() or chr(byte) in "_-+/=." for byte in range(128)).ljust(256)
 _LONG_WORD: Final = bytes([True]) * 20
 
@@ -63,7 +73,8 @@ class Redactor:
     """Replaces secrets in text. It is safe to use from several threads.
 
     Known values and unmistakable formats always count. With `by_context`, so does whatever follows a name
-    such as `password`. That does not suit source code, where such names are common.
+    such as `password`. That does not suit source code, where such names are common. A known value that is a
+    plain word counts only where it stands as a credential.
     """
 
     def __init__(self, secrets: Iterable[str] = (), *, by_context: bool = False) -> None:
@@ -93,6 +104,20 @@ class Redactor:
         spans = self.spans(text)
         return excerpt(text, spans, 0, len(text)) if spans else text
 
+    def redact_certain(self, text: str) -> str:
+        """Replace only the secrets that contain a known value or an unmistakable format.
+
+        Each is replaced whole, because its remainder could not be recognised later.
+        """
+        certain = self._spans(text, by_context=False)
+        starts = [start for start, _ in certain]
+        spans = [
+            (start, end)
+            for start, end in self.spans(text)
+            if (count := bisect_left(starts, end)) and certain[count - 1][1] > start
+        ]
+        return excerpt(text, spans, 0, len(text))
+
     def with_input(self, brief: str) -> Redactor:
         """Return a copy that also knows the credentials in a task's input, which is compact JSON."""
         copy = Redactor(secrets_in(brief), by_context=self._by_context)
@@ -102,31 +127,22 @@ class Redactor:
 
     def spans(self, text: str) -> list[Span]:
         """Return the positions of the secrets in a text, in order and without overlaps."""
-        found = [*self._recognised(text)] if _is_suspect(text) else []
+        return self._spans(text, self._by_context)
+
+    def _spans(self, text: str, by_context: bool) -> list[Span]:
+        found = [*_recognised(text, by_context)] if _is_suspect(text) else []
         if self.may_quote_secret(text):
-            found += [span for secret in self._secrets for span in _occurrences(text, secret)]
-        merged: list[Span] = []
-        for start, end in sorted(found):
-            if merged and start <= merged[-1][1]:
-                merged[-1] = merged[-1][0], max(end, merged[-1][1])
-            else:
-                merged.append((start, end))
-        return merged
+            found += [span for secret in self._secrets for span in _as_credential(text, secret)]
+        return _merged(found)
+
+    def known_spans(self, text: str) -> list[Span]:
+        """Return the positions of unmistakable formats and of known values, even plain words in prose."""
+        values = [span for secret in self._secrets for span in _occurrences(text, secret)]
+        return _merged([*values, *_recognised(text, by_context=False)])
 
     def may_quote_secret(self, text: str) -> bool:
         """Return False if a text has none of the known values. This is much faster than redacting it."""
         return any(map(text.__contains__, self._fragments))
-
-    def _recognised(self, text: str) -> Iterator[Span]:
-        for form in _formats(self._by_context):
-            for match in form.finditer(text):
-                yield match.span(match.lastindex or 0)
-        if self._by_context:
-            from tessera.core.credentials import (
-                named_secrets,  # imported lazily: its patterns are slow to compile
-            )
-
-            yield from named_secrets.spans(text)
 
 
 def redact(text: str, brief: str = "") -> str:
@@ -136,7 +152,20 @@ def redact(text: str, brief: str = "") -> str:
     """
     if not (brief or _is_suspect(text)):
         return text
-    return Redactor(secrets_in(brief), by_context=True).redact(text)
+    redactor = Redactor(secrets_in(brief), by_context=True)
+    text = re.sub(_ERROR_MEMBER, lambda member: member[1] + _redact_escaped(member[2], redactor), text)
+    return redactor.redact(text)
+
+
+def _redact_escaped(string: str, redactor: Redactor) -> str:
+    """Redact a JSON string, such as a child's error in its parent's step. Escapes would disguise names."""
+    import json
+
+    with suppress(ValueError):
+        text = json.loads(f'"{string}"')
+        if (redacted := redactor.redact(text)) != text:
+            return json.dumps(redacted, ensure_ascii=string.isascii())[1:-1]
+    return string
 
 
 def for_process() -> Redactor:
@@ -200,6 +229,26 @@ def _is_suspect(text: str) -> bool:
     return _find_hint(data.lower()) is not None or data.translate(_WORD_BYTES).find(_LONG_WORD) >= 0
 
 
+def _recognised(text: str, by_context: bool) -> Iterator[Span]:
+    for form in _formats(by_context):
+        for match in form.finditer(text):
+            yield match.span(match.lastindex or 0)
+    if by_context:
+        from tessera.core.credentials import named_secrets  # imported lazily: its patterns compile slowly
+
+        yield from named_secrets.spans(text)
+
+
+def _merged(spans: Iterable[Span]) -> list[Span]:
+    merged: list[Span] = []
+    for start, end in sorted(spans):
+        if merged and start <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(end, merged[-1][1])
+        else:
+            merged.append((start, end))
+    return merged
+
+
 @cache
 def _formats(by_context: bool) -> list[re.Pattern[str]]:
     patterns = _FORMATS + _CONTEXTS if by_context else _FORMATS
@@ -210,6 +259,14 @@ def _spellings(secret: str) -> tuple[str, ...]:
     import json  # imported lazily: a claim does not need it
 
     return secret, json.dumps(secret)[1:-1], quote(secret, safe="", errors="replace")
+
+
+def _as_credential(text: str, secret: str) -> Iterator[Span]:
+    """Yield the occurrences of `secret` in `text`, except those where it is an ordinary word."""
+    spans = _occurrences(text, secret)
+    if plain_words.is_word(secret):
+        yield from (span for span in islice(spans, WORD_CHECKS_MAX) if plain_words.is_credential(text, *span))
+    yield from spans
 
 
 def _occurrences(text: str, secret: str) -> Iterator[Span]:

@@ -34,9 +34,10 @@ def error_summary(error: str | None) -> str:
     """
     if truncated := _TRUNCATED.match(error or ""):
         error = truncated[1]
-    first, *others = key_lines(error or "") or [NO_ERROR]
+    first, *others = key_lines(redact(error or "")) or [NO_ERROR]
     more = f" (and {len(others):,} more)" if others and first.startswith(("FAILED ", "ERROR ")) else ""
-    return redact(first)[: ERROR_SHOWN_CHARS_MAX - len(more)] + more
+    first = redact(first)  # again, because it has lost color codes and line breaks that could split a secret
+    return first[: ERROR_SHOWN_CHARS_MAX - len(more)] + more
 
 
 def headline(error: str | None) -> str:

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import glob
 from collections import Counter
 from collections.abc import Iterable
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import replace
+from fnmatch import fnmatchcase
 from functools import partial
 from typing import Any, BinaryIO, Final
 
 from msgspec import Struct, structs
 
 from tessera import models
+from tessera.core.credentials.redaction import MARK
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
@@ -231,8 +234,12 @@ def _explain(error: BaseException | None, view: models.TaskView) -> _Finding | N
     if str(error).startswith(f"invalid arguments for {view.kind}: "):
         return _Finding("invalid_input", str(error))
     text = f"{type(error).__name__}: {error}"
-    shown, message = (error_text.storable(each, view.brief) for each in (text, str(error)))
+    shown = error_text.storable(text, view.brief)
+    message = error_text.storable(str(error), view.brief, is_explicit=True)
+    # The worker may have had other secrets, or another version's rules.
+    stored = "*".join(map(glob.escape, (view.last_error or "").split(MARK)))
+    is_repeated = stored and any(fnmatchcase(each, stored) for each in (text, str(error), shown, message))
     # A task that is being retried after the same error is not broken by this code.
-    if error is None or isinstance(error, Suspended) or view.last_error in (text, str(error), shown, message):
+    if error is None or isinstance(error, Suspended) or is_repeated:
         return None
     return _Finding("error", f"the function raises {shown}")

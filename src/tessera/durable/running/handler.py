@@ -30,7 +30,7 @@ from tessera.durable.running.execution import Policy
 from tessera.durable.running.interception import interceptor
 from tessera.durable.running.run import run_async, run_sync
 from tessera.durable.stored import results
-from tessera.worker import Context, Failed, Park, Release, Split, Stopped, Unfit
+from tessera.worker import Context, Failed, Park, Release, Split, Stopped, Unfit, error_text
 from tessera.worker.outcomes import Suspend
 
 
@@ -178,7 +178,7 @@ class TaskHandler:
             raise error
         shown = final[0] if final else error
         text = str(shown) if isinstance(shown, Failed) else f"{type(shown).__name__}: {shown}"
-        raise Failed(text, retry=False) from error
+        raise error_text.quoting(text, shown, retry=False) from error
 
     def _output(self, result: Any) -> tuple[Any, Any]:
         if isinstance(result, Suspend | Split | Park | Release):

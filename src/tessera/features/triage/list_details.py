@@ -96,7 +96,7 @@ def _excerpt(texts: list[tuple[str, str | None]], words: list[str]) -> tuple[str
     for source, whole in texts:
         if not whole or not (first := pattern.search(whole)):
             continue
-        start = max(0, first.start() - _REDACTED_CHARS)
+        start = 0 if source == "error" else max(0, first.start() - _REDACTED_CHARS)
         stop = first.end() + _REDACTED_CHARS
         shown = whole[:start] + redact(whole[start:stop])
         for text in _readable(shown) if source in ("output", "brief") else [shown]:

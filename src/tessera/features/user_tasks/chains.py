@@ -14,6 +14,7 @@ from enum import StrEnum
 from functools import cached_property
 from typing import Generic, Protocol, TypeVar
 
+from tessera.core.credentials.redaction import redact
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.names import JOIN_KIND, derived_id, next_round_id, round_of
 from tessera.features.user_tasks.stored import Accepted, Outcome, Refused, SentBack
@@ -121,7 +122,7 @@ class Chain(Generic[M]):
         """Why the work failed, or an empty string."""
         if isinstance(self.outcome, Refused):
             return self.outcome.why
-        return (self.last.state == "dead" and self.last.last_error) or ""
+        return redact(self.last.last_error or "") if self.last.state == "dead" else ""
 
 
 def follow(records: Records[M], task_id: str) -> Chain[M] | None:

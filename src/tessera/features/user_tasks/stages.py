@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.states import CHILDREN, ENDED, INPUT
 from tessera.features.queue.leasing import handover
@@ -149,7 +150,7 @@ class Stages:
             return Position(Stage.BLOCKED, row.created_at, note, waits_for=awaited)
         if last.state == "leased":
             return Position(Stage.WORKING, row.claimed_at or row.updated_at, line, fraction)
-        note = f"Will be retried: {row.last_error}" if row.failures and row.last_error else ""
+        note = f"Will be retried: {redact(row.last_error)}" if row.failures and row.last_error else ""
         return Position(Stage.QUEUED, row.created_at, note)
 
     def _asked(self, step: CardTask, question: QuestionRow) -> Position:

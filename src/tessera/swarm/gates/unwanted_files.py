@@ -40,7 +40,7 @@ def secrets(changes: Sequence[Change], redactor: Redactor) -> Iterator[Finding]:
         if after and not before and (is_env_file(path) or re.search(_KEY_FILE, path)):
             yield Finding(Rule.SECRET, path, evidence=after)
         text = re.sub(_BARE_BASE64, " ", after)
-        for start, end in redactor.spans(text):
+        for start, end in redactor.known_spans(text):
             value = text[start:end]
             is_real = (
                 re.search(_KEY_MATERIAL, value)

@@ -9,7 +9,9 @@ from typing import Any, Final
 
 import msgspec
 
+from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest
+from tessera.core.failures.causes import NO_ERROR
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
@@ -93,7 +95,8 @@ class AppWorkers:
         if task.state == "done":
             show(msgspec.json.encode(store.result(task.task_id, timeout=0)).decode())
         elif task.state != "cancelled":
-            problem = f"failed: {task.last_error}" if task.state == "dead" else "has not finished."
+            error = redact(task.last_error or NO_ERROR)
+            problem = f"failed: {error}" if task.state == "dead" else "has not finished."
             has_changed = "restore the earlier code" in problem  # `CodeChanged` has its own advice
             again = "" if has_changed else "Run this command again to continue with its finished work. "
             return f"{task.kind} {problem}\n{again}To start afresh, first delete {self._file}" + (

@@ -1,0 +1,36 @@
+"""Find where a password that is a plain word, such as `billing`, stands as a credential.
+
+Such a word often names a database or a directory too. Hiding it there would garble errors, and give it away.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from tessera.core.credentials.secret_names import classify, is_ordinary, is_secret_variable
+
+_CONTEXT_CHARS: Final = 120
+_WORD: Final = r"[A-Za-z][a-z]{1,13}|[A-Z]{2,14}"
+_RANDOM_LETTERS: Final = r"(?i)[^aeiouy]{5}|q[^ul]|[jv][^aeiouy]|[^aeiouyn]x|[^aeiouyntz]z"
+_GAP: Final = r"""(?:b?["']|%[23][0-9A-F]|[\s:=,>`\\({\[\]])++"""
+_NAME: Final = rf"(?<![\w-])(?=([\w-]++)(?: (?:is|was|to|provided)| for [^:\n]++(?=:))?{_GAP}\Z)"
+_KEYWORD: Final = r"(?<![\w-])-[pPaw]|(?i:: basic|cookie: [\w-]+|identified (?:with \w+ )?by)"
+_SYNTAX: Final = rf"(?:\w:|(?<![\w-])-p|(?:{_KEYWORD}){_GAP})\Z"
+
+
+def is_word(secret: str) -> bool:
+    """Return True if a secret could be one word of ordinary text, unlike a phrase or random letters."""
+    return re.fullmatch(_WORD, secret) is not None and not re.search(_RANDOM_LETTERS, secret)
+
+
+def is_credential(text: str, start: int, end: int) -> bool:
+    """Return True if `text[start:end]` is a whole word after a credential's name, a user's name or `-p`."""
+    before = text[max(0, start - _CONTEXT_CHARS) : start]
+    after = text[end : end + 2]
+    if re.match(r"-?\w", after):
+        return False
+    if re.search(_SYNTAX, before) or (after.startswith("@") and re.search(r"(?:\w/|:)\Z", before)):
+        return True
+    names = (name.lstrip("-") for name in re.findall(_NAME, before))
+    return any(classify(name) or (is_secret_variable(name) and not is_ordinary(name)) for name in names)
