@@ -32,13 +32,15 @@ class Slots:
     request is in flight.
 
     Attributes:
+        may_lend: False if the worker runs one task at a time, which may then rely on process-wide state.
         claimed: The number of tasks, including those that have lent their slots.
         holders: The slots of the handlers that may run.
         line: The slots of the handlers that wait to run, oldest first.
     """
 
-    def __init__(self, size: int) -> None:
+    def __init__(self, size: int, *, may_lend: bool) -> None:
         self.size = size
+        self.may_lend = may_lend
         self.claimed = 0
         self.holders: set[Slot] = set()
         self.line: dict[Slot, asyncio.Event] = {}
@@ -185,8 +187,8 @@ class Slot:
                 await turn.wait()
 
     def lend(self) -> None:
-        """Let another handler run until this one enters again."""
-        if self._slots is None:
+        """Let another handler run until this one enters again, unless this is the worker's only slot."""
+        if self._slots is None or not self._slots.may_lend:
             return
         if not self.is_lent:
             self.is_lent = True

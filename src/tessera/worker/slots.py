@@ -135,7 +135,7 @@ class WorkerRun:
     async def work(self, slots: int) -> Report | None:
         """Process up to `slots` tasks at a time, until the run ends. Return the last attempt's report."""
         sizes = [1] if self._is_single else [slots] if self._may_claim is None else [1] * slots
-        self._dispatched = [Slots(size) for size in sizes]
+        self._dispatched = [Slots(size, may_lend=sum(sizes) > 1) for size in sizes]
         if splits_batches(self._async_store, slots):
             self._link.results.entries_max = min(self._link.results.entries_max, (slots + 1) // 2)
         self._spawn(self._begin())

@@ -99,13 +99,73 @@ def test_a_backlog_is_bounded_and_leaves_room_for_other_functions(cluster, app, 
     finish(cluster, [other.enqueue()], 3)
 
 
+@pytest.mark.parametrize("limit", [{"per_minute": 1}, {"at_once": 1}], ids=str)
+@pytest.mark.parametrize("has_lock", [False, True])
+def test_a_worker_with_one_slot_runs_one_task_at_a_time(cluster, app, start_app, limit, has_lock):
+    tenant = []
+
+    @app.task
+    async def flow(context, name: str):
+        tenant[:] = [name]
+        if not has_lock:  # either keeps the task from being suspended
+            await context.step("prepare", asyncio.sleep, 0)
+        with suppress(TimeoutError):  # the thread keeps its permit
+            await context.options(uses="llm", timeout=1).step("slow", sleep, 5)
+        return [await captured(context), *tenant]
+
+    app.limit("llm", **limit)
+    handles = [flow.options(alone=[name] if has_lock else []).enqueue(name) for name in "abc"]
+    start_app(parallel=1)
+
+    assert [each.result(400) for each in handles] == [[2, name] for name in "abc"]
+
+
+def test_a_task_in_the_only_slot_passes_suspended_tasks(cluster, app, start_app):
+    @app.task
+    async def flow(context):
+        for _ in range(2):
+            await context.options(uses="llm").step("ask", asyncio.sleep, 0)
+
+    app.limit("llm", per_minute=3)
+    handles = [flow.enqueue() for _ in range(9)]
+    start_app(parallel=1)
+
+    finish(cluster, handles, 5 * 60 + 20)
+
+
+def test_a_long_wait_in_the_only_slot_is_logged_once(cluster, app, start_app, caplog):
+    task = app.task(prepared)
+    app.limit("llm", at_once=1)
+    handles = [task.enqueue(seconds) for seconds in (130, 130)]
+    start_app(parallel=1)
+    start_app(parallel=1)
+
+    finish(cluster, handles, 270)
+    assert caplog.text.count("raise `parallel`") == 1
+
+
+def test_slots_that_claim_separately_are_lent(cluster, node, app):
+    task = app.task(prepared)
+    other = app.task(urgent)
+    app.limit("llm", per_minute=1)
+    for _ in range(3):
+        task.enqueue()
+    worker = app.worker(**node.settings, parallel=2)
+    worker.ask_before_claims(lambda: asyncio.sleep(0, 0))
+    node.run(lambda: worker)
+    cluster.sleep(10)
+
+    finish(cluster, [other.enqueue()], 3)
+
+
 def test_the_waiting_tasks_of_all_functions_are_bounded(cluster, app, start_app):
     app.limit("llm", per_minute=10)
-    handles = [app.task(prepared, name=f"kind{number}").enqueue(0) for number in range(30)]
-    start_app(parallel=1)
+    handles = [app.task(prepared, name=f"kind{number}").enqueue(0) for number in range(46)]
+    start_app(parallel=2)
     cluster.sleep(20)
 
-    assert leased(cluster) == 17
+    assert leased(cluster) == 34
+    cluster.store.remove_shared_limit("llm")
     finish(cluster, handles, 120)
 
 
@@ -192,18 +252,19 @@ def test_a_lock_that_the_borrower_needs_causes_no_deadlock(cluster, app, start_a
 
     app.limit("llm", per_minute=2)
     handles = [flow.enqueue() for _ in range(6)]
-    start_app(parallel=1)
+    start_app(parallel=2)
 
     finish(cluster, handles, 700 if in_step else 140)
     assert caplog.text.count("gets an extra one") == 1
 
 
-def test_a_wait_is_not_a_timeout(cluster, app, start_app):
+@pytest.mark.parametrize("parallel", [1, 2])
+def test_a_wait_is_not_a_timeout(cluster, app, start_app, parallel):
     cluster.store.define_queue("default", heartbeat_seconds=2, lease_seconds=20)
     task = app.task(prepared)
     app.limit("llm", per_minute=1)
     handles = [task.enqueue() for _ in range(3)]
-    start_app(parallel=1)
+    start_app(parallel=parallel)
 
     finish(cluster, handles, 130)
     assert {each.attempts for each in cluster.store.tasks().tasks} == {1}
@@ -211,15 +272,16 @@ def test_a_wait_is_not_a_timeout(cluster, app, start_app):
 
 @pytest.mark.parametrize("function", [captured, blocking])
 @pytest.mark.parametrize("event", ["cancel", "shutdown"])
-def test_an_interrupted_wait_ends_promptly(cluster, node, app, function, event):
+@pytest.mark.parametrize(("parallel", "waiting"), [(1, 1), (2, 4)])
+def test_an_interrupted_wait_ends_promptly(cluster, node, app, function, event, parallel, waiting):
     task = app.task(function)
     app.limit("llm", per_minute=1)
     handles = [task.enqueue() for _ in range(5)]
-    worker = app.worker(**node.settings, parallel=1)
+    worker = app.worker(**node.settings, parallel=parallel)
     node.run(lambda: worker)
     cluster.sleep(10)
     run = worker._current_run
-    assert run.running == 4
+    assert run.running == waiting
 
     if event == "shutdown":
         worker.stop()

@@ -1,7 +1,8 @@
 """Hold a step back until its workflow's budget and its provider's limits let it start.
 
-A long wait for a limit suspends a task that has run no step yet. Any other task waits in place and lends its
-slot, because a replay would not restore what its steps have left in temporary files or open connections.
+A long wait for a limit suspends a task that has run no step yet. Any other task waits in place, because a
+replay would not restore what its steps have left in temporary files or open connections. It lends its slot,
+unless the worker has only one.
 
 Why: docs/decisions/applications.md#waiting-in-place
 """
@@ -23,11 +24,13 @@ from tessera.durable.costs.waiters import Waiter
 from tessera.durable.errors import OverBudget
 from tessera.durable.history.calls import Call
 from tessera.durable.running.execution import Execution, Line
+from tessera.worker.reports import log
 
 POLL_SECONDS_MIN: Final = 0.02
 POLL_SECONDS_MAX: Final = 0.5
 KEEP_PLACE_SECONDS: Final = 4.0  # between the polls of a task that is not next; the store waits 5 s for it
 LEND_AFTER_SECONDS: Final = 1.0  # unless the store specifies a time
+WARN_AFTER_SECONDS: Final = 120.0  # longer than the window of a rate limit
 BUDGET_POLL_SECONDS: Final = 1.0
 REACTION_SECONDS: Final = 0.1  # for a branch to get from one step to its next
 
@@ -97,6 +100,7 @@ class _Turn:
         self._pause = POLL_SECONDS_MIN
         self._recorded = 0
         self._idle_since = 0.0
+        self._has_warned = False
 
     async def take(self) -> models.StepAdmission | None:
         """Ask until the step may start or the budget is spent. Return None if the wait ends otherwise."""
@@ -186,10 +190,24 @@ class _Turn:
                 return
             if execution.has_run_step or suspend_after is None:
                 self._slot.lend()
+                self._warn_if_blocking()
                 return
             for line in execution.lines.values():
                 line.is_long = line.is_refused
             self._request.rest()
+
+    def _warn_if_blocking(self) -> None:
+        """Log a long wait in the worker's only slot, which cannot be told from a deadlock."""
+        if self._slot.is_lent or self._has_warned or self._clock() - self._idle_since < WARN_AFTER_SECONDS:
+            return
+        self._has_warned = True
+        log.warning(
+            "%s: step %r has waited %.0f s for a limit, and this worker runs no other task meanwhile. If a "
+            "step that holds the limit waits for such a task, start another worker or raise `parallel`",
+            self._execution.held.lease.task_id,
+            self._request.call.name,
+            WARN_AFTER_SECONDS,
+        )
 
     def _note_activity(self) -> None:
         self._recorded = len(self._execution.history.entries)
