@@ -12,11 +12,16 @@ from anthropic.types.messages import MessageBatchIndividualResponse
 from google.genai.interactions import Interaction
 from google.genai.types import BatchJob, GenerateContentResponse
 from langchain_core.messages import AIMessage, HumanMessage
+from openai.types import Completion, CreateEmbeddingResponse, ImagesResponse
+from openai.types.audio import Transcription
 from openai.types.chat import ChatCompletion
 from openai.types.responses import Response
+from pydantic import TypeAdapter
 
 from tessera import App
 from tessera.durable import record_cost
+from tessera.durable.costs.model_calls import calls_in
+from tessera.durable.costs.responses import responses_in
 from tessera.testing import run_task
 from tests.frameworks.test_response_costs import CHAT, SONNET, cost_of, listed
 
@@ -144,7 +149,7 @@ TWO_CALLS = {
     "usage recorded": lambda a, b: record_cost(a.usage, model="gpt-4o") or [a, b],
     "dollars recorded": lambda a, b: record_cost(2 * USD) or [a, b],
     "same id": lambda a, b: [a, deepcopy(a)],
-    "no id": lambda a, b: [{"model": "gpt-4o", "usage": CHAT} for _ in range(2)],
+    "no id": lambda a, b: [chat(id=None).model_dump() for _ in range(2)],
     "langchain": lambda a, b: [message(1), message(2)],
 }
 
@@ -161,6 +166,39 @@ def test_nested_responses_are_charged_once(name):
         context.step("copied", deepcopy, replies)
 
     assert total(flow) == (2, 0)
+
+
+SUMMED = TOKENS | {"total_tokens": 1_100}
+BEDROCK = {"usage": {"inputTokens": 1_000, "outputTokens": 100}}
+ENVELOPES = {
+    "chat": chat(),
+    "completion": Completion.construct(object="text_completion", choices=[], usage=CHAT),
+    "response": response(),
+    "embedding": CreateEmbeddingResponse.construct(object="list", data=[], usage={"prompt_tokens": 5}),
+    "image": ImagesResponse.construct(created=1, data=[], usage=SUMMED),
+    "transcription": Transcription(text="", usage=SUMMED | {"type": "tokens"}),
+    "claude": claude(),
+    "gemini": gemini(),
+    "blocked prompt": gemini().model_copy(update={"candidates": None}),
+    "interaction": interaction("google_search"),
+    "bedrock": BEDROCK | {"output": {"message": {"content": []}}, "stopReason": "end_turn"},
+    "bedrock's stream": BEDROCK | {"metrics": {"latencyMs": 5}},
+    "cohere": {"id": "c", "finish_reason": "COMPLETE", "message": {}, "usage": {"billed_units": TOKENS}},
+    "langchain": message(1),
+    "pydantic ai": pydantic_ai.ModelResponse([], usage=pydantic_ai.RequestUsage(**TOKENS)),
+    "agents": agents.ModelResponse([], agents.Usage(**TOKENS), None),
+}
+
+
+@pytest.mark.parametrize("name", ENVELOPES)
+def test_a_nested_response_is_recognised_in_every_form(name):
+    sdk = ENVELOPES[name]
+    dump = TypeAdapter(type(sdk)).dump_python
+
+    for form in (sdk, dump(sdk), dump(sdk, mode="json", by_alias=True, exclude_none=True)):
+        (found,) = responses_in({"replies": [form]})
+        assert not found.is_doubtful
+        assert found.calls[0].tokens == calls_in(sdk)[0].tokens != (0, 0)
 
 
 def test_a_response_of_another_task_is_passed_on_for_free():

@@ -1860,7 +1860,7 @@ class AsyncVerbs:
         )
 
     async def doubts(self, task_id: str) -> models.Doubts:
-        """List the steps that kept a result despite a difference, or whose changes a replay may lose.
+        """List the steps that kept a result despite a difference, or whose changes or costs may be lost.
 
         Args:
             task_id: The task's id.

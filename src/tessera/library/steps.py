@@ -87,7 +87,7 @@ class StepMethods:
         return self._call("steps", task_id=task_id, after=after, limit=limit, from_last=from_last, **newer)
 
     def doubts(self, task_id: str) -> models.Doubts:
-        """List the steps that kept a result despite a difference, or whose changes a replay may lose.
+        """List the steps that kept a result despite a difference, or whose changes or costs may be lost.
 
         Args:
             task_id: The task's id.

@@ -44,8 +44,8 @@ class TaskRun(Generic[R]):
         prompts: The prompts that coding agents got, in order.
         landed: The titles of the agents' work that has landed, in order.
         unpriced_calls: The number of model calls that `cost_usd` leaves out, because their cost is unknown.
-        doubts: The steps of all tasks that kept a result despite a difference, or whose changes a replay may
-            lose. Each has its `step` and a `text`.
+        doubts: The steps of all tasks that kept a result despite a difference, or whose changes or costs may
+            be lost. Each has its `step` and a `text`.
     """
 
     result: R

@@ -20,6 +20,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import STEPS_PER_RECORD_MAX
 from tessera.durable.costs import prices
 from tessera.durable.costs.usage import Usage
+from tessera.durable.history.doubts import UNCHARGED, DoubtRecorder
 from tessera.durable.history.entries import Row
 from tessera.durable.running.execution import Execution
 from tessera.durable.scheduling.loop_hooks import unobserved
@@ -47,9 +48,10 @@ class Meter:
     _is_counted = False
     _ended: Future[None] | None = None  # exists while `_follow` runs
 
-    def __init__(self, execution: Execution, name: str) -> None:
+    def __init__(self, execution: Execution, name: str, doubts: DoubtRecorder) -> None:
         self._execution = execution
         self._name = name
+        self._doubts = doubts
         self.usage = Usage(execution.charged)
         self._lock = threading.RLock()
 
@@ -98,6 +100,8 @@ class Meter:
     def _count(self, value: object, error: BaseException | None) -> None:
         with self._lock:
             self.usage.add_outcome(value if error is None else error)
+            if self.usage.has_uncharged:
+                self._doubts.add(self._name, UNCHARGED)
             self._is_counted = True
             self.was_interrupted = error is not None and _is_interruption(error)
             if self.was_interrupted or (error is not None and self.has_emitted):

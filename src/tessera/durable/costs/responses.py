@@ -16,6 +16,7 @@ from itertools import chain
 from typing import Any, Final
 
 from tessera.core.documents.plain_json import fields_of
+from tessera.durable.costs.envelopes import has_envelope
 from tessera.durable.costs.model_calls import RESPONSE_FIELDS, ModelCall, calls_in
 from tessera.durable.costs.usage_formats import find
 from tessera.durable.history.entries import Entry, Outcome, digest
@@ -38,6 +39,7 @@ class Response:
         is_nested: True if it is only a part of a step's result.
         is_batched: True if it is inside the result of a batch job.
         in_conversation: True if it is one of a framework's messages, beside those of the user.
+        is_doubtful: True if it is nested without a provider's envelope, so it may be the application's data.
     """
 
     value: object
@@ -45,6 +47,7 @@ class Response:
     is_nested: bool = False
     is_batched: bool = False
     in_conversation: bool = False
+    is_doubtful: bool = False
 
     @cached_property
     def id(self) -> str | None:
@@ -71,16 +74,24 @@ class Response:
         return False
 
 
-def responses_in(result: object, model: str | None = None, provider: str | None = None) -> list[Response]:
-    """Return `result` if it is a response, or else the distinct responses inside it."""
+def responses_in(
+    result: object, model: str | None = None, provider: str | None = None, *, is_paid: bool = False
+) -> list[Response]:
+    """Return `result` if it is a response, or else the distinct responses inside it.
+
+    With `is_paid`, the application has declared them to be paid calls, so none is doubtful.
+    """
     if type(result) in SCALARS or (model is None and _is_ordinary_data(result)):
         return []
     if calls := calls_in(result, model, provider):
         return [Response(result, calls)]
     distinct: dict[object, Response] = {}
     forms: dict[str, type] = {}
-    for response in _nested(result, model, provider):
+    for response in _nested(result, model, provider, is_paid):
         value = response.value
+        if response.is_doubtful:  # it must not replace a response with the same id
+            distinct[id(value)] = response
+            continue
         if response.key and forms.setdefault(response.key, type(value)) is not type(value):
             continue  # a response beside its own dump
         # The chunks of a stream share an id, and the last one has the total.
@@ -109,7 +120,7 @@ def _is_ordinary_data(value: object) -> bool:
     return False
 
 
-def _nested(result: object, model: str | None, provider: str | None) -> Iterator[Response]:
+def _nested(result: object, model: str | None, provider: str | None, is_paid: bool) -> Iterator[Response]:
     pending = deque([(result, False)])
     seen = {id(result): result}
     while pending:
@@ -124,9 +135,11 @@ def _nested(result: object, model: str | None, provider: str | None) -> Iterator
                 continue
             seen[id(part)] = part
             if _may_be_response(part) and (calls := calls_in(part, model, provider, is_batched=is_batched)):
-                found.append((part, calls))
-            else:
-                pending.append((part, is_batched))
+                if is_paid or is_batched or has_envelope(part):
+                    found.append((part, calls))
+                    continue
+                yield Response(part, calls, is_nested=True, is_doubtful=True)
+            pending.append((part, is_batched))
         in_conversation = bool(found) and any(map(_is_user_message, parts))
         for part, calls in found:
             yield Response(part, calls, True, is_batched, in_conversation)

@@ -39,10 +39,12 @@ class Usage:
         on_late_call: Set once the try has ended. It gets the amounts that a thread reports after that.
         inputs: What the step has received or captured. A response in there costs nothing to return.
         responses: What the try is charged for, as in `Outcome.responses`.
+        has_uncharged: True if the try has returned usage that may or may not be that of a new call.
     """
 
     on_late_call: Callable[[list[Row]], None] | None = None
     inputs: Mapping[str, Snapshot] = {}
+    has_uncharged = False
     _given = ModelCall()  # the last call that was reported as numbers
     _given_at: int | None = None  # its index in `_calls`, until it is charged
     _provider: str | None = None  # the provider that came with it
@@ -73,7 +75,7 @@ class Usage:
             model = model[:MODEL_CHARS_MAX] if model else self._given.model
             tokens = (None if each is None else int(each) for each in (input_tokens, output_tokens))
             self._add_numbers(ModelCall(model, next(tokens), next(tokens), usd), provider)
-        elif responses := responses_in(cost, model, provider):
+        elif responses := responses_in(cost, model, provider, is_paid=True):
             self._add_responses(responses)
         elif calls := calls_in({"usage": cost}):
             self._add_responses([Response(cost, calls)])
@@ -99,6 +101,13 @@ class Usage:
     def add_outcome(self, outcome: object) -> None:
         """Count the calls in the step's result or exception, except those that were paid for already."""
         found = responses_in(outcome, self._given.model, self._provider)
+        self._add_returned([each for each in found if not each.is_doubtful], outcome)
+        doubtful = [each for each in found if each.is_doubtful]
+        if doubtful and not _amounts(self._given):
+            calls = (call for response in self._new(doubtful) for call in response.calls)
+            self.has_uncharged = any(call.cost_usd or any(call.tokens) for call in calls)
+
+    def _add_returned(self, found: list[Response], outcome: object) -> None:
         if not (found and (responses := self._new(found))):
             return
         is_other_call = self._given.output_tokens not in (None, responses[0].calls[0].output_tokens)

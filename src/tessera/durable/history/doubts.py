@@ -1,4 +1,4 @@
-"""Record that a result was reused despite a difference, or that a replay may lose a change.
+"""Record that a result was reused despite a difference, that a replay may lose a change, or an unclear cost.
 
 Why: docs/decisions/replay.md#doubts
 """
@@ -21,6 +21,11 @@ UNCHECKED: Final = "If that value must stay the same, get it from a step"
 BY_KEY: Final = "It has the same key"
 BY_ROTATION: Final = "Only a credential from the environment has changed"
 BY_DECLARATION: Final = "The task declares reuse_changed=True. In a loop, this may be another item's result"
+
+UNCHARGED: Final = (
+    "has returned token usage outside a provider's response, which was not charged. In the step, pass each "
+    "paid call to tessera.durable.record_cost, or call record_cost(0) if it only loads data"
+)
 
 
 class DoubtRecorder:

@@ -81,7 +81,7 @@ class StepCall(Call):
         calls.place(self, partial(self._legacy_identity, name))
         self.inputs = inputs or calls.reader.of_step(name, function, calls.expected_hash(self))
         calls.set_key(self, options.key)
-        self._meter = Meter(calls.execution, name)
+        self._meter = Meter(calls.execution, name, calls.reader.run.doubts)
         self._seconds = 0.0
         self._columns: dict[str, Any] = {}  # of the current try's row
         outer = running_step.get()
@@ -633,7 +633,7 @@ class StepCall(Call):
         event.responses = self._meter.usage.responses.copy() or None
         columns = {"kind": "step", "duration_seconds": self._seconds, **own, **self._columns}
         self._columns = {}
-        self._meter = Meter(self._execution, self.name)
+        self._meter = Meter(self._execution, self.name, self._calls.reader.run.doubts)
         if error is not None:
             text = f"{type(error).__name__}: {text_of(error)}"
             columns["error"] = error_text.storable(text, self._execution.held.lease.brief)

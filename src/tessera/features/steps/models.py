@@ -171,7 +171,7 @@ class ListDoubts(Model, frozen=True):
 
 
 class Doubt(Answer, frozen=True):
-    """A reason to check a task's result. It names a step and one of its inputs, but has no values."""
+    """A reason to check a task's result. It names a step and usually an input, but has no values."""
 
     step: str
     """The name of the step or wait."""

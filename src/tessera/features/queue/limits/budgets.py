@@ -239,15 +239,16 @@ def _question(budget: BudgetRow, task_id: str) -> str:
     if budget.lacks_tokens:
         spent.append(f"{budget.spent_tokens:,} of {budget.allowed_tokens:,} tokens")
         more.append(f"{budget.tokens:,} tokens")
+    advice = "A step that only loads saved responses should call record_cost(0)."
     if budget.name:
         period = f" in {budget.period}" if budget.period else ""
         return (
             f"The tasks with the label {budget.name} have spent {' and '.join(spent)}{period}, and start no "
-            f"more steps. May they spend another {' and '.join(more)}?"
+            f"more steps. May they spend another {' and '.join(more)}? {advice}"
         )
     return (
         f"This workflow has spent {' and '.join(spent)}, and starts no more steps. May it spend another "
-        f"{' and '.join(more)}? To stop it instead, cancel the task {task_id}."
+        f"{' and '.join(more)}? To stop it instead, cancel the task {task_id}. {advice}"
     )
 
 

@@ -1,0 +1,101 @@
+"""Usage inside a step's result is a paid call only if it has a provider's envelope."""
+
+from copy import deepcopy
+from dataclasses import dataclass
+
+import pytest
+
+from tessera.durable import record_cost
+
+USD = 0.0035  # for one row
+
+
+@dataclass
+class Bill:
+    model: str
+    usage: dict
+
+
+def row(**fields):
+    return {"model": "gpt-4o", "usage": {"prompt_tokens": 1_000, "completion_tokens": 100}} | fields
+
+
+def completion():
+    return row(id="chat-1", object="chat.completion")
+
+
+def outcome(pipeline, function, **budget):
+    """Run a step and pass its result on. Return the number of rows that were charged, and the doubts."""
+
+    def flow(context):
+        rows = context.step("outer", lambda: context.step("load", function))
+        context.sleep(60)
+        context.step("copy", deepcopy, rows)
+
+    pipeline.start(flow, **budget)
+    task = pipeline.run(120)
+    cost = pipeline.handle.cost()
+    assert (task.state, cost.unpriced_models) == ("done", [])
+    return round(cost.usd / USD, 6), pipeline.store.doubts(task.task_id).doubts
+
+
+LOADED = {
+    "rows": lambda: [row(customer=name) for name in "abc"],
+    "deep": lambda: {"pages": ({"acme": row()},)},
+    "dataclass": lambda: [Bill(**row())],
+    "own tags": lambda: [row(id="1", type="invoice"), row(id="2", object="usage_record")],
+    "request log": lambda: [row(id="chatcmpl-1", response_id="r", status="completed", created=1)],
+    "chat log": lambda: [row(id=1, type="message", role="assistant", content="Hi")],
+    "quiz": lambda: [row(id="1", choices=["a", {"text": "b"}], candidates=["a"], output=["a"])],
+    "stated cost": lambda: [row(usage={"prompt_tokens": 0, "cost": 5})],
+    "no model": lambda: [{"usage": {"inputTokens": 5, "outputTokens": 5}}],
+    "gemini's counts": lambda: [{"model": "gemini-2.5-pro", "usage_metadata": {"prompt_token_count": 5}}],
+}
+
+
+@pytest.mark.parametrize("name", LOADED)
+def test_loaded_data_gets_a_doubt_and_stops_nothing(pipeline, name):
+    charged, doubts = outcome(pipeline, LOADED[name], budget_usd=0.001, budget_tokens=1)
+
+    assert charged == 0
+    assert [(each.step, "record_cost" in each.text) for each in doubts] == [("load", True)]
+
+
+def wrapped():
+    return [row(id="chat-1", raw=completion())]
+
+
+CERTAIN = {
+    "whole result": (lambda: row(id="1"), 1),
+    "envelope": (lambda: [completion()], 1),
+    "only choices": (lambda: [row(choices=[{"message": {"content": "Hi"}}])], 1),
+    "declared free": (lambda: record_cost(0) or [row(), completion()], 0),
+    "recorded": (lambda: record_cost([row(), row()]) or [row(), row()], 2),
+    "summary": (lambda: record_cost(completion()) or [row()], 1),
+    "wrapper": (wrapped, 1),
+    "recorded wrapper": (lambda: record_cost(wrapped()) or wrapped(), 1),
+    "recorded content": (lambda: record_cost(completion()) or wrapped(), 1),
+    "no tokens": (lambda: [{"model": "Roadster", "usage": {"miles": 5}}], 0),
+}
+
+
+@pytest.mark.parametrize("name", CERTAIN)
+def test_usage_that_is_accounted_for_gets_no_doubt(pipeline, name):
+    function, charged = CERTAIN[name]
+
+    assert outcome(pipeline, function) == (charged, [])
+
+
+def test_only_the_response_among_rows_is_charged(pipeline):
+    charged, doubts = outcome(pipeline, lambda: [row(), completion(), row()])
+
+    assert (charged, len(doubts)) == (1, 1)
+
+
+def test_the_question_of_a_budget_names_the_remedy_for_saved_responses(pipeline):
+    def flow(context):
+        context.step("count", len, context.step("load", lambda: [completion()]))
+
+    pipeline.start(flow, budget_usd=0.001)
+
+    assert "record_cost(0)" in pipeline.questions[0]
