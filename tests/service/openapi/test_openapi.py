@@ -295,3 +295,12 @@ def test_every_error_status_is_documented() -> None:
         )
     for _, _, operation in OPERATIONS.values():
         assert {"400", "401", "414", "431", "500"} <= operation["responses"].keys()
+
+
+def test_an_error_narrows_its_status_with_an_enum() -> None:
+    """openapi-python-client drops a response whose `allOf` narrows a field with `const`."""
+    for _, _, operation in OPERATIONS.values():
+        for status, response in operation["responses"].items():
+            if problem := resolve(response).get("content", {}).get("application/problem+json"):
+                _, narrowed = problem["schema"]["allOf"]
+                assert narrowed["properties"]["status"] == {"type": "integer", "enum": [int(status)]}

@@ -222,9 +222,10 @@ def _problem(kinds: list[ErrorClass]) -> dict[str, Any]:
     """Return the response object for error classes that share a status."""
     texts = [f"`{kind.code}`: {prose(kind)}" for kind in kinds]
     codes = sorted({kind.code for kind in kinds})
+    # Not `const`, which makes openapi-python-client drop the response.
     narrowed = {
         "type": "object",
-        "properties": {"status": {"const": kinds[0].status}, "code": {"enum": codes}},
+        "properties": {"status": {"type": "integer", "enum": [kinds[0].status]}, "code": {"enum": codes}},
     }
     names = [
         *(["WWW-Authenticate"] if Unauthorized in kinds else []),
