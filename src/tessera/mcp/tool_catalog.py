@@ -15,7 +15,6 @@ from msgspec import UNSET, Struct, UnsetType
 from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.failures.redacted_errors import redact_errors
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.models import Model, decode
 from tessera.core.purposes import RESERVED_FIELDS
@@ -24,6 +23,7 @@ from tessera.features.queue.models import Claim, Empty, Lease
 from tessera.features.queue.reading import waitable
 from tessera.mcp import tool_results, tool_texts
 from tessera.mcp.protocol import Result
+from tessera.mcp.redacted_errors import redact_errors
 from tessera.mcp.released_fields import as_released, hidden_fields
 from tessera.mcp.tool_schemas import Schema, input_schema, output_schema, tagged_output_schema
 from tessera.surface import SURFACE, Row
@@ -104,7 +104,7 @@ class Tool(Struct, frozen=True):
         }
 
     def encode(self, response: Any, *, short: bool = False) -> bytes:
-        """Encode a response as the JSON that the HTTP API would return, but with errors redacted.
+        """Encode a response as the JSON that the HTTP API would return. If `short`, errors are redacted.
 
         The response to a claim is wrapped in `ClaimResult`, whose `lease` is null if no task was claimed.
         Fields that are newer than the tool, in a regular or a `short` tool set, are omitted.
@@ -112,7 +112,9 @@ class Tool(Struct, frozen=True):
         if issubclass(self.row.request, Claim):
             is_empty = isinstance(response, Empty)
             response = ClaimResult(None, response.retry_after_seconds) if is_empty else ClaimResult(response)
-        return _encode(as_released(redact_errors(response), short=short))
+        if short:
+            response = redact_errors(response)
+        return _encode(as_released(response, short=short))
 
 
 def problem(error: TesseraError) -> bytes:

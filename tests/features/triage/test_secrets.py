@@ -50,10 +50,10 @@ def test_a_clients_error_is_whole_only_where_programs_read_it(harness):
     assert store.results(lease.task_id)[0].error == error
     viewer = store.as_key(store.issue_key(scopes=["view"]).key)
     tool = next(each for each in catalog(True).values() if each.row.name == "task")
+    assert viewer.results(lease.task_id)[0].error == error  # an auditor recomputes the receipt's hash
+    assert SECRET in tool.encode(store.task(lease.task_id)).decode()
     for shown in (
-        viewer.task(lease.task_id),
-        viewer.results(lease.task_id),
-        tool.encode(store.task(lease.task_id)),
+        tool.encode(store.task(lease.task_id), short=True),
         store.failures(),
         store.overview(state="dead"),
         store.get_record(TOMBSTONES, lease.task_id),

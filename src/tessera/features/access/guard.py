@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tessera.core.failures.redacted_errors import redact_errors
 from tessera.core.models import Model
 from tessera.core.operations.batch_outcomes import result_or_error
 from tessera.core.runtime import Runtime
@@ -18,7 +17,7 @@ class Guarded:
     """Wraps an operation, and checks the caller's API key before the operation runs.
 
     The check and the operation share one transaction. If the key is valid, `authorize` is called with
-    the caller, and may reject it. A `view` key gets tasks' errors redacted.
+    the caller, and may reject it.
 
     Attributes:
         verb: The wrapped operation.
@@ -48,8 +47,7 @@ class Guarded:
 
     def __call__(self, tx: Transaction, runtime: Runtime, caller: Caller, request: Model) -> Any:
         self._check(tx, caller)
-        response = self.verb(tx, runtime, caller, request)
-        return redact_errors(response) if caller.is_viewer else response
+        return self.verb(tx, runtime, caller, request)
 
     def _check(self, tx: Transaction, caller: Caller) -> None:
         if caller.key_id is None:

@@ -1,4 +1,4 @@
-"""Redact the errors in a response for a model or a viewer. Programs get the text that was stored."""
+"""Redact the errors in a response for a model. The regular tools mirror the HTTP API, as stored."""
 
 from __future__ import annotations
 
