@@ -22,7 +22,7 @@ where key_id > :after order by key_id limit :limit;
 
 -- name: key_standing
 -- row: KeyValidityRow
--- remembered until: add_key, revoke_key
+-- remembered until: add_key, revoke_key, revoke_keys
 -- Read an API key's expiry and revocation times.
 select expires_at, revoked_at from keys where key_id = :key_id;
 

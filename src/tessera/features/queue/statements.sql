@@ -214,7 +214,7 @@ select coalesce(max(queue), 0) + 1 as value from queues;
 
 -- name: queue_settings
 -- row: Text
--- remembered until: save_queue_settings
+-- remembered until: save_queue_settings, clear_settings
 -- Get the settings that are not columns of `queues`, as a JSON object by queue number.
 select json_group_object(cast(queue as text), json(settings)) as value from queue_settings;
 

@@ -161,7 +161,7 @@ order by t.updated_at, t.serial limit :limit;
 
 -- name: queue_settings
 -- row: Text
--- remembered until: save_queue_settings
+-- remembered until: save_queue_settings, clear_settings
 -- Get the settings that are not columns of `queues`, as a JSON object by queue number.
 select coalesce(json_object_agg(queue, settings::json), '{}')::text as value from queue_settings;
 

@@ -1,6 +1,6 @@
 -- name: limits_of
 -- row: Text
--- remembered until: define_limit, remove_limit
+-- remembered until: define_limit, remove_limit, clear_limits
 -- Get a queue's limits as a JSON array.
 select json_group_array(json_array(kind, resource, at_once, per_minute)) as value from limits where queue = :queue;
 
