@@ -17,6 +17,7 @@ def socket_address(path: str | os.PathLike[str]) -> Iterator[str]:
 
     Socket addresses are limited to about 100 bytes. A longer `path` is replaced by a short alias that is
     valid inside the `with` block: under /proc/self/fd on Linux, and otherwise through a temporary link.
+    A bound socket keeps the alias as its name, so do not use the result of its `getsockname`.
     """
     if len(os.fsencode(path)) <= PATH_BYTES_MAX:
         yield os.fspath(path)

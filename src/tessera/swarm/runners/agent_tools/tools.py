@@ -110,7 +110,8 @@ class ToolSocket:
             runner.run(self._listen())
 
     async def _listen(self) -> None:
-        server = await asyncio.start_unix_server(self._serve, sock=self._listener, limit=MESSAGE_BYTES_MAX)
+        # From Python 3.13, `start_unix_server` would inspect the address, which may be an expired alias.
+        server = await asyncio.start_server(self._serve, sock=self._listener, limit=MESSAGE_BYTES_MAX)
         await self._closed.wait()
         server.close()
 

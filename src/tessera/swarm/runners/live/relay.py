@@ -22,6 +22,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
+from tessera.core.system.socket_paths import socket_address
 from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.inbox import Inbox
 from tessera.wake.sessions.session import Status
@@ -86,7 +87,8 @@ def main(address: str, output: str, program: str, *command: str) -> int:
     for number in (signal.SIGINT, signal.SIGQUIT):  # these keys are meant for the program
         signal.signal(number, lambda *_: None)
     worker = socket.socket(socket.AF_UNIX)
-    worker.connect(address)
+    with socket_address(address) as alias:
+        worker.connect(alias)
     inbox = Inbox(program, Path(output), os.getpid())
     try:
         process = subprocess.Popen(command)  # noqa: S603

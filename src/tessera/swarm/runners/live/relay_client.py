@@ -21,6 +21,7 @@ import msgspec
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.system.socket_paths import socket_address
 from tessera.swarm.runners.live import own_modules, relay
 from tessera.swarm.runners.live.activity import Activity, Screen
 from tessera.swarm.runners.live.events import Events
@@ -55,7 +56,8 @@ class RelayClient:
         self._connection: socket.socket | None = None
         address.unlink(missing_ok=True)
         self._listener = socket.socket(socket.AF_UNIX)
-        self._listener.bind(str(address))
+        with socket_address(address) as alias:
+            self._listener.bind(alias)
         self._listener.listen()
         self._listener.setblocking(False)
 
