@@ -16,6 +16,7 @@ import psutil
 
 from tessera.core.limits import ALERT_ROLE_SECONDS, SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.features.alerts.operations import ROLE
 from tessera.features.alerts.rows import NodeRole
 from tessera.storage.port import Transaction
@@ -47,7 +48,7 @@ def _machine() -> str:
 def _started(pid: int) -> str:
     try:
         return f"{psutil.Process(pid).create_time():.2f}"
-    except psutil.Error:
+    except PROCESS_ERRORS:
         return "-"
 
 

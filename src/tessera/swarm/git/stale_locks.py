@@ -13,6 +13,8 @@ from typing import Final
 
 import psutil
 
+from tessera.core.system.process_errors import PROCESS_ERRORS
+
 CLOCK_TOLERANCE_SECONDS: Final = 1.0  # a process's start time is less precise than a file's timestamp
 
 
@@ -45,7 +47,7 @@ def may_be_held(lock: Path, written_at: float, directories: Sequence[Path]) -> b
     without keeping the file open while an editor or a hook runs.
     """
     for process in psutil.process_iter():
-        with suppress(psutil.Error, OSError):  # the process has exited or belongs to another user
+        with suppress(*PROCESS_ERRORS):  # the process has exited or belongs to another user
             if process.create_time() > written_at + CLOCK_TOLERANCE_SECONDS:
                 continue
             is_git = process.name() == "git" or process.name().startswith("git-")

@@ -14,6 +14,8 @@ from typing import Final
 
 import psutil
 
+from tessera.core.system.process_errors import PROCESS_ERRORS
+
 _LAUNCHD: Final = 1  # becomes the parent of every orphan
 
 
@@ -28,10 +30,10 @@ def environments(of_orphan: Callable[[int, Path], Mapping[str, str]]) -> dict[in
     def environment(pid: int) -> Mapping[str, str]:
         if pid not in found:
             found[pid] = {}
-            with suppress(psutil.Error, OSError):  # the process has exited
+            with suppress(*PROCESS_ERRORS):  # the process has exited
                 process = psutil.Process(pid)
                 if process.uids().real == os.getuid():
-                    found[pid] = process.as_dict(["environ"])["environ"] or inferred(process)
+                    found[pid] = _visible_environment(process) or inferred(process)
         return found[pid]
 
     def inferred(process: psutil.Process) -> Mapping[str, str]:
@@ -41,3 +43,9 @@ def environments(of_orphan: Callable[[int, Path], Mapping[str, str]]) -> dict[in
         return {} if process.terminal() else of_orphan(process.pid, Path(process.cwd()))
 
     return {pid: environment(pid) for pid in psutil.pids()}
+
+
+def _visible_environment(process: psutil.Process) -> Mapping[str, str]:
+    with suppress(*PROCESS_ERRORS):
+        return process.environ()
+    return {}

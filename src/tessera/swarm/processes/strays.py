@@ -21,6 +21,7 @@ from typing import Final
 import psutil
 
 from tessera.core.runtime import Runtime
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.swarm.processes import hidden_environments
 from tessera.wake.system.processes import HAS_PROC, is_running, started
 
@@ -95,7 +96,7 @@ def started_by(owners: Collection[int]) -> set[psutil.Process]:
     identities = set(map(identity_of, owners))
     found: set[psutil.Process] = set()
     for identity in _marked(lambda env: env.get(OWNER) in identities):
-        with suppress(psutil.Error):
+        with suppress(*PROCESS_ERRORS):
             process = psutil.Process(int(identity.partition(":")[0]))
             if process not in found:
                 found.update([process, *process.children(recursive=True)])
@@ -116,7 +117,7 @@ def detached_from(leader: int) -> set[str]:
     Each is returned as a `PID:START` string (process id and start time).
     """
     found = set()
-    with suppress(psutil.Error):
+    with suppress(*PROCESS_ERRORS):
         for process in psutil.Process(leader).children(recursive=True):
             with suppress(OSError):
                 if os.getsid(process.pid) != leader:
@@ -183,7 +184,7 @@ def _environments(worktree: Path | str) -> Iterator[tuple[int, Mapping[str, str]
     Processes whose `TESSERA_WORKTREE` variable does not start with `worktree` are skipped for speed.
     """
     for pid in filter(partial(_may_be_marked, os.fsencode(f"{WORKTREE}={worktree}")), psutil.pids()):
-        with suppress(psutil.Error, OSError):  # the process has exited, or is not readable
+        with suppress(*PROCESS_ERRORS):  # the process has exited, or is not readable
             process = psutil.Process(pid)
             if pid != os.getpid() and process.uids().real == os.getuid():
                 yield pid, process.environ()

@@ -14,6 +14,7 @@ import psutil
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.system.child_process import ChildProcess
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import homes, signing_directory
@@ -158,7 +159,7 @@ def _is_backend(identity: str) -> bool:
 
     `identity` is `PID:START`: the process id and start time.
     """
-    with suppress(psutil.Error):
+    with suppress(*PROCESS_ERRORS):
         words = psutil.Process(int(identity.partition(":")[0])).cmdline()
         scripts = os.path.dirname(os.path.realpath(__file__))
         return not words or (PYTHON[0] in words and any(word.startswith(scripts) for word in words))

@@ -16,6 +16,7 @@ from typing import Final
 import psutil
 
 from tessera.core.runtime import Runtime
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.storage.writers import exclusive_writers
 from tessera.swarm.processes import strays
@@ -76,17 +77,17 @@ def _commands_stopped(owners: Collection[int]) -> Iterator[None]:
                 break
             for process in sorted(found, key=_depth):  # a shell must not see its child stop
                 stopped.append(process)
-                with suppress(psutil.Error):
+                with suppress(*PROCESS_ERRORS):
                     process.suspend()
         yield
     finally:
         for process in reversed(stopped):
-            with suppress(psutil.Error):
+            with suppress(*PROCESS_ERRORS):
                 process.resume()
 
 
 def _depth(process: psutil.Process) -> int:
-    with suppress(psutil.Error):
+    with suppress(*PROCESS_ERRORS):
         return len(process.parents())
     return 0
 

@@ -48,7 +48,7 @@ def find(homes: Iterable[Path]) -> list[Session]:
     terminals = [
         process
         for process in running_programs.processes(PROGRAM)
-        if _NO_TERMINAL.isdisjoint(running_programs.words(process)[1:])
+        if (words := running_programs.words(process)) and _NO_TERMINAL.isdisjoint(words[1:])
     ]
     if not terminals:
         return []

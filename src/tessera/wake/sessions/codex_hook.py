@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ import psutil
 
 from tessera.agent_programs.codex import CODEX
 from tessera.core.runtime import Runtime
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.wake.client import Client
 from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SESSION_ACK_SECONDS
@@ -94,5 +96,8 @@ def register(
 
 def _agent() -> psutil.Process | None:
     """Return the process that ran this hook, which is the nearest ancestor that is not a shell."""
-    ancestors = psutil.Process(os.getpid()).parents()
-    return next((process for process in ancestors if process.name().lstrip("-") not in SHELLS), None)
+    with suppress(*PROCESS_ERRORS):
+        for process in psutil.Process(os.getpid()).parents():
+            if running_programs.name_of(process).lstrip("-") not in SHELLS:
+                return process
+    return None

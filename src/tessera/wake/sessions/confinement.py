@@ -20,6 +20,7 @@ from typing import Final
 import psutil
 
 from tessera.core.names import LANDLOCK_ENTRY
+from tessera.core.system.process_errors import PROCESS_ERRORS
 
 _INIT_PID: Final = 1
 
@@ -34,7 +35,7 @@ def is_confined(process: psutil.Process) -> bool:
         if not _is_restricted(process.pid):
             return False
         return not _shares_restriction(process) or _has_further_sandbox(process)
-    except (OSError, psutil.Error):
+    except PROCESS_ERRORS:
         return True
 
 
@@ -72,7 +73,7 @@ def _restricted_lineage() -> frozenset[psutil.Process]:
     """Return those of this process and its ancestors that had `NoNewPrivs` at the first call."""
     lineage = set()
     process: psutil.Process | None = psutil.Process()
-    with suppress(OSError, psutil.Error):
+    with suppress(*PROCESS_ERRORS):
         while process is not None and _is_restricted(process.pid):
             lineage.add(process)
             process = process.parent()

@@ -24,6 +24,7 @@ import msgspec
 import psutil
 
 from tessera.agent_programs.opencode import OPENCODE
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX, SOCKET_SECONDS_MAX
 from tessera.wake.message_text import mentioned
@@ -110,7 +111,8 @@ def find(homes: Iterable[Path]) -> list[Session]:
     found = []
     for process in running_programs.processes(PROGRAM):
         home = home_of(running_programs.environment(process))
-        is_terminal = home in wanted and _NO_TERMINAL.isdisjoint(running_programs.words(process)[1:3])
+        words = running_programs.words(process)
+        is_terminal = home in wanted and words and _NO_TERMINAL.isdisjoint(words[1:3])
         if is_terminal and (since := started(process.pid)) is not None:
             found.append(_session(process, since, home))
     return found
@@ -164,7 +166,7 @@ def _prompt(session: Session, text: str) -> Result:
     try:
         current = _current_conversation(session)
         conversation = current or _request(session.address, "/session", _Conversation, {}).id
-    except _RequestError:
+    except (_RequestError, *PROCESS_ERRORS):
         return Result(states.NOT_READY, "no_inbox")
     prompt = {"parts": [{"type": "text", "text": text}]}
     try:
@@ -232,7 +234,7 @@ def last_messages(session: Session) -> tuple[Status, list[Any]]:
         current = _current_conversation(session)
         path = f"/session/{current}/message?limit={MESSAGES}"
         return status, [] if current is None else _request(session.address, path, list[Any])
-    except (_RequestError, psutil.Error):
+    except (_RequestError, *PROCESS_ERRORS):
         return _UNKNOWN, []
 
 

@@ -13,6 +13,7 @@ from typing import Final
 
 import psutil
 
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.mcp.holder import Activity
 from tessera.wake.sessions import claude, codex, running_programs
 from tessera.wake.sessions.codex_server import ServerError, connected
@@ -62,9 +63,10 @@ def find(server: str, instance: str) -> Agent | None:
         server: This MCP server's name in the agent's configuration.
         instance: The description that this MCP server gives of itself, which no other gives.
     """
-    with suppress(psutil.Error):
+    with suppress(*PROCESS_ERRORS):
         parents = psutil.Process().parents()
-        parent = next((each for each in parents if program_name(each.name()) not in _LAUNCHERS), None)
+        clients = (each for each in parents if program_name(running_programs.name_of(each)) not in _LAUNCHERS)
+        parent = next(clients, None)
         if parent is not None and running_programs.runs(parent, codex.PROGRAM):
             return Codex(parent, server, instance)
         if parent is not None and claude.record(claude.home_of(os.environ), parent.pid) is not None:
@@ -130,7 +132,7 @@ class Codex(Agent):
     def terminal_variable(self, thread: str, name: str) -> str | None:
         is_configured = os.environ.get(name) != self._inherited.get(name)  # or deliberately not passed on
         if self._is_shared and not is_configured and (session := self._terminals().get(self._root(thread))):
-            with suppress(psutil.Error):
+            with suppress(*PROCESS_ERRORS):
                 return running_programs.environment(psutil.Process(session.pid)).get(name)
         return None
 

@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import psutil
 
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.wake.sessions import confinement
 from tessera.wake.system.program_names import program_name
 
@@ -18,7 +19,7 @@ def processes(program: str) -> list[psutil.Process]:
     confinement.remember_ancestors()
     found = []
     for process in psutil.process_iter():
-        with suppress(psutil.Error):
+        with suppress(*PROCESS_ERRORS):
             is_candidate = process.uids().real == os.getuid() and runs(process, program)
             if is_candidate and not confinement.is_confined(process):
                 found.append(process)
@@ -31,7 +32,7 @@ def runs(process: psutil.Process, program: str) -> bool:
     macOS names a process after the file behind a link, which may be just a version number. The first argument
     still has the link's name.
     """
-    return program in map(program_name, [process.name(), *words(process)[:1]])
+    return program in map(program_name, [name_of(process), *words(process)[:1]])
 
 
 def listener(port: int, among: Iterable[psutil.Process]) -> psutil.Process | None:
@@ -40,8 +41,8 @@ def listener(port: int, among: Iterable[psutil.Process]) -> psutil.Process | Non
 
 
 def ports(process: psutil.Process) -> tuple[int, ...]:
-    """Return the TCP ports that a process listens on, or an empty tuple if it has exited."""
-    with suppress(psutil.Error, LookupError):
+    """Return the TCP ports that a process listens on, or an empty tuple if it cannot be read."""
+    with suppress(*PROCESS_ERRORS, LookupError):
         return _ports(process)
     return ()
 
@@ -71,7 +72,7 @@ def holders(folder: str, among: Iterable[psutil.Process]) -> dict[str, psutil.Pr
     """
     found = {}
     for process in among:
-        with suppress(psutil.Error):
+        with suppress(*PROCESS_ERRORS):
             for file in process.open_files():
                 parent, _, name = file.path.rpartition("/")
                 if parent == folder:
@@ -79,36 +80,43 @@ def holders(folder: str, among: Iterable[psutil.Process]) -> dict[str, psutil.Pr
     return found
 
 
+def name_of(process: psutil.Process) -> str:
+    """Return a process's name, or an empty string if it cannot be read."""
+    with suppress(*PROCESS_ERRORS):
+        return process.name()
+    return ""
+
+
 def words(process: psutil.Process) -> list[str]:
-    """Return a process's command-line arguments, or an empty list if it has exited."""
-    with suppress(psutil.Error):
+    """Return a process's command-line arguments, or an empty list if it cannot be read."""
+    with suppress(*PROCESS_ERRORS):
         return process.cmdline()
     return []
 
 
 def folder(process: psutil.Process) -> str:
-    """Return a process's working directory, or an empty string if it has exited."""
-    with suppress(psutil.Error):
+    """Return a process's working directory, or an empty string if it cannot be read."""
+    with suppress(*PROCESS_ERRORS):
         return process.cwd()
     return ""
 
 
 def executable(process: psutil.Process) -> str:
-    """Return the path of a process's executable, or an empty string if it has exited."""
-    with suppress(psutil.Error):
+    """Return the path of a process's executable, or an empty string if it cannot be read."""
+    with suppress(*PROCESS_ERRORS):
         return process.exe()
     return ""
 
 
 def environment(process: psutil.Process) -> dict[str, str]:
     """Return a process's initial environment, or an empty dict if it is unavailable."""
-    with suppress(psutil.Error, OSError):
+    with suppress(*PROCESS_ERRORS):
         return process.environ()
     return {}
 
 
 def ancestry(pid: int) -> tuple[int, ...]:
     """Return the PIDs of a process and its ancestors, nearest first."""
-    with suppress(psutil.Error):
+    with suppress(*PROCESS_ERRORS):
         return (pid, *(parent.pid for parent in psutil.Process(pid).parents()))
     return (pid,)

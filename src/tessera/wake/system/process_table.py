@@ -8,6 +8,7 @@ from pathlib import Path
 
 import psutil
 
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.wake.system.processes import HAS_PROC, ps
 
 
@@ -60,7 +61,7 @@ def command_line(pid: int) -> list[str]:
     """Return a process's command-line arguments, or an empty list if they cannot be read."""
     try:
         return psutil.Process(pid).cmdline()
-    except (psutil.Error, OSError):
+    except PROCESS_ERRORS:
         return []
 
 

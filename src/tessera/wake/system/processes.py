@@ -35,11 +35,13 @@ def is_running(pid: int, start: str | None) -> bool:
 def _from_psutil(pid: int) -> str | None:
     import psutil  # imported lazily: hooks must start quickly
 
+    from tessera.core.system.process_errors import PROCESS_ERRORS
+
     try:
         process = psutil.Process(pid)
         # The hash covers the kernel's start time. `create_time()` would shift when the clock is set.
         return None if process.status() == psutil.STATUS_ZOMBIE else hex(hash(process))
-    except (psutil.Error, ValueError):
+    except (*PROCESS_ERRORS, ValueError):
         return None
 
 

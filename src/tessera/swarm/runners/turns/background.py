@@ -11,6 +11,7 @@ from typing import Final
 
 import psutil
 
+from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.swarm.processes import strays
 
 COMMAND_CHARS_MAX: Final = 200
@@ -36,7 +37,7 @@ class Background:
         found = {}
         omitted = set(self._own)
         for process, session in self._sessions().items():
-            with suppress(psutil.Error, OSError):  # the process has exited
+            with suppress(*PROCESS_ERRORS):  # the process has exited
                 is_job = group in (None, os.getpgid(process.pid)) and _has_null_input(process.pid)
                 if process not in omitted and (is_job or (not group and session not in self._own.values())):
                     found[process] = " ".join(process.cmdline())[-COMMAND_CHARS_MAX:]
@@ -47,7 +48,7 @@ class Background:
     def _sessions(self) -> dict[psutil.Process, int]:
         sessions = {}
         for pid in (int(identity.partition(":")[0]) for identity in strays.in_scope(self._worktree, "")):
-            with suppress(psutil.Error, OSError):
+            with suppress(*PROCESS_ERRORS):
                 sessions[psutil.Process(pid)] = os.getsid(pid)
         return sessions
 
