@@ -57,7 +57,10 @@ def test_another_server_on_the_host_gets_no_access(service, open_page):
         def do_GET(self):
             received.append(self.headers)
             self.send_response_only(200)
+            self.send_header("Content-Type", "text/html")
             self.end_headers()
+            # Otherwise a desktop browser requests /favicon.ico, when this server is already closing.
+            self.wfile.write(b'<link rel="icon" href="data:,">')
 
     page = open_page("/admin")
     sign_in(page, service.admin)

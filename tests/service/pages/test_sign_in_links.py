@@ -23,6 +23,7 @@ from tessera.service.pages.access import local_peers
 from tessera.testing import World
 from tests.service.pages.ui_client import UiClient, parked
 from tests.service.running import HOST, SERVE, RunningService
+from tests.support.waiting import until
 
 
 def run(service: RunningService, *words: str) -> Result:
@@ -98,7 +99,7 @@ def test_finds_the_owner_of_a_local_connection(service: RunningService) -> None:
 def test_serve_prints_a_link_only_to_a_terminal(
     service: RunningService, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert "run `tessera sign-in`" in service.log.read_text()
+    until(lambda: "run `tessera sign-in`" in service.log.read_text())  # logged after the address is printed
     assert "#link_" not in service.log.read_text()
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     store = str(tmp_path / "tessera.db")

@@ -11,7 +11,9 @@ from itertools import count
 from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
+import psutil
 import pytest
 
 import tessera
@@ -35,6 +37,12 @@ class Interrupted:
     recorded: dict[str, str] = field(default_factory=dict)
     effects: int = 0
 
+    def is_stopped(self) -> bool:
+        """Return True if the worker is frozen or has exited."""
+        if not self.process.is_alive():
+            return True
+        return psutil.Process(self.process.pid).status() == psutil.STATUS_STOPPED
+
 
 class Cases:
     """Cases that share a store."""
@@ -56,7 +64,8 @@ class Cases:
         self._owner.enqueue(queue=case.queue, kind="whole", brief={}, task_id=case.queue)
         arguments = case, deployment.url, deployment.key, deployment.owner_url, target, signal_number
         process = self._forks.Process(target=workflow.work, args=arguments)
-        process.start()
+        with mock.patch("tempfile.tempdir", "/tmp"):  # the fork server's socket needs a short path
+            process.start()
         self.started.append(Interrupted(case, process))
         return self.started[-1]
 
@@ -140,9 +149,8 @@ def test_frozen_worker_wakes_after_the_task_is_done(cases: Cases) -> None:
     """The stale worker starts no step, records nothing, and reports that it lost the lease."""
     for point in FREEZES:
         frozen = [cases.start(style, point, signal.SIGSTOP) for style in STYLES]
-        until(
-            lambda frozen=frozen: all(each.case.read("signals") or each.process.exitcode for each in frozen)
-        )
+        for each in frozen:
+            until(each.is_stopped)  # an earlier SIGCONT would be lost
         assert all(each.process.is_alive() for each in frozen)
     cases.take_over()
     before = [cases.snapshot(each.case) for each in cases.started]

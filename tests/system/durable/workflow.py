@@ -17,6 +17,7 @@ from typing import Any
 import tessera
 from tessera.core.limits import SECOND_US
 from tessera.durable import idempotency_key
+from tessera.storage import forks
 from tests.support.waiting import until
 from tests.system.durable.requests import watch_requests
 
@@ -84,7 +85,8 @@ class Workflow:
         self._passed[point] += 1
         if self._target in (self._passed.total(), f"{point} #{self._passed[point]}"):
             self.case.append("signals", point)
-            signal.raise_signal(self._signal_number)
+            with _between_transactions() if self._signal_number == signal.SIGSTOP else nullcontext():
+                signal.raise_signal(self._signal_number)
             self._frozen_us = LEASE_SECONDS * SECOND_US  # by its own clock, it was frozen for a whole lease
 
     @contextmanager
@@ -137,6 +139,19 @@ class Workflow:
             results.append(await context.step("merge", self.effect, "merge"))
             answer = await context.approval("Publish?", str)
             return [*results, await context.step("publish", effect, "publish"), answer]
+
+
+@contextmanager
+def _between_transactions() -> Iterator[None]:
+    """Pause this process's stores as for a fork, so that no other thread has SQLite's write lock.
+
+    On a slow machine, the watchdog writes too. Frozen with the lock, it would block every other worker.
+    """
+    forks._before()
+    try:
+        yield
+    finally:
+        forks._in_parent()
 
 
 def work(

@@ -19,7 +19,7 @@ from playwright.sync_api import Page, expect
 from docs import website
 from tests.service.browser.conftest import chromium
 
-WAIT_MS = 60_000  # for Mermaid and the search index to load on a busy machine
+WAIT_MS = 180_000  # for Mermaid and the search index to load on a busy machine
 BLOCKS = ("table", "tr", "li", "ul", "ol", "pre", "h1", "h2", "h3", "blockquote")
 SEARCHES = {
     **dict.fromkeys(
@@ -64,6 +64,7 @@ def page(site: Path) -> Iterator[Page]:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         url = f"http://127.0.0.1:{server.server_port}/"
         page = browser.new_page(base_url=url)
+        page.set_default_timeout(WAIT_MS)  # the search field appears only once the index has loaded
         problems: list[str] = []
         page.on("pageerror", lambda error: problems.append(str(error)))
         page.route(
