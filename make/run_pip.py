@@ -1,11 +1,11 @@
-"""Run pip on .venv, which has none of its own. If this Python has no pip either, download one."""
+"""Run pip on .venv, which has none of its own. If this Python has no recent pip either, download one."""
 
 from __future__ import annotations
 
 import hashlib
 import os
 import sys
-from importlib.util import find_spec
+from importlib import metadata
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -15,8 +15,19 @@ URL = (
 )
 SHA256 = "5a08f47025d7d2502ca1434017098ba9ad26ab253cbfde8065aa4accc0d22afb"
 PYTHON, WHEEL = ".venv/bin/python", Path(".venv/pip.whl")
+PIP_VERSION_MIN = 23  # for `--python`
 
-if find_spec("pip"):
+
+def has_recent_pip() -> bool:
+    """Return whether this Python has a pip that can install into another environment."""
+    try:
+        major = metadata.version("pip").partition(".")[0]
+    except metadata.PackageNotFoundError:
+        return False
+    return int(major) >= PIP_VERSION_MIN
+
+
+if has_recent_pip():
     os.execv(sys.executable, [sys.executable, "-m", "pip", "--python", PYTHON, *sys.argv[1:]])
 if not WHEEL.exists():
     with urlopen(URL, timeout=180) as response:

@@ -1,7 +1,8 @@
 # Installs what the other targets need into .venv, without root. A file there records that an installation has finished.
 
-# Prefer the system's Python if it is new enough. It is an optimized build, unlike pyenv's default.
-PYTHON ?= $(shell /usr/bin/python3 -c 'import tomllib, venv; print("/usr/bin/python3")' 2> /dev/null || echo python3)
+# The Python from which .venv is created. Default: the first suitable one.
+PYTHON ?=
+FIND_PYTHON := sh make/find_python.sh
 AXE_VERSION := 4.14.1
 # The chart library that the web UI serves. After changing the version, run `make uplot`.
 UPLOT_VERSION := 1.6.32
@@ -14,10 +15,10 @@ PROGRAMS := node chromium pgbouncer postgres gitea bubblewrap caddy curl docker-
 
 export PATH := $(CURDIR)/.venv/programs:$(PATH)
 NPM := npm --loglevel=error --no-fund --no-audit --no-update-notifier
-PIP_INSTALL = $(PYTHON) make/run_pip.py install --quiet --disable-pip-version-check -c constraints.txt
+PIP_INSTALL = "$$($(FIND_PYTHON) '$(PYTHON)')" make/run_pip.py install --quiet --disable-pip-version-check -c constraints.txt
 COMMA := ,
 # $(call install,REQUIREMENT,UV_OPTIONS): uv takes a fifth of pip's time, but does not read pip.conf, so pip is the fallback.
-install = $(BIN)/uv pip install --quiet --python $(BIN)/python $(2) -c constraints.txt $(1) || $(PIP_INSTALL) $(1)
+install = @echo "Installing Python packages: $(@F)"; $(BIN)/uv pip install --quiet --python $(BIN)/python $(2) -c constraints.txt $(1) || $(PIP_INSTALL) $(1)
 
 ##@ Tools
 
@@ -55,8 +56,9 @@ uplot: node  ## copy the chart library, unmodified, from npm into the web UI's s
 # Python packages
 
 $(BIN)/uv:
-	test -x $(BIN)/python || $(PYTHON) -m venv --without-pip .venv
-	$(PIP_INSTALL) uv
+	@python=$$($(FIND_PYTHON) '$(PYTHON)') && if ! $(FIND_PYTHON) $(BIN)/python > /dev/null 2>&1; then \
+		echo "Creating .venv with $$python" && "$$python" -m venv --clear --without-pip .venv; fi
+	@$(PIP_INSTALL) uv
 
 .venv/base: pyproject.toml constraints.txt | $(BIN)/uv
 	$(call install,-e .,--compile-bytecode)
