@@ -25,6 +25,7 @@ from tests.support import (
     installed_programs,  # noqa: F401 - extends PATH
 )
 from tests.support.long_runs import LONG
+from tests.support.preloaded import fork_python, new_interpreters  # noqa: F401
 from tests.support.simulation.cluster import Cluster, simulated
 
 os.environ["TESSERA_WAKE_FIND"] = "none"  # keep wake services from discovering real agents on this machine

@@ -26,7 +26,6 @@ from tessera.wake.terminals.terminal_screen import Display
 from tessera.worker import Context, Release, Worker
 from tests.cli.conftest import TIMEOUT_SECONDS
 from tests.service.running import serving
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.reviews import COMMIT, SECOND_ROUND, park_for_review
 
 IN_TERMINAL = """

@@ -12,7 +12,6 @@ import apsw
 import pytest
 
 import tessera
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.raw_sql import open_sqlite
 from tests.support.terminal import run_on_terminal
 

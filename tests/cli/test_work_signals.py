@@ -12,7 +12,6 @@ import sys
 import pytest
 
 from tessera.testing import serving
-from tests.support.preloaded import fork_python  # noqa: F401
 
 WORK = ("work", "q", "--worker", "w1", "--poll", "0.01")
 TESSERA = f"{shlex.quote(sys.executable)} -m tessera.cli.main"

@@ -13,7 +13,6 @@ import pytest
 from click.testing import CliRunner
 
 from tessera.cli.main import COMMANDS, main
-from tests.support.preloaded import fork_python  # noqa: F401
 
 
 @pytest.fixture

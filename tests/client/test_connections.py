@@ -21,7 +21,6 @@ import tessera
 from tessera.client.async_direct_http import _first_connected
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.testing import World
-from tests.support.preloaded import fork_python  # noqa: F401
 
 KEY = "s3cret-of-this-test"
 TASK = {"queue": "q", "kind": "k", "brief": {}}

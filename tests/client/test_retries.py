@@ -20,7 +20,6 @@ from tessera.core.limits import BLOB_BYTES_MAX
 from tessera.library import Tessera
 from tessera.surface import SURFACE
 from tessera.testing import World, serving
-from tests.support.preloaded import fork_python  # noqa: F401
 
 SPEC = {"queue": "q", "kind": "k", "brief": {}}
 SUBMIT = {"task_id": "t_1", "fencing_token": 1, "idempotency_key": "key"}

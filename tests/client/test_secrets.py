@@ -10,7 +10,6 @@ import pytest
 import tessera
 from tessera.client.http_messages import Key
 from tessera.core.errors import InvalidRequest, Unauthorized, Unavailable
-from tests.support.preloaded import fork_python  # noqa: F401
 
 SECRET = "s3cret-of-this-test-and-no-other"
 

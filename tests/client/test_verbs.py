@@ -16,7 +16,6 @@ from tessera.core.errors import Forbidden, InvalidRequest, StaleLease, Unauthori
 from tessera.library import Tessera
 from tessera.library.upkeep import MaintenanceMethods
 from tessera.surface import SURFACE
-from tests.support.preloaded import fork_python  # noqa: F401
 
 
 def operations(kind: type) -> dict[str, inspect.Signature]:

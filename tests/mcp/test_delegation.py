@@ -23,7 +23,6 @@ from tessera.library import Tessera
 from tessera.swarm.lifecycle.tasks import enqueue_landing
 from tessera.testing import World, serving
 from tests.cli.conftest import Cli
-from tests.support.preloaded import fork_python  # noqa: F401
 
 WORK = {"answer": "Added it.", "branch": "tessera/a", "commit": "abcd", "files": ["a.txt"]}
 LANDED = {"landed": "beef", "into": "main", "branch": "tessera/a"}

@@ -23,7 +23,6 @@ from tessera.messages.json_rows import Partial, Since, Unavailable
 from tessera.testing import DEATH, World
 from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles, run
 from tests.messages.fake_os import RecordingOs, SimulatedCrash
-from tests.support.preloaded import fork_python  # noqa: F401 - a fixture
 
 PUBLISH_POINTS = [point for (_, after), point in PUBLICATION.items() if after != "abandoned"]
 POINTS = ["message.coverage", *PUBLISH_POINTS]

@@ -29,7 +29,6 @@ from tests.messages.damage_cases import (
     replace_file,
     row,
 )
-from tests.support.preloaded import fork_python  # noqa: F401 - a fixture
 
 
 @pytest.fixture

@@ -14,7 +14,6 @@ from tessera import messages
 from tessera.messages import Mail
 from tessera.messages.json_rows import Partial, Since, Unavailable
 from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles
-from tests.support.preloaded import fork_python  # noqa: F401 - a fixture
 
 LONG = "TESSERA_LONG" in os.environ
 PROCESSES, SENDS = (20, 50) if LONG else (6, 8)

@@ -27,7 +27,6 @@ from tests.service.running import (
     serving,
     with_limits,
 )
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.waiting import until
 
 KILLS = 10 if os.environ.get("TESSERA_LONG") == "1" else 3

@@ -14,7 +14,6 @@ from pathlib import Path
 import tessera
 from conformance.backends.served import Clock
 from tessera.core.runtime import real_runtime
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.waiting import until
 
 HOUR = 3_600

@@ -16,7 +16,6 @@ import tessera
 from tessera.core.errors import Unavailable
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.raw_sql import open_sqlite
 
 SCHEMA_OF = "select type, name, tbl_name, sql from sqlite_schema where name not like 'sqlite_%' order by name"

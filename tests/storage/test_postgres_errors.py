@@ -21,7 +21,6 @@ from tessera.testing_postgres import Server, on_database
 from tests.service.running import Reply, RunningService
 from tests.storage.pooler import Pooler
 from tests.storage.verified_store import wait_for_lock_waiter
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.waiting import until
 from tests.system.chaos.nodes import SERVE, Node
 

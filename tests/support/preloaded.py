@@ -3,8 +3,8 @@
 Imports are most of the CPU time of a short command or a new service. A fork is still a child of the test,
 with the requested arguments, environment, directory and standard streams. It differs from a new interpreter
 in `sys.modules`, and in the command line and environment that `ps` shows. It does not inherit changes to the
-test's umask or resource limits, and finalizes no objects at exit. Tests of those need a plain
-`subprocess.Popen`, or an interpreter option such as `-P`.
+test's umask or resource limits, and finalizes no objects at exit. Tests of those need the `new_interpreters`
+fixture, or an interpreter option such as `-P`.
 """
 
 from __future__ import annotations
@@ -80,10 +80,16 @@ class Popen(_PlainPopen):
 
 @pytest.fixture(scope="module", autouse=True)
 def fork_python() -> Iterator[None]:
-    """Use `Popen` for every subprocess of the test file, or the `conftest.py`, that imports this fixture."""
+    """Use `Popen` for every subprocess."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(subprocess, "Popen", Popen)
         yield
+
+
+@pytest.fixture
+def new_interpreters(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Start Python processes as usual, for a test of their start, their exit or what `ps` shows."""
+    monkeypatch.setattr(subprocess, "Popen", _PlainPopen)
 
 
 def _fork(streams: list[int], **request: Any) -> int:

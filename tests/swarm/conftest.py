@@ -24,12 +24,6 @@ def fork_python() -> Iterator[None]:
 
 
 @pytest.fixture
-def new_interpreters(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Start Python processes as usual, for a test of their imports, command lines or environments."""
-    monkeypatch.setattr(subprocess, "Popen", forking.PlainPopen)
-
-
-@pytest.fixture
 def old_retention(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let retention remove the earlier rounds of an unfinished task, as version 0.5 does."""
     monkeypatch.setattr(earlier_rounds, "continued", lambda *_: set())

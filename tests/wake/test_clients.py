@@ -19,7 +19,6 @@ from tessera.wake.errors import (
     UnknownRepo,
 )
 from tessera.wake.protocol import REQUIRED
-from tests.support.preloaded import fork_python  # noqa: F401 - a fixture
 from tests.wake.conftest import Daemon
 
 

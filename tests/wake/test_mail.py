@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.preloaded import fork_python  # noqa: F401 - a fixture
 from tests.wake.conftest import Daemon, until
 
 

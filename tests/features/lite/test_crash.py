@@ -22,7 +22,6 @@ from tessera.library.json_to_python import with_values
 from tessera.testing import World, die_at
 from tests.features.lite.crash_scenario import run_scenario
 from tests.features.lite.workspace_helpers import assert_sound, claims
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.system.crash.points import SOURCE, named_in
 
 pytestmark = pytest.mark.slow

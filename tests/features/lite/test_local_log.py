@@ -25,7 +25,6 @@ from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import World, die_at
 from tests.features.lite.log_helpers import NOON_US, TOPIC, chained, done, message
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.raw_sql import open_sqlite
 
 LOG = LocalLog()

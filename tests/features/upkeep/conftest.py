@@ -14,7 +14,6 @@ import pytest
 import tessera
 from tessera.testing import World
 from tests.features.upkeep import sample_data
-from tests.support.preloaded import fork_python  # noqa: F401
 
 
 class SampleStore:

@@ -27,7 +27,6 @@ from tessera.surface import SURFACE
 from tests.service.operation_data import ROWS, OperationData, call_operation
 from tests.service.running import Reply, RunningService, serving
 from tests.support.operation_records import RECORDS
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.refusals import EVERY_VERB
 
 OPERATIONS = {

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.store_fixtures import harness, new_store
 from tests.wake.conftest import daemon, directory, tmux, wake_harness
 

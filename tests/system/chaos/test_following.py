@@ -12,7 +12,6 @@ from pathlib import Path
 import tessera
 from tessera.features.queue.models import Event
 from tessera.library import Tessera
-from tests.support.preloaded import fork_python  # noqa: F401
 
 NODES, EVENTS = (8, 110_000) if os.environ.get("TESSERA_LONG") == "1" else (4, 2_000)
 TIMEOUT_SECONDS = 900

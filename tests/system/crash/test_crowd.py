@@ -9,7 +9,6 @@ import pytest
 
 import tessera
 from tessera.testing import die_at
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.system.crash import threaded_workload
 from tests.system.crash.invariants import assert_consistent
 

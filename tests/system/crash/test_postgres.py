@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from tessera.testing import die_at
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.system.crash.invariants import assert_consistent
 from tests.system.crash.scenario import Scenario
 from tests.system.crash.test_crash import (

@@ -11,7 +11,6 @@ import pytest
 import tessera
 from tessera.storage.sqlite.migrate import MIGRATIONS, migrations
 from tessera.testing import die_at
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.support.raw_sql import open_sqlite
 from tests.system.crash import upgrade
 

@@ -9,7 +9,6 @@ import pytest
 
 import tessera
 from tessera.testing import World, open_on_loop
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.system.crash.invariants import assert_consistent
 
 BACKOFF = dict(backoff_base_seconds=0, backoff_cap_seconds=0)

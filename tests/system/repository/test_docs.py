@@ -17,7 +17,6 @@ from generators.reference.python_api import members
 from generators.reference.settings_pages import described_fields
 from tessera.cli.common import environment
 from tessera.testing import serving
-from tests.support.preloaded import fork_python  # noqa: F401
 from tests.system.repository.test_doc_examples import PASTED
 
 ROOT = Path(__file__).parents[3]
