@@ -154,13 +154,6 @@ def postgres() -> Iterator[str]:
         yield server.dsn
 
 
-@pytest.fixture
-def dsn(postgres: str) -> Iterator[str]:
-    """The DSN of a new, empty database."""
-    with database(postgres) as dsn:
-        yield dsn
-
-
 @pytest.fixture(scope="session")
 def template_database(postgres: str) -> Iterator[str]:
     """The name of a database with a new store. Copying it is faster than creating the schema."""
@@ -170,7 +163,8 @@ def template_database(postgres: str) -> Iterator[str]:
 
 
 @pytest.fixture
-def store_dsn(postgres: str, template_database: str) -> Iterator[str]:
-    """The DSN of a new, empty store."""
-    with database(postgres, template=template_database) as dsn:
+def dsn(postgres: str, template_database: str, request: pytest.FixtureRequest) -> Iterator[str]:
+    """The DSN of a new store. If the test is marked `empty_database`, the database has no tables."""
+    template = "template0" if request.node.get_closest_marker("empty_database") else template_database
+    with database(postgres, template=template) as dsn:
         yield dsn

@@ -17,6 +17,8 @@ from tests.cli.conftest import Cli
 from tests.system.released.fixtures import load_dump, unpack
 from tests.system.released.pipelines.test_pipelines import ARCHIVES
 
+pytestmark = pytest.mark.empty_database
+
 
 @pytest.fixture
 def module(monkeypatch: pytest.MonkeyPatch) -> Any:

@@ -41,8 +41,8 @@ def outputs(task):
 
 
 @pytest.fixture
-def store(store_dsn, world):
-    with tessera.open(store_dsn, runtime=world.runtime()) as store:
+def store(dsn, world):
+    with tessera.open(dsn, runtime=world.runtime()) as store:
         yield store
         assert store.verify().findings == []
 
@@ -53,8 +53,8 @@ def echo(store):
 
 
 @pytest.fixture
-def db(store_dsn):
-    with psycopg.connect(store_dsn) as connection:
+def db(dsn):
+    with psycopg.connect(dsn) as connection:
         yield connection
 
 
@@ -91,8 +91,8 @@ ASYNCHRONOUS = {
 
 
 @pytest.mark.parametrize("kind", SYNCHRONOUS)
-def test_commit_and_rollback(echo, store_dsn, kind):
-    with closing(SYNCHRONOUS[kind](store_dsn)) as connection:
+def test_commit_and_rollback(echo, dsn, kind):
+    with closing(SYNCHRONOUS[kind](dsn)) as connection:
         task = echo.options(connection=connection)
         task.enqueue("rolled back")
         connection.rollback()
@@ -108,9 +108,9 @@ def test_commit_and_rollback(echo, store_dsn, kind):
 
 
 @pytest.mark.parametrize("kind", ASYNCHRONOUS)
-def test_async_commit_and_rollback(echo, store_dsn, kind):
+def test_async_commit_and_rollback(echo, dsn, kind):
     async def enqueue():
-        opened = ASYNCHRONOUS[kind](store_dsn)
+        opened = ASYNCHRONOUS[kind](dsn)
         connection = opened if "session" in kind else await opened
         task = echo.options(connection=connection)
         await task.enqueue_async("rolled back")
@@ -150,12 +150,12 @@ with transaction.atomic():
 """
 
 
-def test_django_with_a_savepoint_and_a_crash(echo, store_dsn):
-    subprocess.run([sys.executable, "-c", DJANGO, store_dsn], check=True)
+def test_django_with_a_savepoint_and_a_crash(echo, dsn):
+    subprocess.run([sys.executable, "-c", DJANGO, dsn], check=True)
     assert outputs(echo) == ["100%"]
 
 
-def test_any_operation_sees_a_committed_task(echo, store, db, store_dsn):
+def test_any_operation_sees_a_committed_task(echo, store, db, dsn):
     def committed():
         handle = echo.options(connection=db).enqueue("x")
         db.commit()
@@ -179,10 +179,10 @@ def test_a_worker_that_only_submits_delivers_too(echo, store, db):
     until(lambda: db.execute("select count(*) from tasks").fetchone() == (2,))
 
 
-def test_an_open_transaction_blocks_nothing_and_is_not_skipped(echo, store, db, store_dsn):
+def test_an_open_transaction_blocks_nothing_and_is_not_skipped(echo, store, db, dsn):
     echo.options(connection=db, task_id="same").enqueue("same")
     echo.options(connection=db).enqueue("slow")
-    with psycopg.connect(store_dsn) as other:
+    with psycopg.connect(dsn) as other:
         echo.options(connection=other, task_id="same").enqueue("same")
     store.define_queue("default", weight=2)
     assert outputs(echo) == ["same"]
@@ -241,12 +241,12 @@ def test_rejected_tasks_are_visible_and_block_no_other(echo, store, db, caplog):
     assert sorted(outputs(echo)) == ["loser", "newer", "once", "orphan"]
 
 
-def test_several_processes_deliver_10_000_tasks_once(echo, store, db, store_dsn):
+def test_several_processes_deliver_10_000_tasks_once(echo, store, db, dsn):
     echo.options(connection=db).enqueue_many(map(str, range(10_000)))
     db.commit()
 
     def watch(_):
-        with tessera.open(store_dsn) as other:
+        with tessera.open(dsn) as other:
             until(lambda: other.backlog("default").ready == 10_000)
 
     with ThreadPoolExecutor() as threads:
@@ -267,6 +267,7 @@ def test_a_failed_delivery_loses_nothing_and_stops_no_other_work(echo, db):
     assert outputs(echo) == ["late"]
 
 
+@pytest.mark.empty_database
 @pytest.mark.parametrize("route", ["direct", "pooled"])
 def test_a_commit_wakes_workers(dsn, monkeypatch, route):
     monkeypatch.setattr("tessera.storage.postgres.listener.LISTEN_SECONDS", 3_600)
@@ -283,37 +284,41 @@ def test_a_commit_wakes_workers(dsn, monkeypatch, route):
             assert outputs(echo) == ["x"]
 
 
-def test_the_guides_privileges_suffice_and_a_reader_delivers_nothing(echo, db, store_dsn, caplog):
+def test_the_guides_privileges_suffice_and_a_reader_delivers_nothing(echo, db, dsn, caplog):
     role = db.info.dbname
     db.execute(f"create role {role} login; grant insert on inbox to {role}; grant select on meta to {role}")
     db.commit()
-    with psycopg.connect(store_dsn, user=role) as limited:
+    with psycopg.connect(dsn, user=role) as limited:
         echo.options(connection=limited).enqueue("x")
     db.execute(f"grant select on all tables in schema public to {role}")
     db.commit()
-    with tessera.open(f"{store_dsn}&user={role}") as reader:
+    with tessera.open(f"{dsn}&user={role}") as reader:
         assert reader.backlog("default").ready == 0
     assert not caplog.records
     assert outputs(echo) == ["x"]
 
 
-def test_a_move_to_sqlite_takes_undelivered_tasks(store_dsn, tmp_path):
-    with tessera.open(store_dsn) as store, psycopg.connect(store_dsn) as db:
+def test_a_move_to_sqlite_takes_undelivered_tasks(dsn, tmp_path):
+    with tessera.open(dsn) as store, psycopg.connect(dsn) as db:
         declared(store).options(connection=db).enqueue("x")
-    tessera.migrate_store(store_dsn, tmp_path / "moved.db")
+    tessera.migrate_store(dsn, tmp_path / "moved.db")
     with tessera.open(tmp_path / "moved.db") as moved:
         assert outputs(declared(moved)) == ["x"]
 
 
-def test_the_wrong_connection_is_refused(echo, store_dsn, dsn, postgres, template_database):
+def test_the_wrong_connection_is_refused(echo, dsn, postgres, template_database):
     with database(postgres, template=template_database) as copy, psycopg.connect(copy) as db:
         with pytest.raises(InvalidRequest, match="does not see the app's store"):
             echo.options(connection=db).enqueue("x")
         assert db.execute("select count(*) from inbox").fetchone() == (0,)
-    with psycopg.connect(dsn) as db, pytest.raises(psycopg.Error, match="must be in the PostgreSQL database"):
+    with (
+        database(postgres) as empty,
+        psycopg.connect(empty) as db,
+        pytest.raises(psycopg.Error, match="must be in the PostgreSQL database"),
+    ):
         echo.options(connection=db).enqueue("x")
     with pytest.raises(TypeError, match="not Engine"):
-        echo.options(connection=engine_of(store_dsn)).enqueue("x")
+        echo.options(connection=engine_of(dsn)).enqueue("x")
 
 
 def test_other_engines_point_to_the_outbox(tmp_path):
@@ -357,6 +362,7 @@ def example(page, heading):
     return names
 
 
+@pytest.mark.empty_database
 def test_the_guides_transaction(dsn, monkeypatch):
     monkeypatch.setenv("TESSERA_STORE", f"{dsn}&schema=tessera")
     guide = example("transactions.md", "# Enqueue")

@@ -76,7 +76,7 @@ def any_pipeline(request, tmp_path):
     with ExitStack() as stack:
         url, world = str(tmp_path / "store.db"), World()
         if request.param == "postgres":
-            url = request.getfixturevalue("store_dsn")
+            url = request.getfixturevalue("dsn")
         elif request.param == "d1":
             (url,) = stack.enter_context(Databases(1)).urls
         yield Pipeline(stack.enter_context(tessera.open(url, runtime=world.runtime())), world)

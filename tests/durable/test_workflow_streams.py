@@ -34,7 +34,7 @@ def d1_urls():
 def url(request, tmp_path):
     if (engine := getattr(request, "param", "sqlite")) == "d1":
         return request.getfixturevalue("d1_urls").pop()
-    return request.getfixturevalue("store_dsn") if engine == "postgres" else str(tmp_path / "store.db")
+    return request.getfixturevalue("dsn") if engine == "postgres" else str(tmp_path / "store.db")
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ def url(request, tmp_path):
         with Databases(1) as databases:
             yield databases.urls[0]
     else:
-        yield tmp_path / "s.db" if request.param == "sqlite" else request.getfixturevalue("store_dsn")
+        yield tmp_path / "s.db" if request.param == "sqlite" else request.getfixturevalue("dsn")
 
 
 def remaining(store, **arguments):

@@ -48,7 +48,7 @@ def test_a_withdrawn_claim_leases_nothing(service: RunningService, path: str) ->
 def test_a_claim_is_withdrawn_on_other_engines(request, tmp_path: Path, engine: str) -> None:
     with ExitStack() as stack:
         is_d1 = engine == "d1"
-        url = stack.enter_context(Databases()).urls[0] if is_d1 else request.getfixturevalue("store_dsn")
+        url = stack.enter_context(Databases()).urls[0] if is_d1 else request.getfixturevalue("dsn")
         with tessera.open(url) as store:
             admin = store.issue_key(name="admin", scopes=["admin"]).key
         service = stack.enter_context(serving(tmp_path, "--store", url))

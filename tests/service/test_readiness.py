@@ -16,8 +16,8 @@ def probes(service):
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
-def test_a_node_is_ready_while_it_understands_the_tables(engine, tmp_path, store_dsn):
-    url = store_dsn if engine == "postgres" else str(tmp_path / "store.db")
+def test_a_node_is_ready_while_it_understands_the_tables(engine, tmp_path, dsn):
+    url = dsn if engine == "postgres" else str(tmp_path / "store.db")
     with serving(tmp_path, "--store", url) as service, closing(raw_sql.connect(url)) as newer:
         assert probes(service) == [200, 200]
         newer.execute("insert into migrations select max(version) + 1, 'more', 1 from migrations")
@@ -29,11 +29,11 @@ def test_a_node_is_ready_while_it_understands_the_tables(engine, tmp_path, store
         assert service.get("/readyz", key=None).code == "unavailable"
 
 
-def test_a_node_without_its_database_is_not_ready(tmp_path, postgres, store_dsn):
-    name = conninfo_to_dict(store_dsn)["dbname"]
+def test_a_node_without_its_database_is_not_ready(tmp_path, postgres, dsn):
+    name = conninfo_to_dict(dsn)["dbname"]
     program = with_limits(DATABASE_WAIT_SECONDS_MAX=1)
     with (
-        serving(tmp_path, "--store", store_dsn, program=program) as service,
+        serving(tmp_path, "--store", dsn, program=program) as service,
         psycopg.connect(postgres, autocommit=True) as server,
     ):
         server.execute(f'alter database "{name}" allow_connections false')

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.testing_postgres import database
 from tests.storage.forked import make_store
 from tests.storage.verified_store import verified_store
 
@@ -17,14 +16,6 @@ from tests.storage.verified_store import verified_store
 def path(tmp_path: Path) -> str:
     """The path of a SQLite store with the queue `q` and one task."""
     return make_store(str(tmp_path / "store.db"))
-
-
-@pytest.fixture
-def dsn(postgres: str, template_database: str, request: pytest.FixtureRequest) -> Iterator[str]:
-    """A new database. It is empty unless the test uses `store`, whose schema is faster to copy."""
-    template = template_database if "store" in request.fixturenames else "template0"
-    with database(postgres, template=template) as dsn:
-        yield dsn
 
 
 @pytest.fixture

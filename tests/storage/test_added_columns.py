@@ -68,10 +68,10 @@ def test_no_statement_for_sqlite_changes_its_result(dialect):
         assert len(columns) == len(statement.row.__struct_fields__ if statement.row else ()), name
 
 
-def test_no_prepared_statement_on_postgres_changes_its_result(store_dsn):
+def test_no_prepared_statement_on_postgres_changes_its_result(dsn):
     statements = [*catalogue.load(dialect=dialects.POSTGRES).values(), *ENGINE.values()]
     statements += [each.locks for each in statements if each.locks]
-    with psycopg.connect(store_dsn, autocommit=True) as connection:
+    with psycopg.connect(dsn, autocommit=True) as connection:
         for each in statements:
             assert not re.search(r"insert into \w+ (values|select)", each.text), each.name
             connection.pgconn.prepare(each.name.encode(), each.text.encode())
@@ -82,8 +82,8 @@ def test_no_prepared_statement_on_postgres_changes_its_result(store_dsn):
 
 
 @pytest.mark.parametrize("engine", TABLES)
-def test_an_open_store_keeps_working(engine, tmp_path, store_dsn, world):
-    url = store_dsn if engine == "postgres" else str(tmp_path / "store.db")
+def test_an_open_store_keeps_working(engine, tmp_path, dsn, world):
+    url = dsn if engine == "postgres" else str(tmp_path / "store.db")
     with tessera.open(url, runtime=world.runtime()) as store, closing(raw_sql.connect(url)) as newer:
         store.define_queue("q")
         scenario = Scenario(store, world)
@@ -102,6 +102,7 @@ def test_an_open_store_keeps_working(engine, tmp_path, store_dsn, world):
         assert store.verify().ok
 
 
+@pytest.mark.empty_database
 @pytest.mark.parametrize("engine", TABLES)
 def test_later_migrations_leave_the_columns_of_0_5_alone(engine, dsn):
     """Processes of 0.5 use `select *`, and keep running during a rolling upgrade. Add a table instead."""

@@ -9,6 +9,9 @@ import pytest
 from tessera.storage import catalogue, dialects
 from tessera.storage.migration_dialects import for_postgres, for_sqlite
 
+pytestmark = pytest.mark.empty_database
+
+
 MIGRATION = """
 -- It's a comment; create table x (a integer).
 create table things (

@@ -22,5 +22,5 @@ def test_on_sqlite(scenario: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("scenario", ["preloaded_app", "preloaded_store"])
-def test_on_postgres(scenario: str, store_dsn: str) -> None:
-    run(scenario, store_dsn)
+def test_on_postgres(scenario: str, dsn: str) -> None:
+    run(scenario, dsn)

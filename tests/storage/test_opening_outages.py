@@ -13,6 +13,8 @@ from tessera.storage.postgres import engine
 from tessera.worker import outages
 from tests.support import raw_sql
 
+pytestmark = pytest.mark.empty_database
+
 
 @pytest.mark.parametrize("fault", ["is not responding", "timed out on a row lock"])
 def test_postgres_crashes_or_another_node_migrates(dsn, monkeypatch, caplog, world, fault):

@@ -34,9 +34,9 @@ BELIEVED_EMPTY = {
 
 
 @pytest.mark.parametrize("analyzed_tasks", [1, 3])
-def test_a_large_family_follows_a_small_one(store_dsn, analyzed_tasks):
-    with psycopg.connect(store_dsn, autocommit=True) as server:
-        with tessera.open(store_dsn) as store:
+def test_a_large_family_follows_a_small_one(dsn, analyzed_tasks):
+    with psycopg.connect(dsn, autocommit=True) as server:
+        with tessera.open(dsn) as store:
             store.define_queue("q")
             store.enqueue_batch([dict(queue="q", kind="k", brief={}, labels={"a": "b"})] * analyzed_tasks)
             server.execute("vacuum analyze")
@@ -69,12 +69,12 @@ def test_a_young_store_reads_about_as_much_as_an_analyzed_one(world):
 
 
 @pytest.fixture
-def session(store_dsn):
+def session(dsn):
     """A connection of the engine, to a store that was analyzed after its first three tasks."""
-    with tessera.open(store_dsn) as store:
+    with tessera.open(dsn) as store:
         store.define_queue("q")
         young_store.run_tasks(1, None, store, 3)
-    with closing(connect(Dsn(store_dsn))[0]) as connection:
+    with closing(connect(Dsn(dsn))[0]) as connection:
         for (table,) in connection.execute("select tablename from pg_tables where schemaname = 'public'"):
             connection.execute(f"alter table {table} set (autovacuum_enabled = false)")
         connection.execute("set idle_in_transaction_session_timeout = 0")
@@ -150,16 +150,16 @@ def test_plans_are_kept_while_no_table_grows(session):
     assert scans(session, statement) == before
 
 
-def test_a_locked_table_delays_no_other_work(store_dsn, world):
-    with tessera.open(store_dsn, runtime=world.runtime()) as store, psycopg.connect(store_dsn) as maintenance:
+def test_a_locked_table_delays_no_other_work(dsn, world):
+    with tessera.open(dsn, runtime=world.runtime()) as store, psycopg.connect(dsn) as maintenance:
         store.define_queue("q")
         maintenance.execute("lock table chunks")
         world.pass_seconds(1)
         young_store.run_tasks(1, None, store, 1)
 
 
-def test_priorities_hold_across_kinds_that_the_statistics_do_not_know(session, store_dsn):
-    with tessera.open(store_dsn) as store:
+def test_priorities_hold_across_kinds_that_the_statistics_do_not_know(session, dsn):
+    with tessera.open(dsn) as store:
         young_store.enqueue(store, 1_000)
         urgent = store.enqueue(queue="q", kind="new", brief={}, priority=9)
 

@@ -146,6 +146,7 @@ def test_outage_errors_hide_the_database_address(
     assert ended == 0
 
 
+@pytest.mark.empty_database
 def test_a_role_without_privileges_gets_a_clear_error(dsn: str) -> None:
     """A role without privileges gets a clear error when it opens the store."""
     tessera.open(dsn).close()

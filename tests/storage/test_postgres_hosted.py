@@ -14,6 +14,9 @@ from tests.storage.verified_store import verified_store
 from tests.support.waiting import until
 from tests.system.chaos.cluster import cluster, pair
 
+pytestmark = pytest.mark.empty_database
+
+
 REFUSE = "raise 'wal_level must be set to ''logical''' using errcode = '55000', hint = 'Ask the provider.'"
 TASK = {"queue": "q", "kind": "k", "brief": {}}
 

@@ -89,6 +89,7 @@ def test_an_invalid_size_is_rejected(size):
         tessera.open(f"postgresql:///none?pool_size={size}")
 
 
+@pytest.mark.empty_database
 @pytest.mark.parametrize(("setting", "size"), [("", 4), ("&pool_size=2", 2), ("&pool_size=5", 5)])
 def test_reads_writes_and_the_listener_share_the_size(role, threads, setting, size):
     def work(_):
@@ -103,6 +104,7 @@ def test_reads_writes_and_the_listener_share_the_size(role, threads, setting, si
         assert max(threads.map(work, range(100))) == size
 
 
+@pytest.mark.empty_database
 @pytest.mark.parametrize(("size", "allowed"), [(4, 4), (2, 9), (4, 2), (4, 1)])
 def test_lock_waits_delay_no_other_lease(dsn, role, threads, size, allowed):
     role.allow(allowed)
@@ -122,6 +124,7 @@ def test_lock_waits_delay_no_other_lease(dsn, role, threads, size, allowed):
         assert all(future.result() for future in blocked)
 
 
+@pytest.mark.empty_database
 @pytest.mark.parametrize(("size", "allowed"), [(4, 4), (2, 9), (4, 2)])
 def test_long_reads_delay_no_write(dsn, role, threads, size, allowed):
     role.allow(allowed)
@@ -135,6 +138,7 @@ def test_long_reads_delay_no_write(dsn, role, threads, size, allowed):
         assert all(read.result().ok for read in reads)
 
 
+@pytest.mark.empty_database
 def test_a_heartbeat_interrupts_a_long_read_on_the_only_connection(dsn, role, threads):
     def many_statements(tx, _):
         while True:
@@ -156,6 +160,7 @@ def test_a_heartbeat_interrupts_a_long_read_on_the_only_connection(dsn, role, th
             read.result()
 
 
+@pytest.mark.empty_database
 def test_urgent_borrowers_go_first_but_starve_no_other(role, threads):
     def borrow(use):
         with pool.borrow(use):
@@ -174,13 +179,13 @@ def test_urgent_borrowers_go_first_but_starve_no_other(role, threads):
     assert served[-1] is Use.RESULT
 
 
-def test_operations_share_one_batch_after_a_slow_transaction(store_dsn, world, monkeypatch):
+def test_operations_share_one_batch_after_a_slow_transaction(dsn, world, monkeypatch):
     monkeypatch.setattr("tessera.storage.postgres.workers._CONGESTED_WAIT_SECONDS_MAX", 600)
     monkeypatch.setitem(SESSION, "idle_in_transaction_session_timeout", "0")
     batches = []
     may_end = threading.Event()
     with (
-        pool_on(store_dsn, world.runtime()) as pool,
+        pool_on(dsn, world.runtime()) as pool,
         closing(WriteQueue(pool, Use.RESULT, batches.append)) as queue,
     ):
         queue.add(Job(lambda *_: world.pass_seconds(300), ()))
@@ -194,16 +199,17 @@ def test_operations_share_one_batch_after_a_slow_transaction(store_dsn, world, m
     assert sorted(map(len, batches)) == [1, 1, 30]
 
 
-def test_a_read_that_waits_too_long_names_the_setting(store_dsn, monkeypatch):
+def test_a_read_that_waits_too_long_names_the_setting(dsn, monkeypatch):
     monkeypatch.setattr("tessera.storage.postgres.readers.DATABASE_WAIT_SECONDS_MAX", 0.5)
     with (
-        pool_on(f"{store_dsn}&pool_size=2") as pool,
+        pool_on(f"{dsn}&pool_size=2") as pool,
         pool.borrow(Use.READ),
         pytest.raises(Busy, match="pool_size"),
     ):
         Readers(pool).read(lambda *_: None)
 
 
+@pytest.mark.empty_database
 def test_idle_connections_close_but_the_process_stays_visible(role, world):
     tessera.open(role.url).close()
     with pool_on(role.url, world.runtime()) as pool:
@@ -220,6 +226,7 @@ def test_idle_connections_close_but_the_process_stays_visible(role, world):
             tessera.new_epoch(role.url)
 
 
+@pytest.mark.empty_database
 def test_the_listener_polls_until_it_gets_a_connection(dsn, role, world, caplog):
     """With a stopped clock, only new events cause reports."""
     received = []
@@ -240,6 +247,7 @@ def test_the_listener_polls_until_it_gets_a_connection(dsn, role, world, caplog)
     assert caplog.text.count("could not open another connection, so continuing with 1") == 1
 
 
+@pytest.mark.empty_database
 def test_an_unknown_commit_is_resolved_on_a_full_server(dsn, role, threads):
     with watching(role.url) as store:
         role.allow(0)
@@ -252,12 +260,12 @@ def test_an_unknown_commit_is_resolved_on_a_full_server(dsn, role, threads):
 
 
 @pytest.mark.parametrize("route", [nullcontext, pgbouncer])
-def test_reads_and_writes_keep_their_own_settings_and_plans(store_dsn, route):
+def test_reads_and_writes_keep_their_own_settings_and_plans(dsn, route):
     def value(use, name, text):
         with pool.borrow(use) as loan:
             return loan.pipeline.run(Prepared(replace(ENGINE["log_end"], name=name, text=text))).only().value
 
-    with route(store_dsn) as url, pool_on(url) as pool:
+    with route(dsn) as url, pool_on(url) as pool:
         for use, expected in [(Use.READ, "on"), (Use.WRITE, "off")] * 2:
             assert value(use, "setting", "select current_setting('enable_seqscan')") == expected
             assert value(use, "same_name", f"select '{use.name}'") == use.name

@@ -341,6 +341,7 @@ with tessera.open(sys.argv[1]) as store:
 """
 
 
+@pytest.mark.empty_database
 def test_a_process_of_version_0_5_is_excluded(dsn):
     environment = os.environ | {"PYTHONPATH": str(released_source("0781d31c"))}
     pipes = dict(stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)

@@ -18,6 +18,9 @@ from tessera.storage.sqlite import migrate
 from tessera.testing import World
 from tessera.testing_postgres import database
 
+pytestmark = pytest.mark.empty_database
+
+
 SHAPES = (
     "select c.relname, c.relkind, a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, "
     "a.attidentity, a.attstorage, pg_get_expr(d.adbin, d.adrelid), o.collname, c.reloptions from pg_class c "

@@ -51,6 +51,7 @@ def url(dsn: str, request: pytest.FixtureRequest) -> Iterator[str]:
             yield pooled
 
 
+@pytest.mark.empty_database
 def test_nothing_is_left_in_the_pool(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """One server session serves the migration, writes, reads, the listener and an application."""
     monkeypatch.setattr("tessera.storage.postgres.listener.LISTEN_SECONDS", 3_600)
@@ -89,12 +90,12 @@ def test_pooled_commits_are_synchronous(monkeypatch: pytest.MonkeyPatch) -> None
             store.define_queue("q")
 
 
-def test_a_lost_pooled_session_is_replaced(store_dsn: str) -> None:
-    with pgbouncer(store_dsn) as pooled, verified_store(pooled) as store, ThreadPoolExecutor() as threads:
-        with connect(Dsn(store_dsn))[0] as other, other.transaction():
+def test_a_lost_pooled_session_is_replaced(dsn: str) -> None:
+    with pgbouncer(dsn) as pooled, verified_store(pooled) as store, ThreadPoolExecutor() as threads:
+        with connect(Dsn(dsn))[0] as other, other.transaction():
             other.execute(LOCK_LOG)
             enqueued = threads.submit(store.enqueue, queue="q", kind="k", brief={})
-            wait_for_lock_waiter(store_dsn)
+            wait_for_lock_waiter(dsn)
             other.execute(
                 "select pg_terminate_backend(pid) from pg_stat_activity "
                 "where pg_backend_pid() = any (pg_blocking_pids(pid))"
@@ -102,8 +103,8 @@ def test_a_lost_pooled_session_is_replaced(store_dsn: str) -> None:
         assert [enqueued.result()] == [lease.task_id for lease in store.claim_batch("q", "w", 2)]
 
 
-def test_a_session_pooler_can_be_declared(store_dsn: str) -> None:
-    with pgbouncer(store_dsn, pool_mode="session") as pooled:
+def test_a_session_pooler_can_be_declared(dsn: str) -> None:
+    with pgbouncer(dsn, pool_mode="session") as pooled:
         with verified_store(f"{pooled}&pool_mode=session"), pytest.raises(Unavailable, match="is in use"):
             tessera.new_epoch(pooled)
         with connect(Dsn(f"{pooled}&pool_mode=session"))[0] as connection:
@@ -111,17 +112,18 @@ def test_a_session_pooler_can_be_declared(store_dsn: str) -> None:
         assert tessera.new_epoch(pooled)
 
 
-def test_a_polling_node_counts_as_connected(store_dsn: str) -> None:
+def test_a_polling_node_counts_as_connected(dsn: str) -> None:
     with (
-        pgbouncer(store_dsn) as pooled,
+        pgbouncer(dsn) as pooled,
         closing(Pool(Database(Dsn(pooled), real_runtime()))) as pool,
-        connect(Dsn(store_dsn))[0] as command,
+        connect(Dsn(dsn))[0] as command,
     ):
         with closing(Listener(pool, lambda _: None)):
             until(lambda: all(command.run("others_here", but=None) for _ in range(50)))
         until(lambda: not command.run("others_here", but=None))
 
 
+@pytest.mark.empty_database
 def test_a_store_moves_through_a_pool(path: str, dsn: str, tmp_path: Path) -> None:
     with pgbouncer(dsn) as pooled:
         tessera.migrate_store(path, f"{pooled}&schema=tq")
@@ -131,6 +133,7 @@ def test_a_store_moves_through_a_pool(path: str, dsn: str, tmp_path: Path) -> No
         assert store.claim("q", "w")
 
 
+@pytest.mark.empty_database
 def test_stores_in_one_database_are_independent(dsn: str, url: str) -> None:
     sql(dsn, "create table tasks as select 'the application' as owner")
     with pytest.raises(Unavailable, match="schema=tessera"):
@@ -156,11 +159,12 @@ def test_stores_in_one_database_are_independent(dsn: str, url: str) -> None:
     assert sql(url, "select * from tasks") == ["the application"]
 
 
-def test_exclusive_commands_ignore_other_stores(store_dsn: str) -> None:
-    with tessera.open(f"{store_dsn}&schema=other"):
-        assert tessera.new_epoch(store_dsn)
+def test_exclusive_commands_ignore_other_stores(dsn: str) -> None:
+    with tessera.open(f"{dsn}&schema=other"):
+        assert tessera.new_epoch(dsn)
 
 
+@pytest.mark.empty_database
 def test_a_search_path_never_falls_back_to_public(dsn: str, url: str) -> None:
     url += r"&options=-c%20search_path%3Dtq,\%20public"
     with pytest.raises(Unavailable, match="schema tq does not exist"):
@@ -171,18 +175,17 @@ def test_a_search_path_never_falls_back_to_public(dsn: str, url: str) -> None:
     assert sql(dsn, STORES) == ["tq"]
 
 
-def test_a_store_misplaced_by_a_pooler_is_not_abandoned(
-    store_dsn: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    sql(store_dsn, "create schema tq")
+def test_a_store_misplaced_by_a_pooler_is_not_abandoned(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    sql(dsn, "create schema tq")
     monkeypatch.setenv("PGOPTIONS", "-csearch_path=tq")
-    with pgbouncer(store_dsn, ignore_startup_parameters="options") as pooled:
+    with pgbouncer(dsn, ignore_startup_parameters="options") as pooled:
         with pytest.raises(Unavailable, match="such as schema=public"):
             tessera.open(pooled)
         tessera.open(f"{pooled}&schema=public").close()
-    assert sql(store_dsn, STORES) == ["public"]
+    assert sql(dsn, STORES) == ["public"]
 
 
+@pytest.mark.empty_database
 def test_an_older_store_keeps_the_locks_that_older_nodes_take(dsn: str) -> None:
     with psycopg.connect(dsn, autocommit=True, options="-csearch_path=tq") as older:
         older.execute("create schema tq")

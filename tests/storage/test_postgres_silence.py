@@ -35,9 +35,9 @@ def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(params=["direct", "pooled"])
-def proxy(store_dsn: str, request: pytest.FixtureRequest) -> Iterator[SilentProxy]:
+def proxy(dsn: str, request: pytest.FixtureRequest) -> Iterator[SilentProxy]:
     route = pgbouncer if request.param == "pooled" else nullcontext
-    with route(store_dsn) as dsn, SilentProxy(dsn) as proxy:
+    with route(dsn) as url, SilentProxy(url) as proxy:
         yield proxy
 
 
@@ -62,7 +62,7 @@ def test_an_unanswered_commit_is_applied_once(proxy: SilentProxy, caplog: pytest
 
 
 def test_the_listener_reconnects(
-    proxy: SilentProxy, store_dsn: str, caplog: pytest.LogCaptureFixture, request: pytest.FixtureRequest
+    proxy: SilentProxy, dsn: str, caplog: pytest.LogCaptureFixture, request: pytest.FixtureRequest
 ) -> None:
     """It reports later commits. With a stopped clock, behind a pooler only new events cause reports."""
     caplog.set_level("INFO", "tessera.storage")
@@ -71,7 +71,7 @@ def test_the_listener_reconnects(
     with (
         closing(Pool(Database(Dsn(proxy.dsn), world.runtime()))) as pool,
         closing(Listener(pool, received.append)),
-        verified_store(store_dsn) as other,
+        verified_store(dsn) as other,
     ):
         until(lambda: received)
         proxy.silence()
@@ -93,33 +93,33 @@ def slow_down_enqueues(dsn: str, seconds: float) -> None:
         connection.execute(f"alter table events add check (pg_sleep({seconds})::text = '') not valid")
 
 
-def test_a_slow_write_is_not_taken_for_a_missing_standby(proxy, store_dsn, monkeypatch) -> None:
+def test_a_slow_write_is_not_taken_for_a_missing_standby(proxy, dsn, monkeypatch) -> None:
     with verified_store(proxy.dsn) as store:
-        slow_down_enqueues(store_dsn, 1.5)
+        slow_down_enqueues(dsn, 1.5)
         monkeypatch.setattr("tessera.storage.postgres.durability.DATABASE_WAIT_SECONDS_MAX", 0.2)
         assert store.task(store.enqueue(queue="q", kind="k", brief={})).state == "ready"
 
 
-def test_an_endless_write_is_cancelled(store_dsn, monkeypatch) -> None:
-    with verified_store(store_dsn) as store, monkeypatch.context() as patch:
-        slow_down_enqueues(store_dsn, 1_000)
+def test_an_endless_write_is_cancelled(dsn, monkeypatch) -> None:
+    with verified_store(dsn) as store, monkeypatch.context() as patch:
+        slow_down_enqueues(dsn, 1_000)
         for name in ("DATABASE_WAIT", "SILENCE", "STATEMENT"):
             patch.setattr(f"tessera.storage.postgres.durability.{name}_SECONDS_MAX", 0.2)
         with pytest.raises(Unavailable, match="user request"):
             store.enqueue(queue="q", kind="k", brief={})
 
 
-def test_a_slow_statement_may_fill_the_pool(store_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slow_statement_may_fill_the_pool(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The check then gets no connection, which proves nothing."""
     monkeypatch.setattr("tessera.storage.postgres.connection.PROBE_SECONDS_MAX", 0.1)
-    with pgbouncer(store_dsn, default_pool_size=1) as dsn, connect(Dsn(dsn))[0] as connection:
+    with pgbouncer(dsn, default_pool_size=1) as pooled, connect(Dsn(pooled))[0] as connection:
         assert connection.execute("select 1 from pg_sleep(2)").fetchone() == (1,)
 
 
-def test_a_server_that_never_responds_is_unavailable(store_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_server_that_never_responds_is_unavailable(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tessera.storage.postgres.connection.CONNECT_SECONDS_MAX", 2)
     monkeypatch.setattr("tessera.storage.postgres.retries.DATABASE_WAIT_SECONDS_MAX", 0)
-    with SilentProxy(store_dsn) as proxy, tessera.open(f"{proxy.dsn}&connect_timeout=2") as store:
+    with SilentProxy(dsn) as proxy, tessera.open(f"{proxy.dsn}&connect_timeout=2") as store:
         proxy.silences_all = True
         with pytest.raises(Unavailable, match="cannot be reached"):
             store.define_queue("q")

@@ -18,6 +18,9 @@ from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.migration_steps import statements_of
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.empty_database
+
+
 NEXT = schema.migrations()[-1][0] + 1
 INDEXED = """
 alter table tasks add column hue text;

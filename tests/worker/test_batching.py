@@ -79,8 +79,8 @@ def test_a_batch_has_at_most_half_of_the_slots(store, tap) -> None:
     assert [len(request["submits"]) for request in tap.sent("submit_and_claim")] == [20, 20]
 
 
-def test_overlapping_batches_on_postgres_run_each_task_once(store_dsn) -> None:
-    with tessera.open(store_dsn) as store:
+def test_overlapping_batches_on_postgres_run_each_task_once(dsn) -> None:
+    with tessera.open(dsn) as store:
         store.define_queue("q")
         task_ids = enqueue(store, 400)
         seen = []

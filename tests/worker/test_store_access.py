@@ -239,6 +239,6 @@ def test_a_commit_to_a_file_wakes_an_idle_worker(path: str, monkeypatch: pytest.
     check_wake_up(path, monkeypatch)
 
 
-def test_a_commit_to_postgres_wakes_an_idle_worker(store_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_commit_to_postgres_wakes_an_idle_worker(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tessera.storage.postgres.listener.LISTEN_SECONDS", 10 * TIMEOUT_SECONDS)
-    check_wake_up(store_dsn, monkeypatch)
+    check_wake_up(dsn, monkeypatch)

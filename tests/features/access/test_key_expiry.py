@@ -44,11 +44,7 @@ def test_only_keys_in_use_are_reported(harness):
 @pytest.mark.parametrize("engine", ["postgres", "d1"])
 def test_remote_engines(engine, request, world):
     with ExitStack() as stack:
-        url = (
-            stack.enter_context(Databases()).urls[0]
-            if engine == "d1"
-            else request.getfixturevalue("store_dsn")
-        )
+        url = stack.enter_context(Databases()).urls[0] if engine == "d1" else request.getfixturevalue("dsn")
         store = stack.enter_context(tessera.open(url, runtime=world.runtime()))
         store.define_queue("q")
         test_only_keys_in_use_are_reported(StoreHarness(world, Path(), store))

@@ -9,6 +9,9 @@ from tessera.testing import World
 from tests.features.alerts.polling import fail_with
 from tests.features.alerts.rules import poll_once
 
+pytestmark = pytest.mark.empty_database
+
+
 RELEASED_CAUSE = "2d6b1489f8fb"  # what earlier releases computed for both errors
 ERRORS = ["HTTP 429", "HTTP 500"]
 

@@ -20,7 +20,7 @@ DAY = 86_400
 def harness(request, tmp_path) -> Iterator[StoreHarness]:
     """A store whose queues `q` and `r` allow one attempt. It must pass `verify` at the end."""
     world = World()
-    url = request.getfixturevalue("store_dsn") if request.param == "postgres" else str(tmp_path / "store.db")
+    url = request.getfixturevalue("dsn") if request.param == "postgres" else str(tmp_path / "store.db")
     with tessera.open(url, runtime=world.runtime()) as store:
         harness = StoreHarness(world, Path(url), store)
         for name in ("q", "r", "newest"):

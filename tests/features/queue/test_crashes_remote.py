@@ -26,9 +26,7 @@ def d1_urls() -> Iterator[list[str]]:
 @pytest.fixture(params=["postgres", pytest.param("d1", marks=pytest.mark.slow)])
 def harness(request: pytest.FixtureRequest) -> Iterator[StoreHarness]:
     url = (
-        request.getfixturevalue("d1_urls").pop()
-        if request.param == "d1"
-        else request.getfixturevalue("store_dsn")
+        request.getfixturevalue("d1_urls").pop() if request.param == "d1" else request.getfixturevalue("dsn")
     )
     world = World()
     with tessera.open(url, runtime=world.runtime()) as store:

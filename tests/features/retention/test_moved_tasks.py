@@ -14,7 +14,7 @@ from tessera.testing import World
 @pytest.mark.parametrize("engine", ["sqlite", pytest.param("postgres", marks=pytest.mark.external)])
 def test_the_store_still_verifies(request, tmp_path: Path, world: World, engine: str, moves) -> None:
     """A false finding would also make `backup` fail."""
-    url = request.getfixturevalue("store_dsn") if engine == "postgres" else str(tmp_path / "store.db")
+    url = request.getfixturevalue("dsn") if engine == "postgres" else str(tmp_path / "store.db")
     with tessera.open(url, runtime=world.runtime()) as store:
         store.define_queue("long")
         store.define_queue("short")

@@ -76,8 +76,8 @@ def test_moving_claimed_tasks_on_sqlite(tmp_path: Path) -> None:
     check_moving_claimed_tasks(str(tmp_path / "store.db"))
 
 
-def test_moving_claimed_tasks_on_postgres(store_dsn: str) -> None:
-    check_moving_claimed_tasks(store_dsn)
+def test_moving_claimed_tasks_on_postgres(dsn: str) -> None:
+    check_moving_claimed_tasks(dsn)
 
 
 @pytest.mark.parametrize("seed", range(2 * len(SEEDS)))
@@ -86,5 +86,5 @@ def test_on_sqlite(tmp_path: Path, seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_on_postgres(store_dsn: str, seed: int) -> None:
-    check_workload(store_dsn, seed, 100)
+def test_on_postgres(dsn: str, seed: int) -> None:
+    check_workload(dsn, seed, 100)

@@ -21,6 +21,8 @@ from tests.features.upkeep.migration_helpers import SimulatedCrash
 from tests.support.raw_sql import open_sqlite
 from tests.system.released.fixtures import HERE
 
+pytestmark = pytest.mark.empty_database
+
 
 @pytest.mark.parametrize("version", ["eda9bea", "b0bfd7b", "a2634aa"])  # the releases without statistics
 def test_the_history_of_a_released_store_is_counted(tmp_path: Path, version: str) -> None:

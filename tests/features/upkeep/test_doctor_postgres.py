@@ -35,6 +35,7 @@ def test_a_healthy_store_needs_no_action(dsn: str) -> None:
     ]
 
 
+@pytest.mark.empty_database
 def test_an_empty_or_unreachable_database_is_reported(dsn: str, closed_port: int) -> None:
     """Both are reported, and no store is created in the empty database."""
     assert "does not contain a store" in only(tessera.doctor(dsn)).says

@@ -19,6 +19,8 @@ from tests.features.upkeep.migration_helpers import POINTS, back, contents, cras
 from tests.features.upkeep.sample_data import sql
 from tests.system.crash import points
 
+pytestmark = pytest.mark.empty_database
+
 
 def test_round_trip(sample: SampleStore, dsn: str) -> None:
     """The sample store is identical after migrating to PostgreSQL and back, and the source is unchanged."""

@@ -19,6 +19,8 @@ from tests.features.upkeep.conftest import SampleStore
 from tests.features.upkeep.migration_helpers import back, command, contents
 from tests.features.upkeep.sample_data import sql
 
+pytestmark = pytest.mark.empty_database
+
 
 def test_a_store_in_use_is_rejected(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
     """A store that is in use can be neither the source nor the target, on either engine."""

@@ -13,6 +13,8 @@ from tessera.core.errors import InvalidRequest, NotFound, StaleLease
 from tessera.testing_postgres import on_database
 from tests.features.upkeep.conftest import SampleStore
 
+pytestmark = pytest.mark.empty_database
+
 
 @pytest.fixture(params=["file", "database"])
 def store_url(sample: SampleStore, request: pytest.FixtureRequest) -> str:

@@ -196,10 +196,10 @@ def test_missing_events_are_not_guessed(harness: StoreHarness, monkeypatch: pyte
     assert read(harness, details.history, AskHistory(lease.task_id)).phases[-1].kind == "unknown"
 
 
-def test_postgres_gives_the_same_answers(store_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_postgres_gives_the_same_answers(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """PostgreSQL has its own statements for members, links, remarks and events."""
     world = World()
-    with tessera.open(store_dsn, runtime=world.runtime()) as store:
+    with tessera.open(dsn, runtime=world.runtime()) as store:
         harness = StoreHarness(world, Path(), store)
         harness.queue("q")
         test_a_requeued_task_appears_once(harness)

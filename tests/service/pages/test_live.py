@@ -52,8 +52,8 @@ def test_changes_end_a_wait_within_the_keys_queues(service: RunningService) -> N
         check_every_kind_of_change(service, store)
 
 
-def test_changes_end_a_wait_on_postgres(store_dsn: str, tmp_path: Path) -> None:
-    with serving(tmp_path, "--store", store_dsn) as service, tessera.open(store_dsn) as store:
+def test_changes_end_a_wait_on_postgres(dsn: str, tmp_path: Path) -> None:
+    with serving(tmp_path, "--store", dsn) as service, tessera.open(dsn) as store:
         check_every_kind_of_change(service, store)
 
 

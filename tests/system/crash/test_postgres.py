@@ -22,6 +22,9 @@ from tests.system.crash.test_crash import (
     final_state,
 )
 
+pytestmark = pytest.mark.empty_database
+
+
 SCENARIO = str(Path(__file__).parent / "scenario.py")
 LONG = os.environ.get("TESSERA_LONG") == "1"
 DEFAULT_POINTS = (

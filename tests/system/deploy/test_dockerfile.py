@@ -24,6 +24,9 @@ from tests.system.deploy.first_use import (
 )
 from tests.system.deploy.host import DEPLOY, ROOT, Host, documented, status_of, values_of
 
+pytestmark = pytest.mark.empty_database
+
+
 IMAGE = dict(re.findall(r"(?m)^([A-Z]+) (.*)", (DEPLOY / "Dockerfile").read_text().replace("\\\n", "")))
 
 

@@ -37,7 +37,7 @@ class Deployment:
 @pytest.fixture(params=EVERYWHERE)
 def deployment(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deployment]:
     """A new store. Over HTTP, the app's key has no admin permission."""
-    url = request.getfixturevalue("store_dsn") if request.param == "postgres" else str(tmp_path / "store.db")
+    url = request.getfixturevalue("dsn") if request.param == "postgres" else str(tmp_path / "store.db")
     with ExitStack() as stack:
         if request.param == "d1":
             url = stack.enter_context(Databases()).urls[0]

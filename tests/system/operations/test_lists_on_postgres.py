@@ -32,10 +32,10 @@ one_attempt = triage.one_attempt
 
 
 @pytest.fixture
-def harness(store_dsn: str) -> Iterator[StoreHarness]:
+def harness(dsn: str) -> Iterator[StoreHarness]:
     """A new store on PostgreSQL with the queue `q`."""
     world = World()
-    harness = StoreHarness(world, Path("none"), tessera.open(store_dsn, runtime=world.runtime()))
+    harness = StoreHarness(world, Path("none"), tessera.open(dsn, runtime=world.runtime()))
     harness.queue("q")
     yield harness
     assert harness.store.verify().findings == []

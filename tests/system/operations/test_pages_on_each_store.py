@@ -21,8 +21,8 @@ def test_sqlite(tmp_path: Path) -> None:
     check_lifetime(str(tmp_path / "tessera.db"), tmp_path)
 
 
-def test_postgres(store_dsn: str, tmp_path: Path) -> None:
-    check_lifetime(store_dsn, tmp_path)
+def test_postgres(dsn: str, tmp_path: Path) -> None:
+    check_lifetime(dsn, tmp_path)
 
 
 def test_released_stores(released: Path) -> None:

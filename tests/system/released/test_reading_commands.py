@@ -14,6 +14,9 @@ from tessera.storage.postgres.older_schema import missing_tables, with_tables
 from tests.support.waiting import until
 from tests.system.released.fixtures import HERE, load_dump, unpack
 
+pytestmark = pytest.mark.empty_database
+
+
 NEWEST = migrations()[-1][0]
 READS = (
     "counts", "counts --recount", "status", "health", "events", "workers", "costs", "stats", "failures",

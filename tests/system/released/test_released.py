@@ -28,6 +28,9 @@ from tessera.wake.replay import replay
 from tests.system.released.fixtures import VERSIONS, load_dump, thorough
 from tests.wake.conftest import WakeHarness
 
+pytestmark = pytest.mark.empty_database
+
+
 MINUTE_US = 60_000_000
 FIRST = "eda9bea"
 WITHOUT_DUMP = "b0bfd7b"

@@ -26,6 +26,9 @@ from tests.swarm.conftest import fork_python  # noqa: F401
 from tests.swarm.project import AGENT, IDENTITY
 from tests.system.released.fixtures import VERSIONS, load_dump, thorough
 
+pytestmark = pytest.mark.empty_database
+
+
 BEFORE_0_3 = "a2634aa"
 # The fixtures of these two releases have no workflows, export or swarm.
 LATER = [version for version in VERSIONS if version not in ("eda9bea", "b0bfd7b")]

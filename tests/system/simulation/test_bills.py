@@ -139,5 +139,5 @@ def test_the_total_equals_the_bill(tmp_path, seed):
 
 
 @pytest.mark.parametrize("seed", range(10 if LONG else 1))
-def test_the_total_equals_the_bill_on_postgres(store_dsn, seed):
-    play(store_dsn, seed)
+def test_the_total_equals_the_bill_on_postgres(dsn, seed):
+    play(dsn, seed)

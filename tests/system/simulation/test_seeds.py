@@ -28,8 +28,8 @@ def test_the_guarantees_hold(seed):
 
 
 @pytest.mark.parametrize("seed", range(100 if LONG else 4))
-def test_the_guarantees_hold_on_postgres(seed, store_dsn):
-    if (outcome := simulate(seed, store_dsn)).failure:
+def test_the_guarantees_hold_on_postgres(seed, dsn):
+    if (outcome := simulate(seed, dsn)).failure:
         pytest.fail("\n".join([*outcome.lines, outcome.failure]), pytrace=False)
 
 

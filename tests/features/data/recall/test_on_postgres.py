@@ -42,10 +42,10 @@ test_dead_task_without_an_error_matches_by_kind = reflexes.test_dead_task_withou
 
 
 @pytest.fixture
-def harness(store_dsn: str) -> Iterator[StoreHarness]:
+def harness(dsn: str) -> Iterator[StoreHarness]:
     """A new PostgreSQL store with the queue `q`. Its index is checked against its rows afterwards."""
     world = World()
-    harness = StoreHarness(world, Path("none"), tessera.open(store_dsn, runtime=world.runtime()))
+    harness = StoreHarness(world, Path("none"), tessera.open(dsn, runtime=world.runtime()))
     harness.queue("q")
     yield harness
     assert harness.store.verify().findings == []

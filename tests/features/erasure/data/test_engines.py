@@ -114,7 +114,7 @@ def test_queues(shared: Shared, tmp_path: Path) -> None:
         assert copy.verify().findings == []
 
 
-def test_a_queue_stays_while_an_enqueue_is_in_flight(store_dsn: str, world: World) -> None:
+def test_a_queue_stays_while_an_enqueue_is_in_flight(dsn: str, world: World) -> None:
     """On PostgreSQL, an enqueue that has read the queue but written nothing holds no row lock."""
     attempts = []
 
@@ -126,8 +126,8 @@ def test_a_queue_stays_while_an_enqueue_is_in_flight(store_dsn: str, world: Worl
 
     runtime = replace(world.runtime(), reach=remove)
     with (
-        tessera.open(store_dsn, runtime=world.runtime()) as admin,
-        tessera.open(store_dsn, runtime=runtime) as store,
+        tessera.open(dsn, runtime=world.runtime()) as admin,
+        tessera.open(dsn, runtime=runtime) as store,
     ):
         admin.define_queue("q")
         task_id = store.enqueue(queue="q", kind="k", brief={}, delay_seconds=1)

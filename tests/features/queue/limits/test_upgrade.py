@@ -17,6 +17,9 @@ from tessera.testing import World
 from tests.features.queue.limits.scene import Scene
 from tests.support.raw_sql import open_sqlite
 
+pytestmark = pytest.mark.empty_database
+
+
 ODD = ["a//b/c/", "/x/y", "//z", 'q"+u/\\é/😀', "https://example.org/v1", "plain"]
 FIRST_DATA_STATEMENT = "insert into lock_requests"
 

@@ -10,6 +10,9 @@ import pytest
 
 from tests.system.released.fixtures import load_dump, unpack
 
+pytestmark = pytest.mark.empty_database
+
+
 ARCHIVES = {path.name.removesuffix(".tar.xz"): path for path in Path(__file__).parent.glob("*.tar.xz")}
 
 

@@ -14,6 +14,9 @@ from tessera.storage.postgres.migrate import migrations, version_of
 from tests.support.waiting import until
 from tests.system.cloudflare.databases import SECRET, Databases
 
+pytestmark = pytest.mark.empty_database
+
+
 TENANTS = ("acme", "globex")
 STEPS = 3
 BACKLOG = 24

@@ -24,10 +24,10 @@ test_one_account_of_many_repositories = limits.test_one_account_of_many_reposito
 
 
 @pytest.fixture
-def harness(store_dsn: str) -> Iterator[StoreHarness]:
+def harness(dsn: str) -> Iterator[StoreHarness]:
     """A new store on PostgreSQL with the queue `q`."""
     world = World()
-    harness = StoreHarness(world, Path("none"), tessera.open(store_dsn, runtime=world.runtime()))
+    harness = StoreHarness(world, Path("none"), tessera.open(dsn, runtime=world.runtime()))
     harness.queue("q")
     yield harness
     assert harness.store.verify().findings == []
