@@ -1,8 +1,8 @@
 # Development commands. Run `make` to list them. Each command installs what it needs into .venv.
 #
 #   make/tools.mk        installs Python packages and the programs that the tests use
-#   make/runner/         runs the groups of `make test`, `make test-slow` and `make quick`
-#   make/tests.mk        the runner's options, and the conformance suite
+#   make/runner/         runs groups of tests concurrently
+#   make/tests.mk        the jobs of `make test-all`, and the conformance suite
 #   make/soak.mk         the same tests with more seeds and larger sizes
 #   make/benchmarks.mk   the measurements in docs/performance.md
 .DEFAULT_GOAL := help
@@ -20,19 +20,19 @@ help:  ## list the commands
 demo: .venv/base  ## watch scripted agents work on a scratch repository: about a minute once installed
 	$(BIN)/tessera demo
 
-quick: .venv/dev  ## lint, types, the fast tests, and the tests of the packages that you changed
-	@$(RUNNER) quick
-
-test: test-environment  ## what CI runs: all checks, and every test that is not marked `slow`; takes STOP=1 and ONLY=GROUP,GROUP
+test: .venv/test  ## lint, types and the first tier of tests; needs only Python and git; takes STOP=1 and ONLY=GROUP,GROUP
 	@$(RUNNER) test
 
-test-slow: test-environment  ## the tests that are marked `slow`
-	@$(RUNNER) test-slow
+quick: .venv/test  ## `make test`, for only the packages that you changed
+	@$(RUNNER) quick
 
-check: .venv/dev  ## lint, check the types for macOS too, and test the docs and source conventions
-	@$(RUNNER) test --only lint,macos-types,conventions
+check: .venv/test  ## lint, check the types for macOS too, and test the docs and source conventions
+	@$(RUNNER) test-all --only lint,macos-types,conventions
 
-macos-types: .venv/dev
+workflows: actionlint
+	actionlint
+
+macos-types: .venv/test
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 
 wheels: .venv/wheels  ## check that installing on macOS and Windows needs no compiler
@@ -40,20 +40,20 @@ wheels: .venv/wheels  ## check that installing on macOS and Windows needs no com
 # Installers prefer a newer source release to an older wheel. So first resolve as they do, then require wheels of those versions.
 RESOLVE = MACOSX_DEPLOYMENT_TARGET=14.0 UV_HTTP_RETRIES=8 $(BIN)/uv pip compile --quiet --python $(BIN)/python \
 	--python-platform $$platform --python-version $$version
-.venv/wheels: .venv/dev
+.venv/wheels: .venv/test
 	for platform in aarch64-apple-darwin x86_64-apple-darwin x86_64-pc-windows-msvc; do for version in 3.11 3.14 3.15; do \
 		$(RESOLVE) pyproject.toml --constraints constraints.txt > $@.txt && $(RESOLVE) $@.txt --only-binary :all: > /dev/null \
 			|| { echo "Cannot resolve wheels for Python $$version on $$platform"; exit 1; }; \
 	done; done
 	touch $@
 
-lint: .venv/dev  ## check formatting, lint rules, types and import layers
+lint: .venv/test  ## check formatting, lint rules, types and import layers
 	$(BIN)/ruff format --check --quiet .
 	$(BIN)/ruff check --quiet .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache > .venv/imports.txt || (cat .venv/imports.txt; exit 1)
 
-format: .venv/dev  ## format the code
+format: .venv/test  ## format the code
 	$(BIN)/ruff format --quiet .
 	$(BIN)/ruff check --fix --quiet .
 
@@ -62,16 +62,16 @@ clean:  ## remove installed and generated files
 
 ##@ Documentation and releases
 
-generate: .venv/dev  ## update all generated source files and reference pages
+generate: .venv/test  ## update all generated source files and reference pages
 	$(BIN)/python -m generators
 
 site: .venv/docs .venv/mermaid/$(MERMAID_VERSION)  ## build the documentation site in build/site
 	$(BIN)/python -m docs.website
 
-pictures: browser  ## retake the web UI screenshots for the guide
+pictures: .venv/test-service browser  ## retake the web UI screenshots for the guide
 	$(BIN)/python -m tests.service.browser.pictures
 
-test-upgrade: .venv/dev postgres  ## upgrade a fleet of version 0.5 under load
+test-upgrade: .venv/test postgres  ## upgrade a fleet of version 0.5 under load
 	$(BIN)/python -m pytest tests/system/released/rolling -m 'not slow'
 
 release: .venv/dev pgbouncer test-upgrade test-slow  ## run the slow tests, build HEAD into dist/ and test it as installed; URL=https://… is the repository's web address
@@ -79,4 +79,4 @@ release: .venv/dev pgbouncer test-upgrade test-slow  ## run the slow tests, buil
 	$(BIN)/python -m pytest release -p no:schemathesis --numprocesses $(PROCESSES) --exitfirst
 	rm -rf dist && mv build/release dist && ls dist/*
 
-.PHONY: help demo quick test test-slow test-upgrade check macos-types wheels lint format clean generate site pictures release
+.PHONY: help demo quick test test-upgrade check workflows macos-types wheels lint format clean generate site pictures release

@@ -11,30 +11,40 @@ MERMAID_VERSION := 12.4.0
 # Of the npm package @octokit/openapi, which has GitHub's OpenAPI description.
 GITHUB_API_VERSION := 24.0.0
 # The programs in make/programs/catalog.py that the tests use. Each is also a target.
-PROGRAMS := node chromium pgbouncer postgres gitea bubblewrap caddy curl docker-compose git-lfs jq less lsof nano openssh procps prometheus tmux
+PROGRAMS := node chromium pgbouncer postgres gitea actionlint bubblewrap caddy curl docker-compose git-lfs jq less lsof nano openssh procps prometheus tmux
 
 export PATH := $(CURDIR)/.venv/programs:$(PATH)
 NPM := npm --loglevel=error --no-fund --no-audit --no-update-notifier
 PIP_INSTALL = "$$($(FIND_PYTHON) '$(PYTHON)')" make/run_pip.py install --quiet --disable-pip-version-check -c constraints.txt
-COMMA := ,
 # $(call install,REQUIREMENT,UV_OPTIONS): uv takes a fifth of pip's time, but does not read pip.conf, so pip is the fallback.
 install = @echo "Installing Python packages: $(@F)"; $(BIN)/uv pip install --quiet --python $(BIN)/python $(2) -c constraints.txt $(1) || $(PIP_INSTALL) $(1)
 
 ##@ Tools
 
-test-tools: $(PROGRAMS) agent-programs browser typescript cloudflare forges .venv/mermaid/$(MERMAID_VERSION)  ## install everything that the tests use
+JOBS := agents durable packaging service store swarm
+JOB_TOOLS := $(addprefix tools-,$(JOBS))
+
+test-tools: $(JOB_TOOLS)  ## install everything that the tests use; `make tools-JOB` installs what one job uses
+
+$(JOB_TOOLS): tools-%: .venv/test-%
+tools-agents: agent-programs less nano openssh postgres procps tmux
+tools-durable: browser cloudflare pgbouncer .venv/newest/installed
+tools-packaging: actionlint browser bubblewrap caddy cloudflare curl docker-compose jq postgres procps prometheus typescript .venv/mermaid/$(MERMAID_VERSION)
+tools-service: browser cloudflare curl jq postgres
+tools-store: cloudflare pgbouncer
+tools-swarm: agent-programs cloudflare curl forges git-lfs lsof openssh postgres procps tmux
 
 # The only thing that the tests need and cannot install.
 user-namespaces:
 	@unshare --map-root-user --net --pid --fork --mount-proc true || { \
-		echo 'The tests of the sandbox need Linux with unprivileged user namespaces.'; \
+		echo 'These tests need Linux with unprivileged user namespaces. `make test` does not.'; \
 		echo 'To enable them, see "What you need" in CONTRIBUTING.md.'; exit 1; } >&2
 
-browser: .venv/dev .venv/axe/$(AXE_VERSION) chromium
+browser: .venv/axe/$(AXE_VERSION) chromium
 
-typescript: .venv/dev .venv/typescript/installed
+typescript: .venv/typescript/installed
 
-agent-programs: .venv/dev .venv/agents/installed .venv/adapters/installed sandbox-runtime
+agent-programs: .venv/agents/installed .venv/adapters/installed sandbox-runtime
 
 sandbox-runtime: .venv/sandbox-runtime/installed bubblewrap
 
@@ -62,33 +72,33 @@ $(BIN)/uv:
 
 .venv/base: pyproject.toml constraints.txt | $(BIN)/uv
 	$(call install,-e .,--compile-bytecode)
-	touch $@
+	@touch $@
 
 .venv/docs: pyproject.toml constraints.txt | $(BIN)/uv
 	$(call install,-e '.[docs]')
-	touch $@
+	@touch $@
 
 .venv/bench: .venv/dev
 	$(call install,-e '.[bench]')
-	touch $@
+	@touch $@
 
 # Only Tessera's own dependencies are compiled in advance. Most files of the others are never imported.
-.venv/dev: .venv/base
-	$(call install,-e '.[dev$(COMMA)docs]')
-	touch .venv/docs $@
+.venv/dev .venv/test $(addprefix .venv/test-,$(JOBS)): .venv/base
+	$(call install,-e '.[$(@F)]')
+	@touch $@
 
 # A second environment on the newest supported Python, with only what the replay tests import.
-.venv/newest/installed: pyproject.toml constraints.txt make/tools.mk make/programs/catalog.py $(wildcard make/programs/*.lock) | newest-python .venv/dev
+.venv/newest/installed: pyproject.toml constraints.txt make/tools.mk make/programs/catalog.py $(wildcard make/programs/*.lock) | newest-python .venv/base
 	$(BIN)/uv venv --quiet --clear --python .venv/newest-python/bin/python $(@D)
 	$(BIN)/uv pip install --quiet --python $(@D) --only-binary :all: --no-binary tessera-swarm -c constraints.txt \
 		-e '.[postgres]' hypothesis pytest pytest-timeout sqlalchemy
-	touch $@
+	@touch $@
 
 # Programs from conda-forge and Debian
 
 .venv/rattler: constraints.txt | $(BIN)/uv
 	$(call install,py-rattler)
-	touch $@
+	@touch $@
 
 $(PROGRAMS) newest-python redis wrk: .venv/rattler
 	@$(BIN)/python -m make.programs $@
@@ -112,7 +122,7 @@ suite chaos: $(if $(findstring postgres,$(BACKEND)),postgres)
 .venv/%/installed: | node
 	rm -rf $(@D) && mkdir $(@D) && cp $^ $(@D)
 	cd $(@D) && $(NPM) ci > /dev/null
-	touch $@
+	@touch $@
 
 .venv/mcp: .venv/mcp/installed
 
@@ -131,4 +141,4 @@ unpack = rm -rf $(@D) && mkdir $(@D) && cd $(@D) && $(NPM) pack $(1)@$(@F) > /de
 .venv/github/$(GITHUB_API_VERSION): | node
 	$(call unpack,@octokit/openapi,--strip-components 2 package/generated/api.github.com.json)
 
-.PHONY: test-tools user-namespaces browser typescript agent-programs sandbox-runtime cloudflare forges lock-tools uplot $(PROGRAMS) newest-python redis wrk
+.PHONY: test-tools $(JOB_TOOLS) user-namespaces browser typescript agent-programs sandbox-runtime cloudflare forges lock-tools uplot $(PROGRAMS) newest-python redis wrk

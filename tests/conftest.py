@@ -21,8 +21,8 @@ from tessera.service.servers import open_files
 from tessera.testing import World, temporary_store
 from tessera.testing_postgres import Server, database
 from tests.support import (
-    costs,
     installed_programs,  # noqa: F401 - extends PATH
+    tiers,
 )
 from tests.support.long_runs import LONG
 from tests.support.preloaded import fork_python, new_interpreters  # noqa: F401
@@ -39,12 +39,16 @@ settings.register_profile(
 settings.load_profile("patient")
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", choices=["first", "rest"], help="only the tests of `make test`, or the others")
+
+
 def pytest_configure(config: pytest.Config) -> None:
     """Point XDG_STATE_HOME at a temporary directory, so that no test writes to the user's own state."""
     directory = tempfile.TemporaryDirectory(prefix="state-", ignore_cleanup_errors=True)
     config.add_cleanup(directory.cleanup)
     os.environ["XDG_STATE_HOME"] = directory.name
-    config.pluginmanager.register(costs)
+    config.pluginmanager.register(tiers)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -69,15 +73,6 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
     with collector.path.open("rb") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         return (yield)
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests that need PostgreSQL, D1 or Node as `external`."""
-    for item in items:
-        arguments = item.callspec.params.values() if hasattr(item, "callspec") else ()
-        words = {argument for argument in arguments if isinstance(argument, str)}
-        if "postgres" in item.fixturenames or words & {"postgres", "d1", "node"}:
-            item.add_marker("external")
 
 
 def pytest_collection_finish() -> None:

@@ -22,6 +22,7 @@ class Program:
 
 
 PROGRAMS = {
+    "actionlint": Program("actionlint", "1.7.12", conda="actionlint", standalone=True),
     "bubblewrap": Program("bwrap", "0.8", conda="bubblewrap"),
     "caddy": Program("caddy", "2.9", conda="caddy", standalone=True),
     "chromium": Program(

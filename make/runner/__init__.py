@@ -1,1 +1,1 @@
-"""Runs groups of tests concurrently, for `make test`, `make test-slow` and `make quick`."""
+"""Runs groups of tests concurrently, for `make quick` and the targets in `targets.py`."""

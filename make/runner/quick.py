@@ -1,20 +1,13 @@
-"""What `make quick` runs: lint, a fixed set of fast tests, and the tests of whatever has changed."""
+"""What `make quick` runs: lint, and the groups of `make test` that cover whatever has changed."""
 
 from __future__ import annotations
 
 import subprocess
 from pathlib import Path
 
-from make.runner.groups import LINT, PARTS, PROCESSES, Group, Tests, conformance, is_within, under
+from make.runner.groups import PARTS, Group, Tests, is_within
+from make.runner.targets import LINT, TARGETS
 
-ALWAYS = [
-    *under("tests", "core mcp cli/test_front_page.py cli/test_help.py system/test_import_cycles.py"),
-    *under("tests/features", "access data handover lineage retention schedules statistics steps transcripts"),
-    *under("tests/features", "triage workflows queue/limits/operations queue/waits"),
-    *sorted(map(str, Path("tests/features/queue").glob("test_*.py"))),
-]
-# These need nothing but Python, except for the tests that are marked `external`.
-PYTHON_ONLY = [*ALWAYS, *PARTS["conventions"], *under("tests", "durable features make")]
 # The tests of the paths that have no directory of the same name in tests/.
 TESTED_BY = {
     "conformance": ["conformance"],
@@ -29,7 +22,6 @@ TESTED_BY = {
     "src/tessera/testing": ["tests/durable"],
     "src/tessera/testing_postgres.py": ["tests/storage"],
 }
-WITH_TOOLS = "tests-with-tools"  # the name of the group that needs `make test-tools`
 
 
 def changed_files() -> list[str]:
@@ -72,23 +64,19 @@ def select(files: list[str]) -> list[Group]:
         for path in tests_of(file) or [""]:
             causes.setdefault(path, []).append(file)
     unmatched = causes.pop("", [])
-    print("Selected lint and the fast tests." + ("" if files else " No file has changed."))
+    print("Selected lint." + ("" if files else " No file has changed."))
     for path in sorted(causes):
         print(f"Selected {path}, for {_abridged(causes[path])}.")
     if unmatched:
         print(f"No further tests selected for {_abridged(unmatched)}; `make test` runs them all.")
-    return _groups({*ALWAYS, *causes})
+    return [LINT, *(group for group in TARGETS["test"] if any(_covers(group, path) for path in causes))]
 
 
-def _groups(selected: set[str]) -> list[Group]:
-    paths = sorted(path for path in selected if not is_within(path, [*(selected - {path}), "conformance"]))
-    if all(is_within(path, PYTHON_ONLY) for path in paths):
-        print("Tests that need PostgreSQL or Node are left out.")
-        tests = Tests("tests", paths, "not slow and not external", processes=2)
-    else:
-        print("These tests need the programs of `make test-tools`, which installs any that are missing.")
-        tests = Tests(WITH_TOOLS, paths, processes=PROCESSES)
-    return [LINT, tests, conformance("http")] if "conformance" in selected else [LINT, tests]
+def _covers(group: Group, path: str) -> bool:
+    """Return whether a group has tests in a file or directory."""
+    if not isinstance(group, Tests) or is_within(path, group.ignored):
+        return False
+    return is_within(path, group.paths) or any(is_within(own, [path]) for own in group.paths)
 
 
 def _abridged(files: list[str]) -> str:

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from make.runner.groups import Group
-from make.runner.job import Job
+from make.runner.process import GroupProcess
 from make.runner.report import Report
 
 POLL_SECONDS = 0.25
@@ -20,7 +20,7 @@ class Run:
 
     def __init__(self, target: str, groups: list[Group]) -> None:
         self._waiting = list(groups)
-        self._jobs: list[Job] = []
+        self._processes: list[GroupProcess] = []
         self._signals: list[int] = []
         self._paused_seconds = 0.0
         self._logs = Path("build", "logs", target)
@@ -34,16 +34,16 @@ class Run:
         try:
             while (self._waiting or self._running()) and not self._signals:
                 while self._waiting and len(self._running()) < concurrency:
-                    self._jobs.append(Job(self._waiting.pop(0), self._logs))
+                    self._processes.append(GroupProcess(self._waiting.pop(0), self._logs))
                 self._poll()
-                if stop_early and any(job.state == "failed" for job in self._jobs):
+                if stop_early and any(process.state == "failed" for process in self._processes):
                     break
         finally:
             self._stop()
-        self._report.summary(self._jobs, self._paused_seconds)
+        self._report.summary(self._processes, self._paused_seconds)
         if self._signals:
             return 128 + self._signals[0]
-        return 0 if all(job.state == "passed" for job in self._jobs) else 1
+        return 0 if all(process.state == "passed" for process in self._processes) else 1
 
     def _catch_signals(self) -> None:
         numbers = [signal.SIGINT, signal.SIGTERM]
@@ -52,8 +52,8 @@ class Run:
         for number in numbers:
             signal.signal(number, lambda received, _: self._signals.append(received))
 
-    def _running(self) -> list[Job]:
-        return [job for job in self._jobs if job.status is None]
+    def _running(self) -> list[GroupProcess]:
+        return [process for process in self._processes if process.status is None]
 
     def _sleep(self) -> None:
         start = time.time()  # the monotonic clock stops with the machine
@@ -64,21 +64,21 @@ class Run:
 
     def _poll(self) -> None:
         self._sleep()
-        for job in self._running():
-            for test, text in job.poll():
-                self._report.failure(job, test, text)
-            if job.status is not None:
-                job.kill()  # whatever it left behind
-                self._report.ended(job)
-        self._report.progress(self._jobs)
+        for process in self._running():
+            for test, text in process.poll():
+                self._report.failure(process, test, text)
+            if process.status is not None:
+                process.kill()  # whatever it left behind
+                self._report.ended(process)
+        self._report.progress(self._processes)
 
     def _stop(self) -> None:
         """Interrupt the running groups. Kill them if they take too long, or at a second Ctrl-C."""
-        for job in self._running():
-            job.interrupt()
+        for process in self._running():
+            process.interrupt()
         deadline = time.monotonic() + CLEANUP_SECONDS_MAX
         while self._running():
             if self._signals.count(signal.SIGINT) > 1 or time.monotonic() > deadline:
-                for job in self._running():
-                    job.kill()
+                for process in self._running():
+                    process.kill()
             self._poll()

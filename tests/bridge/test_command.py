@@ -5,9 +5,14 @@ import shlex
 import subprocess
 from pathlib import Path
 
+import pytest
+
 import tessera
 from tests.service.running import serving
 from tests.wake.conftest import until
+
+pytestmark = pytest.mark.costly
+
 
 UNIT = Path(__file__).parents[2] / "deploy/systemd/tessera-bridge.service"
 

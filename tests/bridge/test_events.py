@@ -63,6 +63,7 @@ def bodies(daemon: Daemon, repo: str) -> list[str]:
     return [message["body"] for message in page["messages"]]
 
 
+@pytest.mark.costly
 def test_each_event_sends_one_wake(bridged: Daemon) -> None:
     """Rules match by queue and by kind. A restart sends no duplicates, even if the cursor was lost."""
     with tessera.open(str(bridged.directory / "work.db")) as store:
@@ -105,6 +106,7 @@ def test_new_bridge_skips_earlier_events(bridged: Daemon) -> None:
     assert len(bodies(bridged, "api")) == 1
 
 
+@pytest.mark.costly
 def test_wakes_wait_for_an_endpoint(bridged: Daemon) -> None:
     """An undeliverable wake is sent once an endpoint exists, and does not block other wakes."""
     for endpoint in bridged.client.call("endpoints", repo="web")["endpoints"]:
@@ -148,6 +150,7 @@ def test_fixable_errors_keep_a_wake_waiting(bridged: Daemon, caplog: pytest.LogC
     ]
 
 
+@pytest.mark.costly
 def test_crash_before_saving_the_cursor_sends_no_duplicates(bridged: Daemon) -> None:
     """A bridge that crashes after sending its wakes does not send them again."""
     with tessera.open(str(bridged.directory / "work.db")) as store:
@@ -162,6 +165,7 @@ def test_crash_before_saving_the_cursor_sends_no_duplicates(bridged: Daemon) -> 
     assert len(bodies(bridged, "api")) == 1
 
 
+@pytest.mark.costly
 def test_damaged_state_file_is_reported(bridged: Daemon) -> None:
     """The error names the file, and deleting the file causes no duplicate wakes."""
     with tessera.open(str(bridged.directory / "work.db")) as store:

@@ -9,6 +9,9 @@ from tessera.bridge.ready_work import JOINED_WAKES_MAX
 from tessera.mcp import heartbeats
 from tests.support.simulation.joined import Machine
 
+pytestmark = pytest.mark.costly
+
+
 HOUR = 3_600
 BOTH = pytest.mark.parametrize("joins", [True, False], ids=["joined", "by hand"])
 

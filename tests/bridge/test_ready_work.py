@@ -46,6 +46,7 @@ def test_the_wake_comes_when_the_task_is_claimable(cluster, host, obstacle):
     assert cluster.store.task(task_id).state == "done"
 
 
+@pytest.mark.costly
 def test_a_large_backlog_wakes_each_idle_agent_once(cluster, host):
     agents = [host.add_agent(), host.add_agent()]
     for _ in range(10):
@@ -70,6 +71,7 @@ def test_a_dead_task_wakes_an_agent_once_it_is_requeued(cluster, host):
     assert (len(agent.woken_at), cluster.store.task(successor).state) == (1, "done")
 
 
+@pytest.mark.costly
 def test_reminders_back_off_across_restarts_and_beside_a_second_bridge(cluster, host):
     agent = host.add_agent()
     enqueue(cluster)
@@ -84,6 +86,7 @@ def test_reminders_back_off_across_restarts_and_beside_a_second_bridge(cluster, 
     assert pauses == pytest.approx([30, 60, 120, 240], abs=3.5)
 
 
+@pytest.mark.costly
 def test_a_task_that_is_released_again_and_again_backs_off_and_is_reported(cluster, host, caplog):
     def release(agent):
         lease = agent.node.store.claim("q", "w")
@@ -145,6 +148,7 @@ def test_an_agent_that_does_one_task_per_turn_is_woken_again_without_backoff(clu
     assert (len(agent.woken_at), cluster.store.counts().queues["q"].done) == (5, 5)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_native", [True, False])
 def test_a_busy_agent_hears_nothing_of_work_that_others_have_done(cluster, host, is_native):
     agent = host.add_agent(is_native=is_native)

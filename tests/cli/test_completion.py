@@ -64,6 +64,7 @@ def tab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tab]:
     os.close(terminal)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("typed", "added"),
     [

@@ -144,12 +144,14 @@ def test_completion_finds_the_store(root: Path) -> None:
         assert "shared-jobs" in CliRunner().invoke(main, env=words, prog_name="tessera").stdout
 
 
+@pytest.mark.costly
 def test_the_service_and_sign_in_find_the_store(root: Path) -> None:
     with serving(root / "src") as (url, _):
         assert run(root, "sign-in").stdout.startswith(url)
         assert "--store" not in httpx.get(f"{url}/admin", trust_env=False).text
 
 
+@pytest.mark.costly
 def test_a_swarm_uses_the_same_store(root: Path) -> None:
     add_swarm(root)
     worktree = new_worktree(root, root.with_name("feature"))
@@ -162,6 +164,7 @@ def test_a_swarm_uses_the_same_store(root: Path) -> None:
     assert list(root.parent.rglob("tessera.db")) == [root / SHARED]
 
 
+@pytest.mark.costly
 def test_a_swarm_keeps_its_earlier_store_until_the_link_is_deleted(tmp_path: Path) -> None:
     root = new_repository(tmp_path / "api")
     add_swarm(root)
@@ -199,6 +202,7 @@ def test_a_new_store_is_announced_once_on_stderr(tmp_path: Path) -> None:
     assert run(tmp_path, "queues", "define", "jobs").stderr == ""
 
 
+@pytest.mark.costly
 def test_restore_and_migration_announce_a_new_store(tmp_path: Path) -> None:
     new_store(tmp_path / "tessera.db", "jobs")
     assert run(tmp_path, "backup", "backup.db").stderr == ""

@@ -36,6 +36,7 @@ def test_unrelated_variables_get_no_warning() -> None:
     assert list(misspelt(own)) == []
 
 
+@pytest.mark.costly
 def test_every_variable_that_is_read_is_known() -> None:
     """The list of known variables includes every setting and every variable in the source."""
     sources = Path(tessera.__file__).parent.rglob("*.py")

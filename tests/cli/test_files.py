@@ -45,6 +45,7 @@ def test_put_and_get_a_blob(cli, store, file, tmp_path) -> None:
     assert "pieces" not in metadata
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("part", "expected"),
     [("0-0", DATA[:1]), ("10-19", DATA[10:20]), ("1279999-", DATA[-1:]), ("-5", DATA[-5:]),

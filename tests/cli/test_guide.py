@@ -46,6 +46,7 @@ def test_every_command_of_a_worker_is_shown() -> None:
     assert shown == {"claim", "heartbeat", "submit", "split", "park", "release", "resume"}
 
 
+@pytest.mark.external
 @cases("over_http", pytest.param(True, id="service"), pytest.param(False, id="file"))
 def test_guide_commands_run(tmp_path: Path, over_http: bool) -> None:
     """Each command in the guide has the described effect, on a file and on a service."""
@@ -116,6 +117,7 @@ def test_guide_mentions_only_existing_fields_and_codes() -> None:
     assert codes <= known
 
 
+@pytest.mark.costly
 def test_guide_is_the_same_in_every_interface(tmp_path: Path) -> None:
     """The CLI, the service (without a key) and the skill all provide the same text."""
     cli = Cli(str(tmp_path / "absent.db"))

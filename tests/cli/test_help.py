@@ -17,6 +17,9 @@ from tessera.cli.main import COMMANDS, MAIN_COMMANDS, SYNONYMS, main
 from tessera.core.limits import PAGE_DEFAULT
 from tessera.surface import SURFACE
 
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
+
 HEAVY = ["apsw", "msgspec", "rich", "uvicorn", "tessera.app", "tessera.library", "tessera.cli.common.options"]
 WITHOUT_JSON = {
     "tessera demo",

@@ -53,6 +53,7 @@ def test_verify_detects_a_tampered_row(cli: Any, topic: str, url: str) -> None:
     assert "row 2" in cli.json("lite", "verify", code=1)["topics"][0]["finding"]
 
 
+@pytest.mark.external
 @pytest.mark.parametrize(("language", "runs"), [("python", [sys.executable, "-I"]), ("javascript", ["node"])])
 def test_standalone_verifier_checks_an_export(
     cli: Any, topic: str, store: Tessera, tmp_path: Path, language: str, runs: list[str]

@@ -41,6 +41,7 @@ def test_a_long_file_is_stored_in_batches(cli, store) -> None:
     assert len(cli.json("enqueue-batch", "-", input="".join(lines()))["task_ids"]) == LINES
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("broken", "code", "why"),
     [
@@ -81,6 +82,7 @@ def test_a_duplicate_id_is_reported_with_its_line(cli) -> None:
     assert warned.stderr == "warning: a (line 3) already exists and keeps its original brief\n"
 
 
+@pytest.mark.costly
 def test_a_long_file_shows_a_progress_bar(url, store, tmp_path) -> None:
     """In a terminal, the progress bar goes to stderr and the ids to stdout."""
     (tmp_path / "tasks.jsonl").write_text("".join(lines()))

@@ -192,6 +192,7 @@ def test_blank_config_is_treated_as_empty(cli: Cli, tmp_path: Path) -> None:
     assert "tessera" in json.loads(path.read_text())["mcpServers"]
 
 
+@pytest.mark.costly
 @cases(
     "backend, mode",
     *[("file", "auto"), ("key", "legacy"), ("service", "auto")],
@@ -235,6 +236,7 @@ def test_tools_over_stdio(tmp_path: Path, backend: str, mode: str) -> None:
         assert [result.output for result in store.results(task_id)] == [[1]]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("backend", ["file", "service"])
 def test_stdio_sends_heartbeats_and_refuses_own_answers(tmp_path: Path, backend: str) -> None:
     """The lease is extended while the agent makes no call, and even an admin cannot answer itself."""
@@ -287,6 +289,7 @@ def test_handshake_does_not_load_the_store(tmp_path: Path) -> None:
     assert not (tmp_path / "none.db").exists()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("key", ["", "${TESSERA_KEY}"])
 def test_missing_key_error_names_the_variable(tmp_path: Path, key: str) -> None:
     """With no key, or an unexpanded placeholder, a tool's error names the variable to set."""
@@ -298,6 +301,7 @@ def test_missing_key_error_names_the_variable(tmp_path: Path, key: str) -> None:
     assert "TESSERA_KEY" in problem["next"]
 
 
+@pytest.mark.costly
 @cases("backend", "file", "service")
 def test_compact_tools_over_stdio(tmp_path: Path, backend: str) -> None:
     """The compact tools work over stdio, including backlog counts and reading large parts."""
@@ -322,6 +326,7 @@ def test_compact_tools_over_stdio(tmp_path: Path, backend: str) -> None:
         assert piece.content[0].text.endswith('xxx"}')
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("backend", ["file", "service"])
 def test_a_cancelled_claim_over_stdio_leases_nothing(tmp_path: Path, backend: str) -> None:
     """A waiting claim ends when it is cancelled or stdin closes, and leases nothing afterwards.

@@ -143,6 +143,7 @@ def test_the_tool_list_has_under_3000_tokens():
     assert {"put_record", "peers", "send_mail", "read_mail"} < {tool["name"] for tool in json.loads(listed)}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("ended", ["process", "terminal"])
 def test_a_missing_agent_is_explained_everywhere(run, ended):
     install(run)
@@ -158,6 +159,7 @@ def test_a_missing_agent_is_explained_everywhere(run, ended):
         assert start in process.stderr.readline()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("state", "problem"), [("idle", None), ("busy", None), ("blocked", Problem("is waiting for your answer"))]
 )
@@ -174,6 +176,7 @@ def test_status_lists_the_joined_agents(run, state, problem):
     run("doctor", code=int(bool(problem)))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("obstacle", "reason"), [("delay", "delayed until"), ("pause", "queues resume jobs")]
 )
@@ -198,6 +201,7 @@ def test_a_cleaned_checkout_keeps_its_store_and_is_repaired_by_the_suggested_com
     assert [each["command"] for each in run.json("status")["attention"]] == ["codex"]
 
 
+@pytest.mark.costly
 def test_an_agent_that_has_rejoined_is_not_listed_as_unresponsive(run):
     install(run)
     run("queues", "define", "jobs", "--lease-seconds", "1")

@@ -8,11 +8,17 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.costly
+
+
 # In unbuffered mode, Python ignores a partial write.
 BUFFERED = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
 LONG = [sys.executable, "-m", "tessera.cli.main", "openapi"]  # prints more than a pipe holds
 
 
+@pytest.mark.usefixtures("new_interpreters")
 def test_closed_pipe_exits_silently() -> None:
     """A closed pipe ends the command silently."""
     with subprocess.Popen(LONG, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=BUFFERED) as process:

@@ -106,6 +106,7 @@ def test_fenced_json_and_a_decimal_comma(cli) -> None:
     assert "the comma in '1,500' is ambiguous" in refused.stderr
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("finished", [0, 1, 9])
 @pytest.mark.parametrize("name", RELEASED)
 def test_a_plan_that_the_release_stored_is_neither_refused_nor_repeated(cli, store, name, finished) -> None:

@@ -71,6 +71,7 @@ def test_an_option_that_allows_changes_is_explained(cli, store, module, option, 
     assert f"edited (2 unfinished) has {option}=True: any changed step {effect}." in result.stderr
 
 
+@pytest.mark.costly
 def test_a_doubt_is_predicted_and_then_shown(any_cli, store, module) -> None:
     @module.app.task
     async def post(context: TaskContext) -> None:
@@ -103,6 +104,7 @@ def test_a_doubt_is_predicted_and_then_shown(any_cli, store, module) -> None:
         assert any_cli(*command.split()).stdout.count(doubt) == 1, command
 
 
+@pytest.mark.costly
 def test_each_kind_of_problem(any_cli: Cli, store: Tessera, module: Any) -> None:
     park(store, "gone", "typed", "edited", "raises", "writes")
     store.enqueue(queue="q", kind="typed", brief={}, task_id="fresh")
@@ -152,6 +154,7 @@ def test_a_function_that_blocks_the_event_loop(cli: Cli, store: Tessera, module:
     assert [each["reason"].split()[0] for each in problems] == ["the", "the", "the", "skipped,"]
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("module")
 @pytest.mark.parametrize("engine", ["sqlite", pytest.param("postgres", marks=pytest.mark.external)])
 def test_the_store_of_a_release(engine: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:

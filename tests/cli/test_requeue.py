@@ -62,6 +62,7 @@ def test_resume_names_the_successor(cli, store) -> None:
     assert f"tessera answer {successor} ANSWER" in cli("resume", "part", "true", code=1).stderr
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("way", ["id", "prefix", "queue"])
 def test_steps_after_a_failure_are_listed_first(cli, store, tmp_path, way):
     invoices = Invoices(store, tmp_path)
@@ -79,6 +80,7 @@ def test_steps_after_a_failure_are_listed_first(cli, store, tmp_path, way):
     assert (handle.state(), invoices.take_effects()) == ("done", ["read 1", "parse", "delete"])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("command", ["retry", "requeue"])
 def test_only_discarding_needs_a_confirmation(cli, store, tmp_path, monkeypatch, command):
     handle = Invoices(store, tmp_path).fail()

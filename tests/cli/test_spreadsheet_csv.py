@@ -65,6 +65,7 @@ def test_other_tables_keep_their_apostrophes(cli, store) -> None:
     assert store.claim("q", "w").brief == {"text": "'-v' is ignored"}
 
 
+@pytest.mark.costly
 @given(st.text("'=-+@ \t1.ea"))
 def test_escaping_is_reversible(cell: str) -> None:
     assert csv_cells.unescape(csv_cells.escape(cell)) == cell

@@ -34,6 +34,7 @@ def test_a_task_that_receives_messages_gets_no_note(any_cli, store, token):
     assert not store.notes("report").notes
 
 
+@pytest.mark.costly
 def test_several_questions_are_listed_instead_of_answered(any_cli, store, token):
     store.ask("report", token, "Which port?", answer_schema={"type": "integer"})
     store.park("report", token, "Review: approve this?")

@@ -153,6 +153,7 @@ def test_the_agents_of_one_worker_have_distinct_names(cli, swarm: Tessera) -> No
     assert re.findall(r"claude-1 #\d", cli("status").stdout) == ["claude-1 #1", "claude-1 #2"]
 
 
+@pytest.mark.costly
 def test_blocked_tasks_share_a_row_and_hide_no_question(cli, swarm: Tessera) -> None:
     """Tasks that one problem blocks are counted separately, and their question's schema is not shown."""
     swarm.define_queue("landing")
@@ -182,6 +183,7 @@ def test_blocked_tasks_share_a_row_and_hide_no_question(cli, swarm: Tessera) -> 
     assert "schema" not in details
 
 
+@pytest.mark.costly
 def test_new_question_is_selected_automatically(store: Tessera, enqueue, url: str, start_top) -> None:
     """A new question is selected, so that `a` answers it immediately."""
     store.define_queue("q", heartbeat_seconds=60)
@@ -193,6 +195,7 @@ def test_new_question_is_selected_automatically(store: Tessera, enqueue, url: st
     top.until("> asks", "a answer")
 
 
+@pytest.mark.costly
 def test_agent_limits_queue_cannot_be_paused(store: Tessera, url: str, start_top) -> None:
     """The `agent-limits` queue can be resumed but not paused, which would stop only the budget questions."""
     store.define_queue("agent-limits", paused=True)
@@ -207,6 +210,7 @@ def test_agent_limits_queue_cannot_be_paused(store: Tessera, url: str, start_top
     assert not any(queue.paused for queue in store.queues())
 
 
+@pytest.mark.costly
 def test_keys_answer_requeue_and_pause(swarm: Tessera, tmp_path: Path, start_top) -> None:
     """Keys answer, requeue, pause and open a task, on a service that restarts."""
     with serving(tmp_path) as service:
@@ -241,6 +245,7 @@ def test_keys_answer_requeue_and_pause(swarm: Tessera, tmp_path: Path, start_top
     assert swarm.counts().queues["code"].ready == 1
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("end", [lambda top: top.press("\x03"), lambda top: top.process.terminate()])
 def test_signal_exits_and_restores_the_terminal(
     swarm: Tessera, url: str, start_top, end: Callable[[Terminal], None]
@@ -269,6 +274,7 @@ def test_tasks_with_the_same_cause_share_a_row(store: Tessera, enqueue, url: str
     assert ["q", "0", "9", "0", "0", "0"] in [line.removeprefix(">").split() for line in lines]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("schema", "hint", "typed", "answer"),
     [
@@ -292,6 +298,7 @@ def test_yes_and_no_follow_the_answer_schema(
     assert store.questions().questions[0].answer == answer
 
 
+@pytest.mark.costly
 def test_a_review_is_read_commented_on_and_decided(store: Tessera, url: str, start_top) -> None:
     """The diff scrolls in a small terminal, and a line comment is sent with the verdict."""
     question_id = park_for_review(store, "code", "fix", **SECOND_ROUND)

@@ -247,6 +247,7 @@ def test_incomplete_export_exits_1(cli, store, enqueue, tmp_path) -> None:
     cli("export", "q")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [

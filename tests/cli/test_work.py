@@ -177,6 +177,7 @@ def test_parallel_commands_run_concurrently(cli, store, enqueue, pipe) -> None:
     assert sorted(outputs, key=str) == [2, None]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("subcommand", "state"),
     [
@@ -308,6 +309,7 @@ def test_an_outage_does_not_end_the_worker(store, enqueue, outage, capsys) -> No
     assert (store.task(task_id).state, store.task(task_id).attempts) == ("done", 1)
 
 
+@pytest.mark.costly
 def test_lost_lease_kills_a_command_that_ignores_sigterm(cli, store, enqueue, pipe, monkeypatch) -> None:
     """A command that ignores SIGTERM after losing its lease is killed after the grace period."""
     monkeypatch.setattr(command_handler, "GRACE_SECONDS", 0.1)
@@ -376,6 +378,7 @@ def test_keep_going_fails_the_tasks(cli, store, enqueue) -> None:
     assert {store.task(task_id).state for task_id in tasks} == {"dead"}
 
 
+@pytest.mark.costly
 def test_a_command_that_hands_back_and_prints_text_does_not_stop_the_worker(cli, store, enqueue) -> None:
     """Text printed after the command ended its own lease is neither an output nor a setup failure."""
     tasks = [enqueue() for _ in range(3)]
@@ -400,6 +403,7 @@ def test_ten_failures_in_a_row_stop_a_worker_that_has_done_tasks() -> None:
     assert breaker.spares_tasks
 
 
+@pytest.mark.costly
 def test_a_command_outlasts_the_longest_lease(cli, store, enqueue) -> None:
     """A command that has printed something gets a renewed lease, and its original token still works in the
     commands that it runs.

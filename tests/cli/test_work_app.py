@@ -13,6 +13,9 @@ from click.testing import CliRunner
 import tessera
 from tessera.cli.main import main
 
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
+
 PIPELINE = """
 import sys
 from dataclasses import dataclass
@@ -58,6 +61,7 @@ def work(*arguments: str, code: int = 0) -> str:
     return result.stderr
 
 
+@pytest.mark.costly
 def test_a_script_and_a_worker_agree(tmp_path: Path) -> None:
     """A task has the same name in both, and Pydantic is never imported."""
     script = subprocess.run([sys.executable, "-W", "error", "pipeline.py"], capture_output=True, text=True)

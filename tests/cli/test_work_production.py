@@ -59,6 +59,7 @@ def get(url: str, **headers: str) -> httpx.Response:
     return httpx.get(url, headers=headers, trust_env=False, verify=False, timeout=120)
 
 
+@pytest.mark.costly
 def test_a_crashed_process_is_replaced(cli, store, enqueue) -> None:
     task_id = enqueue(kind="crash")
     cli.env["TESSERA_LOG"] = "json"
@@ -70,6 +71,7 @@ def test_a_crashed_process_is_replaced(cli, store, enqueue) -> None:
     assert (lines[-1]["task_id"], lines[-1]["outcome"]) == (task_id, "done")
 
 
+@pytest.mark.costly
 def test_a_permanent_error_stops_the_supervisor(cli) -> None:
     with cli.process("work", "jobs:other", "--processes", "1") as worker:
         assert "Did you mean jobs:app?" in worker.communicate(timeout=60)[1]
@@ -77,6 +79,7 @@ def test_a_permanent_error_stops_the_supervisor(cli) -> None:
     assert "cannot be used with --once" in cli(*WORK, "--processes", "2", "--once", code=2).stderr
 
 
+@pytest.mark.costly
 def test_a_supervisor_serves_metrics_and_leaves_no_orphans(cli, enqueue, tmp_path) -> None:
     cli.env |= {"TESSERA_METRICS_PORT": "0", "TMPDIR": str(tmp_path)}
     Path("go").touch()
@@ -94,6 +97,7 @@ def test_a_supervisor_serves_metrics_and_leaves_no_orphans(cli, enqueue, tmp_pat
         worker.communicate(timeout=60)  # ends when no process has the pipes open
 
 
+@pytest.mark.costly
 def test_a_step_finishes_even_if_every_process_gets_sigterm(cli, store, enqueue) -> None:
     task_id = enqueue(kind="steps")
     with cli.process(*WORK, "--processes", "1", "--worker", "w") as worker:
@@ -110,6 +114,7 @@ def test_a_step_finishes_even_if_every_process_gets_sigterm(cli, store, enqueue)
     assert [step.name for step in store.steps(task_id).steps if step.kind == "step"] == ["held"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("flags", [("--grace", "0"), ("--grace", "1h", "--processes", "1")])
 def test_the_grace_period_or_a_second_signal_cuts_off_a_step(cli, store, enqueue, flags) -> None:
     task_id = enqueue(kind="steps")
@@ -165,6 +170,7 @@ def test_the_apps_logging_applies_and_a_taken_port_is_not_fatal(cli) -> None:
     assert worker.returncode == 0
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("command", [WORK, ("work", "q", "--worker", "w", "true")])
 def test_a_worker_that_waits_for_its_store_is_alive(cli, tmp_path, command) -> None:
     cli.env |= {"TESSERA_STORE": f"postgresql:///none?host={tmp_path}", "TESSERA_METRICS_PORT": "0"}
@@ -176,6 +182,7 @@ def test_a_worker_that_waits_for_its_store_is_alive(cli, tmp_path, command) -> N
         assert worker.wait(60) == 0
 
 
+@pytest.mark.usefixtures("new_interpreters")
 def test_sigterm_during_the_import_is_a_clean_exit(cli) -> None:
     Path("jobs.py").write_text(f"{JOBS}\nheld()")
     with cli.process(*WORK) as worker:

@@ -122,6 +122,7 @@ def test_a_lost_lease_ends_the_command(cli, store, enqueue, pipe) -> None:
     assert (store.results(lost), store.task(following).state) == ([], "done")
 
 
+@pytest.mark.costly
 def test_heartbeats_keep_the_lease_of_a_long_command(cli, store, enqueue, tmp_path) -> None:
     """Heartbeats keep the lease of a command that runs past the initial expiry."""
     store.define_queue("q", miss_limit=4)
@@ -140,6 +141,7 @@ def test_heartbeats_keep_the_lease_of_a_long_command(cli, store, enqueue, tmp_pa
     assert f"tessera.worker: done: {task_id} " in stderr
 
 
+@pytest.mark.costly
 def test_a_command_may_finish_after_handing_back(cli, store, enqueue, pipe) -> None:
     """A command that parked its task is allowed to keep running."""
     task_id = enqueue()
@@ -154,6 +156,7 @@ def test_a_command_may_finish_after_handing_back(cli, store, enqueue, pipe) -> N
     assert store.task(task_id).parks == 1
 
 
+@pytest.mark.costly
 def test_lost_result_is_reported_and_sets_the_exit_code(cli, store, enqueue, url, tmp_path) -> None:
     """A delayed submit is reported immediately. A second signal discards the result, with exit code 1."""
     task_id = enqueue()

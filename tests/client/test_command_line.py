@@ -71,6 +71,7 @@ def test_a_key_is_never_an_argument(run) -> None:
     assert [name for name in names if "--key " in run(name, "--help").stdout] == []
 
 
+@pytest.mark.costly
 def test_work_command_runs_against_a_service(run, service, key, tmp_path: Path) -> None:
     """`tessera work` processes a service's tasks and passes the URL and key on to its command."""
     run("queues", "define", "work")

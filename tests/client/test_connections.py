@@ -151,6 +151,7 @@ def _error_of(call: Callable[[], object], message: str) -> Unavailable:
     return raised.value
 
 
+@pytest.mark.costly
 def test_connections_are_reused_while_they_are_fresh(server: Server, connect, world: World) -> None:
     """An expired or closed connection is replaced before anything is sent. A lost request is not resent."""
     enqueue = connect(server.url)
@@ -276,6 +277,7 @@ def test_unresponsive_addresses_are_skipped(monkeypatch: pytest.MonkeyPatch) -> 
             asyncio.run(_first_connected(addresses[:2]))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("server", ["https", "https-proxy"], indirect=True)
 def test_a_gateway_gets_a_client_certificate_and_headers(
     server: Server, connect, authority, monkeypatch

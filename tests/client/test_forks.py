@@ -62,6 +62,7 @@ def test_forked_processes_get_their_own_responses(service: Service, owner: Tesse
         assert client.queues() is not None
 
 
+@pytest.mark.costly
 def test_forked_async_clients_get_their_own_responses(service: Service, owner: Tessera) -> None:
     """Children with their own event loops can share their parent's async client."""
     key = owner.issue_key(scopes=["admin", "store"]).key
@@ -84,6 +85,7 @@ def test_forked_async_clients_get_their_own_responses(service: Service, owner: T
     asyncio.run(parent())
 
 
+@pytest.mark.costly
 def test_a_closed_client_stays_closed_in_a_child(service: Service) -> None:
     """A child does not reopen a client that its parent closed."""
     client = tessera.Client(service.url, key="none")

@@ -11,6 +11,9 @@ import pytest
 
 import tessera
 
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
+
 # Importing any of these takes about as long as a whole command.
 SLOW = {
     "asyncio", "concurrent", "cronsim", "email", "http", "httpx", "jinja2", "logging", "multiprocessing",
@@ -44,6 +47,7 @@ def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[s
     return unwanted.intersection(modules), features
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "command",
     [

@@ -38,6 +38,7 @@ def call(request, key):
     return lambda *args, **options: asyncio.run(call(*args, **options))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("call", ["sync"], indirect=True)
 def test_an_upload_may_outlast_the_timeout(call, service, monkeypatch):
     monkeypatch.setattr("tessera.client.timeouts.SILENCE_SECONDS", 5)
@@ -74,6 +75,7 @@ def test_a_stalled_upload_times_out(call, monkeypatch):
         call(f"http://127.0.0.1:{deaf.getsockname()[1]}", "put_blob", BLOB)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("method", ["put_blob", "get_blob"])
 def test_a_transfer_has_an_overall_limit(call, service, owner, world, method):
     argument = BLOB if method == "put_blob" else owner.put_blob(BLOB)
@@ -116,6 +118,7 @@ def test_a_worker_shares_a_slow_link_between_its_results(service, owner, key):
     assert {(task.state, task.attempts) for task in map(owner.task, task_ids)} == {("done", 1)}
 
 
+@pytest.mark.costly
 def test_a_worker_downloads_an_input_only_once(service, owner, key, monkeypatch):
     owner.define_queue("large")
     task_id = owner.enqueue(queue="large", kind="k", brief={"text": "x" * 100_000})

@@ -87,6 +87,7 @@ async def scenario(store: Any, owner: Tessera, queue: str) -> list[Any]:
     return observed
 
 
+@pytest.mark.costly
 def test_library_and_clients_respond_alike(service, key, owner) -> None:
     """The library, the client and the async client give the same responses."""
 
@@ -236,6 +237,7 @@ def test_maintenance_needs_direct_access(client, tmp_path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.costly
 def test_closed_client_raises_a_definite_error(service, key) -> None:
     """After `close`, nothing is sent and the error is definite."""
     client = tessera.Client(service.url, key)

@@ -7,7 +7,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.platforms import simulating
+
+pytestmark = pytest.mark.usefixtures("new_interpreters")
 
 
 def run(directory: Path, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
@@ -16,6 +20,7 @@ def run(directory: Path, *arguments: str | Path) -> subprocess.CompletedProcess[
     return subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, timeout=300)
 
 
+@pytest.mark.costly
 def test_only_the_clients_work(tmp_path: Path, owner, service, key) -> None:
     result = run(tmp_path, Path(__file__).with_name("windows_program.py"), service.url, key)
 

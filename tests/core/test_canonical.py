@@ -107,6 +107,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.costly
 @settings(deadline=None)
 @given(values)
 def test_canonical_text_is_stable_and_equal(value: object) -> None:

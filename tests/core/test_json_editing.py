@@ -19,6 +19,7 @@ VALUES = st.recursive(
 OBJECTS = st.dictionaries(st.text(max_size=2), VALUES, max_size=4)
 
 
+@pytest.mark.costly
 @given(OBJECTS, OBJECTS, st.sampled_from([None, 1, 2, "\t"]))
 def test_the_text_says_what_it_should(before: dict[str, Any], after: dict[str, Any], indent: Any) -> None:
     """Whatever changes, the new text holds exactly the new document."""

@@ -164,6 +164,7 @@ def test_only_the_process_knows_its_environment(monkeypatch):
     assert redact(f"token {VALUE}") == f"token {VALUE}"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "unit", ["a", "a_key=", "token:", "auth=(", "token='", 'token=\\"', "://a:", "--pw ", "?", "cookie:a="]
 )

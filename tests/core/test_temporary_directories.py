@@ -31,6 +31,7 @@ def temporary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
+@pytest.mark.external
 def test_what_a_killed_process_has_left_is_removed(temporary: Path) -> None:
     """A live process's directories survive a sweep, and a killed process's do not.
 

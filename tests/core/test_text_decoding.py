@@ -83,6 +83,7 @@ def test_a_windows_env_makes_no_second_store(tmp_path: Path, monkeypatch: pytest
     assert {path.name for path in tmp_path.iterdir()} == {"prod.db"}
 
 
+@pytest.mark.costly
 def test_an_endless_line_is_rejected() -> None:
     reader = TextReader(io.BytesIO(b"first\n" + b"x" * (65 << 20)))
     with pytest.raises(TooLong, match="line 2 is too long"):

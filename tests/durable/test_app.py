@@ -200,6 +200,7 @@ def test_a_killed_workers_task_is_retried_within_30_seconds(store: tessera.Tesse
 IN_NINE_SECONDS = format_datetime(datetime.fromtimestamp(World().now_us / 1e6 + 9, UTC), usegmt=True)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("error", "is_used", "seconds"),
     [

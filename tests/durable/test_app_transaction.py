@@ -23,6 +23,9 @@ from tessera.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFo
 from tessera.testing_postgres import database
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.external
+
+
 GUIDES = Path(__file__).parents[2] / "docs" / "guides"
 AWKWARD = "100% :name 'é' \\ \0 \U0001f600"
 

@@ -37,6 +37,7 @@ def test_the_migration():
     assert len(set(result.result)) == 2
 
 
+@pytest.mark.costly
 def test_best_of_three_lands_one_solution():
     agent = Mock(side_effect=["one", RuntimeError("too hard"), "three", 2, 1])
 
@@ -68,6 +69,7 @@ def test_an_invalid_output_is_corrected_twice_at_most():
     assert agent.call_count == 3
 
 
+@pytest.mark.costly
 def test_work_passes_between_tasks_and_lands_once():
     app = tessera.App()
 
@@ -113,6 +115,7 @@ def test_a_missing_queue_is_explained(pipeline):
     assert "no queue reveiws: `CodingAgent` needs the `queue` of an" in pipeline.start(flow).last_error
 
 
+@pytest.mark.costly
 def test_a_forgotten_await_is_no_success():
     async def checks(context):
         work = await coder.run("Write")

@@ -203,6 +203,7 @@ def test_a_race_ends_the_same_way_at_any_depth(pipeline):
     assert pipeline.result == ["fast"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("delay", ["sleep", "thread", "executor", "process", "http"])
 def test_a_wait_does_not_hold_up_a_branch_that_awaits_something_else(pipeline, tmp_path, delay):
     async def notify(context):
@@ -244,6 +245,7 @@ def test_a_branch_that_never_continues_gets_a_warning(pipeline, monkeypatch, cap
     assert "reader has awaited something outside a step" in caplog.text
 
 
+@pytest.mark.costly
 def test_a_ticking_branch_lets_the_task_rest(pipeline):
     async def tick():
         while True:
@@ -269,6 +271,7 @@ def test_a_function_may_poll_its_own_step(pipeline):
     assert pipeline.result == "a1"
 
 
+@pytest.mark.costly
 def test_children_do_not_cost_a_replay_each(pipeline, nap):
     async def flow(context):
         mapped, _ = await asyncio.gather(context.map(nap, [0] * 30), context.call(nap, HOUR))
@@ -403,6 +406,7 @@ def test_the_name_of_an_applications_package_does_not_decide_what_it_awaits(modu
     assert asyncio.run(classify_await(scope)) is Awaited.EXTERNAL
 
 
+@pytest.mark.external
 def test_the_agents_sdk_awaits_only_its_own_branches():
     scope = {"__name__": "agents.run", "__file__": find_spec("agents").origin}
 

@@ -94,6 +94,7 @@ def test_a_retry_loop_does_not_delay_a_stop(cluster, pipeline, serve):
     assert (pipeline.task.state, pipeline.task.failures) == ("ready", 0)
 
 
+@pytest.mark.costly
 @pytest.mark.filterwarnings(
     "ignore::pytest.PytestUnraisableExceptionWarning"
 )  # it swallows GeneratorExit too
@@ -135,6 +136,7 @@ def test_a_loop_that_swallows_a_suspension_fails(cluster, pipeline, monkeypatch,
     assert 'context.approval("Go?")' in named_line(task.last_error)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("style", ["async", "sync"])
 def test_a_function_that_blocks_after_a_suspension_fails(pipeline, caplog, style):
     async def on_loop(context):

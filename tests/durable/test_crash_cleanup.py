@@ -132,6 +132,7 @@ def test_a_bug_in_a_handler_fails_the_cleanup(pipeline, step):
     assert clean_up(pipeline, "dead") == []
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("way", ["again", "loop", "endless", "ignored"])
 def test_catching_the_crash_does_not_continue_the_work(pipeline, step, way):
     async def work(context):

@@ -61,6 +61,7 @@ def test_a_rollback_does_not_move_an_approval_to_the_earlier_draft(pipeline, pub
     assert pipeline.result is False
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("first_key", "prompt"), [("draft", "new"), (None, "old")])
 def test_a_key_identifies_a_step(pipeline, publishing, first_key, prompt):
     pipeline.start(publishing("old", key=first_key))
@@ -113,6 +114,7 @@ def test_a_changed_map_runs_only_the_new_items(pipeline):
     assert pipeline.result == ["c1", "b1"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_requeued", [False, True])
 def test_a_patch_applies_only_where_the_old_code_has_not_run(pipeline, is_requeued):
     async def before(context):

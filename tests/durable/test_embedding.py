@@ -25,6 +25,9 @@ from tessera.testing_postgres import Server, on_database
 from tests.cli.conftest import Outage
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.external
+
+
 GUIDE = Path(__file__).parents[2] / "docs/guides/web-apps.md"
 
 

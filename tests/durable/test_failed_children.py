@@ -11,6 +11,7 @@ import tessera
 from tessera.worker import Failed
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("way", ["parent", "downstream", "all"])
 def test_dead_children_run_again_with_their_steps(store: tessera.Tessera, way: str) -> None:
     """No step is repeated, at any level, and finished children do not run again."""
@@ -103,6 +104,7 @@ def test_an_approval_does_not_cover_a_child_with_new_arguments(store: tessera.Te
     assert handle.result(timeout=0) is None
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("way", "retried"),
     [("gather", "bc"), ("group", "b"), ("sequence", "b"), ("own error", ""), ("collected", "ab")],

@@ -59,6 +59,7 @@ def order(request, pipeline):
     ]
 
 
+@pytest.mark.costly
 def test_a_step_is_retried_before_its_compensation(pipeline, order):
     pipeline.failures["generate"] = 2
     pipeline.start(order)
@@ -66,6 +67,7 @@ def test_a_step_is_retried_before_its_compensation(pipeline, order):
     assert (pipeline.finish().state, pipeline.effects) == ("done", ["charge", *["generate"] * 3])
 
 
+@pytest.mark.costly
 def test_a_failure_stands_after_its_compensation(pipeline, order):
     pipeline.failures["generate"] = 3
     pipeline.start(order)
@@ -204,6 +206,7 @@ def test_backoff_takes_no_time_in_a_unit_test(pipeline):
     assert run_task(pipeline.deploy(flow)).result == "a2"
 
 
+@pytest.mark.costly
 def test_the_siblings_of_a_failed_child_finish(pipeline):
     @pipeline.child
     async def part(context, name: str) -> str:
@@ -222,6 +225,7 @@ def test_the_siblings_of_a_failed_child_finish(pipeline):
     assert pipeline.result == ["a4", "b1"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("style", ["async", "sync", "child", "branch"])
 def test_a_cancelled_task_cleans_up(pipeline, style):
     async def on_loop(context):

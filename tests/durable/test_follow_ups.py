@@ -84,6 +84,7 @@ def test_enqueue_happens_once_even_if_the_response_is_lost(app, store, follow_up
         refused.result()
 
 
+@pytest.mark.costly
 def test_run_task_runs_follow_ups(app, follow_up):
     @app.task
     def start(context, number: int) -> None:
@@ -104,6 +105,7 @@ def test_run_task_runs_follow_ups(app, follow_up):
     assert [task.state for task in run_task(forever).enqueued] == ["done"] * 10 + ["ready"]
 
 
+@pytest.mark.costly
 def test_fakes_are_checked(app, follow_up):
     app.limit("provider", at_once=1, pause_on=BlockingIOError)
 

@@ -26,6 +26,8 @@ from tessera import App, TaskContext, TaskFailed
 from tessera.durable.inputs import Inputs, patches
 from tessera.durable.inputs.snapshot import Snapshot
 
+pytestmark = pytest.mark.external
+
 
 class Doc(BaseModel):
     text: str

@@ -83,6 +83,7 @@ def in_threads(context):
         list(pool.map(lambda row: keyed(context, row).step("finish", finish, row), pending()))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("flow", [in_for, synchronous, in_branches, in_threads])
 @pytest.mark.parametrize("form", FORMS)
 def test_each_item_is_finished_once(pipeline, flow, form):
@@ -126,6 +127,7 @@ def test_a_random_key_does_not_pay_twice(pipeline, items):
     assert len(FINISHED) == len(items) + 1
 
 
+@pytest.mark.costly
 def test_a_new_item_is_not_compared_with_every_finished_one(pipeline, monkeypatch):
     async def flow(context):
         await in_for(context)

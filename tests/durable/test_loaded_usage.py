@@ -79,6 +79,7 @@ CERTAIN = {
 }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", CERTAIN)
 def test_usage_that_is_accounted_for_gets_no_doubt(pipeline, name):
     function, charged = CERTAIN[name]

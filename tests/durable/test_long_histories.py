@@ -93,6 +93,7 @@ def test_a_wake_up_reads_only_the_new_rows(any_pipeline, monkeypatch):
     assert (len(rows), pipeline.result) == (3, list("aaaaab"))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("text", ["b", "continue"])
 def test_another_worker_can_take_turns_in_between(any_pipeline, monkeypatch, text):
     pipeline = any_pipeline
@@ -108,6 +109,7 @@ def test_another_worker_can_take_turns_in_between(any_pipeline, monkeypatch, tex
     assert pipeline.result == ["a", text, "c", "d"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("texts", ["x", "xy", "xyz"])
 def test_a_copy_of_a_history_that_was_replaced_is_not_used(any_pipeline, pipeline, monkeypatch, texts):
     """As after a restore, an import, or the reuse of an id that retention has freed."""
@@ -133,6 +135,7 @@ def test_stores_with_the_same_ids_and_times_share_nothing():
             assert pipeline.result == [text]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_captured", [False, True])
 @pytest.mark.parametrize("form", FORMS)
 def test_a_wake_up_hashes_each_message_only_a_few_times(pipeline, monkeypatch, form, is_captured):

@@ -11,6 +11,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from uuid import uuid4
 
+import pytest
+
 
 @dataclass
 class Job:
@@ -46,6 +48,7 @@ def test_a_step_is_not_credited_with_the_changes_of_another_branch(pipeline):
     assert pipeline.result == [4, 4]
 
 
+@pytest.mark.costly
 def test_the_last_change_by_steps_in_threads_wins(pipeline):
     numbers = [1, 2, 3]
 

@@ -6,6 +6,8 @@ from botocore.exceptions import ClientError
 from tessera.durable import is_rate_limit
 from tessera.durable.costs.pauses import BACKOFF_SECONDS_MAX, PAUSES_PER_TASK_MAX, retry_after
 
+pytestmark = pytest.mark.external
+
 
 class TooManyRequests(Exception):
     status_code = 429

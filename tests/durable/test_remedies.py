@@ -82,6 +82,7 @@ def test_give_the_step_after_a_keyed_loop_a_key(pipeline, pending):
     assert pipeline.effects == ["a", "b", "c", "report"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_passed", [False, True])
 @pytest.mark.parametrize("advice", ["get it inside the step's function", "reuse_changed=True"])
 def test_a_new_id_or_token_in_an_agent_loop(pipeline, advice, is_passed):
@@ -108,6 +109,7 @@ def test_a_new_id_or_token_in_an_agent_loop(pipeline, advice, is_passed):
     assert follow(pipeline, advice, flow, reuse_changed=reuses) == ["a", "a1", "a2", "a3"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("advice", "prompt", "remedy", "result"),
     [
@@ -254,6 +256,7 @@ def test_run_the_step_of_a_thread(pipeline):
     assert pipeline.effects == ["a"]
 
 
+@pytest.mark.costly
 def test_raise_an_interruption_again(pipeline):
     def version(raises):
         async def flow(context):

@@ -65,6 +65,7 @@ def flow(step):
     return flow
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("plain_first", [False, True])
 def test_only_the_failed_page_of_forty_runs_again(pipeline, step, marked, plain_first):
     @pipeline.child
@@ -103,6 +104,7 @@ def test_a_second_failure_runs_the_handlers_again(pipeline, flow):
         pipeline.handle.retry()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("link", ["cause", "context", "none", "later"])
 def test_a_handler_may_raise_another_exception(pipeline, step, link):
     def flow(context):
@@ -121,6 +123,7 @@ def test_a_handler_may_raise_another_exception(pipeline, step, link):
     assert resume(pipeline) == ["read"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("broken", ["inside", "after"])
 def test_a_failure_with_a_fallback_stays(pipeline, step, marked, broken):
     async def flow(context):
@@ -138,6 +141,7 @@ def test_a_failure_with_a_fallback_stays(pipeline, step, marked, broken):
     assert resume(pipeline) == [*dict.fromkeys([broken, "after"])]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("plain_first", [False, True])
 def test_a_bug_between_steps(pipeline, step, marked, plain_first):
     fields = {}
@@ -189,6 +193,7 @@ def test_a_sibling_that_finishes_after_the_failure_is_paid_once(pipeline, step):
     assert resume(pipeline) == ["read"]
 
 
+@pytest.mark.costly
 def test_every_failed_branch_continues(pipeline, step, marked):
     names = [f"read {number}" for number in range(60)]
 
@@ -265,6 +270,7 @@ def test_a_failure_in_a_loop_of_fallbacks_stays(pipeline, step, marked):
     assert resume(pipeline) == []
 
 
+@pytest.mark.costly
 def test_children_whose_failures_were_returned_run_again(pipeline, step, marked):
     @pipeline.child
     async def page(context, name: str):
@@ -292,6 +298,7 @@ def test_a_question_that_timed_out_is_asked_again(pipeline, marked):
     assert pipeline.answer("Publish?").state == "done"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("handler", ["inside", "outside"])
 def test_steps_inside_a_step(pipeline, step, marked, handler):
     async def flow(context):
@@ -339,6 +346,7 @@ def test_a_handlers_children_and_questions_start_again(pipeline, step):
     assert pipeline.effects == ["read", "report"] * 2
 
 
+@pytest.mark.costly
 def test_a_handlers_failed_child_does_not_run_again(pipeline, step):
     @pipeline.child
     async def child(context, name: str):
@@ -477,6 +485,7 @@ def test_steps_in_a_thread_pool_are_paid_once(pipeline, step):
     assert sorted(resume(pipeline)) == ["b", "close", "e"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("return_exceptions", [False, True])
 def test_gathered_children_are_paid_once(pipeline, step, marked, return_exceptions):
     @pipeline.child

@@ -85,6 +85,7 @@ PROGRAMS = [(repeat, helper) for repeat in (in_for, in_while, in_branches) for h
 PROGRAMS += [(in_for, with_a_request_id), (in_branches, with_a_request_id)]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("repeat", "helper"), PROGRAMS)
 def test_each_item_keeps_its_own_result(pipeline, monkeypatch, repeat, helper):
     texts = ["a", "b"]
@@ -98,6 +99,7 @@ def test_each_item_keeps_its_own_result(pipeline, monkeypatch, repeat, helper):
     assert "sesame" not in repr(pipeline.store.steps(pipeline.task.task_id))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("repeat", "helper"), PROGRAMS)
 def test_another_item_still_stops_the_task(pipeline, monkeypatch, repeat, helper):
     texts = ["a"]
@@ -108,6 +110,7 @@ def test_another_item_still_stops_the_task(pipeline, monkeypatch, repeat, helper
     assert "has changed since an earlier attempt" in pipeline.run(1).last_error
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("options", [{}, {"rerun_changed": True}])
 @pytest.mark.parametrize("form", ["k{}", "postgresql://app:p{}@db/app"])
 def test_a_credential_may_rotate_in_every_round(pipeline, monkeypatch, form, options):

@@ -17,6 +17,9 @@ from tessera.durable.running.self_check import TESTED_PYTHONS, check_python
 from tessera.testing import run_task
 from tessera.worker import Unfit
 
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
+
 APP = """
 import dis
 dis.opname[:] = [f"NEW_{number}" for number in range(len(dis.opname))]
@@ -57,6 +60,7 @@ def test_this_python_passes_wherever_a_worker_is_created():
     asyncio.run(check_in_handler())
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "name",
     [

@@ -110,6 +110,7 @@ async def through_an_attribute(context, texts):
         await context.step("ask", agent.shout)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("recorded", ["a", "ab"])
 @pytest.mark.parametrize(
     "repeat",
@@ -327,6 +328,7 @@ class Meter:
 CACHE, METER, SETTINGS = {}, Meter(), {"model": "small"}
 
 
+@pytest.mark.costly
 def test_global_state_that_steps_change_is_not_compared(pipeline):
     singleton = cache(Meter)
 

@@ -67,6 +67,7 @@ def test_a_secret_from_the_environment_is_repeated_but_not_stored(pipeline, monk
         assert "SERVICE_KEY" in pipeline.run(1).last_error
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("create", "change"),
     [
@@ -153,6 +154,7 @@ def test_a_change_to_a_renamed_variable_is_an_error(pipeline):
     assert "`pager`, which it no longer uses" in pipeline.run(1).last_error
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("in_threads", [False, True])
 def test_a_library_call_in_concurrent_steps_is_repeated(pipeline, in_threads):
     def pooled(context):
@@ -192,6 +194,7 @@ class Totals:
     outside: int = 0
 
 
+@pytest.mark.costly
 def test_what_other_threads_do_between_steps_counts_once(pipeline):
     together, turns = threading.Barrier(3), [threading.Event() for _ in range(4)]
 

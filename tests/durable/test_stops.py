@@ -82,6 +82,7 @@ def chat(request, simulated_pipeline):
     return pipeline
 
 
+@pytest.mark.costly
 def test_a_stop_ends_one_reply_and_keeps_its_text(chat):
     for text in ("a", "long", "queued"):
         chat.handle.send(text)
@@ -102,6 +103,7 @@ def test_a_stop_ends_one_reply_and_keeps_its_text(chat):
     assert chat.result == ["a.", "long.", "queued.", "b."]
 
 
+@pytest.mark.costly
 def test_a_retry_does_not_undo_a_stop(chat):
     chat.failures["save"] = 1
     for text in ("long", "bye"):

@@ -155,6 +155,7 @@ def test_one_tasks_retries_do_not_spread(store: tessera.Tessera) -> None:
         assert store.queues()[0].max_attempts == max_attempts
 
 
+@pytest.mark.costly
 def test_an_ordinary_key_is_told_what_to_run(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Over HTTP, the commands in the error make the app work."""
     path = str(tmp_path / "store.db")

@@ -17,6 +17,9 @@ from tessera.durable.stored.gaps import NotRecorded
 from tests.durable.test_stored_exceptions import replayed
 from tests.durable.test_stored_values import copies
 
+pytestmark = pytest.mark.external
+
+
 NAMES = ["cursor", "next_token", "token", "secret", "session_token", "api_key"]
 SDK = """
 import dataclasses, threading, pydantic

@@ -49,6 +49,9 @@ from tests.durable.test_values import (
     Twin,
 )
 
+pytestmark = pytest.mark.external
+
+
 Access = Flag("Access", "READ WRITE")
 
 

@@ -111,6 +111,7 @@ def test_a_reader_can_continue_behind_any_event(pipeline):
         assert events_of(pipeline.store, pipeline.handle.task_id, event.id) == events[count:]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("from_scratch", [False, True])
 def test_the_stream_follows_a_requeue(pipeline, from_scratch):
     def flow(context):
@@ -182,6 +183,7 @@ def test_only_a_step_can_emit(pipeline):
     assert "must be called inside a step" in pipeline.start(flow).last_error
 
 
+@pytest.mark.costly
 def test_a_long_stream_keeps_its_beginning_and_its_end(pipeline, monkeypatch):
     def flow(context):
         for number in range(100):

@@ -98,6 +98,7 @@ def test_an_async_test_shares_its_loop_with_the_task(app):
     asyncio.run(test())
 
 
+@pytest.mark.costly
 def test_backoff_pauses_and_rate_limits_pass_on_the_fake_clock(app):
     provider = app.limit("provider", per_minute=1, pause_on=RateLimited)
 
@@ -115,6 +116,7 @@ def test_backoff_pauses_and_rate_limits_pass_on_the_fake_clock(app):
     assert 660 <= run.elapsed_seconds <= 661
 
 
+@pytest.mark.costly
 def test_steps_and_children_are_replaced(report, summarise):
     def texts(**fakes):
         return [each.text for each in run_task(report, ["a"], approvals=[True], **fakes).result]
@@ -161,6 +163,7 @@ def review(app):
     return review
 
 
+@pytest.mark.costly
 def test_answers_in_order_by_question_or_from_a_function(review):
     verdict = Verdict(reviewer="maintainer")
 
@@ -186,6 +189,7 @@ def test_a_missing_or_wrong_answer_is_reported(review, script, message):
         run_task(review, approvals=script)
 
 
+@pytest.mark.costly
 def test_code_that_a_replay_would_change_is_reported(app):
     numbers = count()
 

@@ -55,6 +55,7 @@ async def loops_after_a_failure(context):
         await removes_in_the_step(context)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "function", [removes_in_the_step, removes_after_the_step, captures_the_item, loops_after_a_failure]
 )
@@ -68,6 +69,7 @@ def test_a_loop_over_changing_items_is_found(app, function):
         run_task(task, check_replay="every_step")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("check", [True, "every_step"])
 @pytest.mark.parametrize("steps_between", range(3))
 def test_a_traceback_in_an_argument_is_found(app, check, steps_between):
@@ -98,6 +100,7 @@ def test_files_that_a_crash_would_lose_are_lost(app):
     assert asyncio.run(run_task_async(convert, check_replay="every_step")).result is False
 
 
+@pytest.mark.costly
 def test_a_correct_task_reports_the_same_run(app):
     @app.task
     def child(context, text: str) -> list[str]:
@@ -147,6 +150,7 @@ def test_a_step_can_wait_for_a_later_one(app):
     assert sorted(run_task(overlap, check_replay="every_step").step_names) == ["consume", "prepare", "signal"]
 
 
+@pytest.mark.costly
 def test_a_prepared_store_serves_several_runs(app):
     @app.task
     def shout(context, sha256: str) -> str:

@@ -7,6 +7,7 @@ import pytest
 import tessera
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("limited", "seconds"), [("step", 0.3), ("step", 2), ("task", 0.3), (None, 0.3)])
 def test_a_small_tenant_passes_a_large_one(cluster, limited, seconds):
     app = tessera.App(cluster.store, turns_by="tenant")

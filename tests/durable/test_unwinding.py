@@ -81,6 +81,7 @@ PROGRAMS = {
 }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_async", [True, False], ids=["async", "sync"])
 @pytest.mark.parametrize(("body", "effects"), PROGRAMS.values(), ids=PROGRAMS)
 def test_only_cleanup_waits_for_the_last_attempt(pipeline, body, effects, is_async):

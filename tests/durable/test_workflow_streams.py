@@ -87,6 +87,7 @@ def test_events_name_their_task_and_other_readers_see_nothing_new(pipeline):
     assert pipeline.store.stream(root, own[-1].id).ended == "done"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("from_scratch", "text"),
     [(False, "first1 branch1 leaf1 twig1 last2"), (True, "first2 branch2 leaf2 twig2 last2")],

@@ -112,6 +112,7 @@ def test_a_budget_is_allowed_only_explicitly(pipeline, label):
     assert reasons(handle) == [("queue", "default")]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("uses", [[], "disk"], ids=str)
 @pytest.mark.parametrize("in_threads", [False, True])
 def test_every_paid_result_is_saved(simulated_pipeline, uses, in_threads):

@@ -1,0 +1,5 @@
+"""Tests with the real model SDKs and agent frameworks."""
+
+import pytest
+
+pytestmark = pytest.mark.external

@@ -17,7 +17,6 @@ from tests.frameworks.stream_server import app, chat
 from tests.service.browser.conftest import chromium
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.external
 READ_UNTIL_CLOSED = """path => new Promise(resolve => {
   const source = new EventSource(path), seen = [];
   for (const type of ["chunk", "step_end", "end"]) source.addEventListener(type, () => seen.push(type));

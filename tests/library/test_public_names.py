@@ -7,6 +7,9 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
+
 PROGRAMS = (
     "import tessera; tessera.errors.StaleLease; tessera.models.Lease; tessera.worker.Context",
     "from tessera import errors, messages, models",
@@ -20,6 +23,7 @@ PROGRAMS = (
 )
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_documented_imports_work(program: str) -> None:
     """Each import works in a fresh interpreter."""

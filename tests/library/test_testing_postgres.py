@@ -12,6 +12,7 @@ from tessera import testing_postgres
 from tessera.testing_postgres import Server
 
 
+@pytest.mark.external
 def test_server_starts_from_the_installed_postgresql() -> None:
     """A test server starts from the installed PostgreSQL programs and accepts queries."""
     directory = testing_postgres.programs()

@@ -8,6 +8,9 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.costly
+
+
 ROOT = Path(__file__).parents[2]
 
 

@@ -16,6 +16,7 @@ def in_the_checkout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(Path(__file__).parents[2])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("branch", ["main", "topic"])
 def test_every_kind_of_change_is_found(branch: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
@@ -54,21 +55,23 @@ def test_a_file_selects_its_tests(file: str, expected: list[str]) -> None:
 def test_every_named_path_exists() -> None:
     tests = [path for paths in quick.TESTED_BY.values() for path in paths]
 
-    assert [path for path in [*quick.PYTHON_ONLY, *quick.TESTED_BY, *tests] if not Path(path).exists()] == []
+    assert [path for path in [*quick.TESTED_BY, *tests] if not Path(path).exists()] == []
 
 
 def test_the_selection_is_explained_and_has_no_test_twice(capsys: pytest.CaptureFixture[str]) -> None:
-    _, tests = quick.select(["src/tessera/cli/a.py", "src/tessera/cli/b.py", "pyproject.toml"])
+    groups = quick.select(["src/tessera/cli/a.py", "src/tessera/cli/b.py", "pyproject.toml"])
 
-    assert [path for path in tests.paths if path.startswith("tests/cli")] == ["tests/cli"]
+    assert [group.name for group in groups] == ["lint", "commands"]
     output = capsys.readouterr().out
     assert "Selected tests/cli, for src/tessera/cli/a.py and 1 more." in output
     assert "No further tests selected for pyproject.toml" in output
 
 
-@pytest.mark.parametrize(("package", "needs_tools"), [("features/queue", False), ("storage", True)])
-def test_tools_are_installed_only_for_packages_that_need_them(package: str, needs_tools: bool) -> None:
-    _, tests = quick.select([f"src/tessera/{package}/a.py"])
+@pytest.mark.parametrize(
+    ("package", "names"), [("features/queue", {"queue"}), ("service", {"commands", "service"})]
+)
+def test_a_package_selects_its_groups_of_the_first_tier(package: str, names: set[str]) -> None:
+    _, *groups = quick.select([f"src/tessera/{package}/a.py"])
 
-    assert (tests.name == quick.WITH_TOOLS) == needs_tools
-    assert ("not external" in tests.markers) != needs_tools
+    assert {group.name for group in groups} == names
+    assert {group.tier for group in groups} == {"first"}

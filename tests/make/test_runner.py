@@ -16,7 +16,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from make.runner import groups
+from make.runner import groups, targets
 from make.runner.groups import Check, Group
 from make.runner.report import Report
 from make.runner.run import Run
@@ -70,6 +70,7 @@ def run(*table: Group, status: int, stop_early: bool = False) -> list[str]:
     return output.splitlines()
 
 
+@pytest.mark.costly
 def test_a_run_ends_with_one_total_and_keeps_the_logs() -> None:
     parallel = group("b", PASSES, processes=2, options=("-p", "xdist.plugin"))
 
@@ -80,6 +81,7 @@ def test_a_run_ends_with_one_total_and_keeps_the_logs() -> None:
     assert Path("build/logs/test/lint.log").read_text().endswith("\ntidy\n")
 
 
+@pytest.mark.costly
 def test_the_printed_command_reruns_exactly_what_failed() -> None:
     source = """
 import os, pytest
@@ -99,6 +101,7 @@ def test_teardown(request): request.addfinalizer(lambda: pytest.fail("\\ud800"))
     assert "1 failed" in rerun
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("source", "expected"),
     [
@@ -119,6 +122,7 @@ def test_a_broken_group_fails(source: str, expected: str) -> None:
     assert lines[-1].startswith("Failed: 0 of 1 groups")
 
 
+@pytest.mark.costly
 def test_the_summary_says_why_each_test_failed() -> None:
     lines = run(group("a", FAILS), group("b", "import missing"), status=1)
 
@@ -143,6 +147,7 @@ def test_a_failed_check_and_a_missing_python_fail() -> None:
     assert {"untidy", "FAILED lint - exited with status 1", "FAILED a - exited with status 127"} <= {*lines}
 
 
+@pytest.mark.costly
 def test_a_failure_is_printed_immediately_and_ctrl_c_prints_the_summary() -> None:
     with running(group("a", FAILS + HANGS), Check("later", "true")) as runner:
         assert "a clue\n" in runner.stdout
@@ -178,7 +183,7 @@ def test_progress_is_replaced_on_a_terminal(capsys, monkeypatch: pytest.MonkeyPa
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
-    report = Report("test", [groups.LINT])
+    report = Report("test", [targets.LINT])
 
     report.progress([])
     report.print("first")
@@ -192,8 +197,7 @@ def test_every_file_is_in_exactly_one_part() -> None:
         return {file for path in paths for file in [ROOT / path, *(ROOT / path).rglob("test_*.py")]}
 
     runs: Counter[Path] = Counter()
-    for part in (each for each in groups.TEST if each.name in groups.PARTS):
-        ignored = [option.removeprefix("--ignore=") for option in part.options]
-        runs.update(files(part.paths) - files(ignored))
+    for part in (each for each in targets.TARGETS["test-all"] if each.name in groups.PARTS):
+        runs.update(files(part.paths) - files(part.ignored))
 
     assert [file for file in files(["tests"]) if runs[file] != 1] == []

@@ -194,6 +194,7 @@ def test_a_task_that_expires_matches_the_short_tools_schema(tmp_path):
     jsonschema_rs.validate(tool.gives, result)
 
 
+@pytest.mark.costly
 def test_regular_tools_keep_their_released_output_schemas():
     for tool in json.loads((released_source() / "tessera/mcp/all.json").read_bytes()):
         assert catalog(True)[tool["name"]].gives == tool["outputSchema"]

@@ -4,6 +4,7 @@ import asyncio
 import os
 import sys
 
+import pytest
 from mcp import Client, StdioServerParameters
 from mcp.client.stdio import stdio_client
 
@@ -11,6 +12,7 @@ import tessera
 from tests.mcp.test_remaining_work import url  # noqa: F401
 
 
+@pytest.mark.costly
 def test_a_client_that_cannot_be_woken_gets_a_name_and_works_on_each_engine(url, tmp_path):  # noqa: F811
     arguments = ["-m", "tessera", "mcp", "stdio", "--queue", "q", "--store", str(url)]
     env = {**os.environ, "XDG_STATE_HOME": str(tmp_path / "state")}

@@ -46,6 +46,7 @@ def test_tasks_behind_a_question_count_as_parked(url, world):
         assert remaining(store) == (4, 0)
 
 
+@pytest.mark.costly
 def test_the_count_of_blocked_tasks_has_no_limit(harness, store):
     dependent = {"queue": "q", "kind": "k", "brief": {}, "depends_on": [harness.parked().task_id]}
     for _ in range(2):

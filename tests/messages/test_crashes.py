@@ -213,6 +213,7 @@ with messages.open(sys.argv[1]) as mail:
 """
 
 
+@pytest.mark.costly
 def test_senders_killed_at_random_times(
     mail: Mail, catalog: Path, alice: AgentFiles, bob: AgentFiles
 ) -> None:

@@ -6,9 +6,14 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from tessera.core.states import NEW, PUBLICATION, PUBLISHED
 from tessera.messages import publish
 from tests.messages.test_crashes import POINTS
+
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
 
 FORBIDDEN_MODULES = ["apsw", "sqlite3", "psycopg", "uvicorn", "starlette", "httpx", "mcp", "rich",
            "tessera.app", "tessera.library", "tessera.storage", "tessera.verbs"]  # fmt: skip

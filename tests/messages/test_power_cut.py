@@ -66,6 +66,7 @@ def test_cut_anywhere(
         cut(before, operations[:place], tmp_path / "left", rng)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_first", [False, True])
 def test_cut_after_a_crash(
     mail: Mail, catalog: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_first: bool
@@ -97,6 +98,7 @@ def test_cut_after_a_crash(
     assert nth > 40
 
 
+@pytest.mark.costly
 def test_cut_after_a_crash_at_the_head(
     mail: Mail, catalog: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,6 +10,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
+
 from tessera import messages
 from tessera.messages import Mail
 from tessera.messages.json_rows import Partial, Since, Unavailable
@@ -85,6 +87,7 @@ def test_many_senders_to_one_recipient(mail: Mail, catalog: Path) -> None:
     assert all(report.ok for report in mail.verify())
 
 
+@pytest.mark.costly
 def test_many_processes_as_one_sender(mail: Mail, catalog: Path) -> None:
     """A concurrent reader sees a history that only grows."""
     processes = start_senders(catalog, [ALICE] * PROCESSES)
@@ -113,7 +116,7 @@ def test_threads_of_one_process(mail: Mail, catalog: Path) -> None:
     """Threads can share an open catalog, and leak no file descriptors."""
     printed: list[str] = []
     with messages.open(catalog) as shared:
-        before = len(os.listdir("/proc/self/fd"))
+        before = len(os.listdir("/dev/fd"))
 
         def work() -> None:
             printed.extend(shared.send(ALICE, BOB, "x") for _ in range(SENDS))
@@ -123,7 +126,7 @@ def test_threads_of_one_process(mail: Mail, catalog: Path) -> None:
             thread.start()
         for thread in threads:
             thread.join()
-        assert len(os.listdir("/proc/self/fd")) == before
+        assert len(os.listdir("/dev/fd")) == before
 
     assert sorted(printed) == AgentFiles(catalog, BOB).inbox()
     assert len(mail.sent(ALICE).messages) == PROCESSES * SENDS

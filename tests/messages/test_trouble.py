@@ -36,6 +36,7 @@ def send_with_faults(
             return None
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("keyed", [True, False], ids=["keyed", "unkeyed"])
 @pytest.mark.parametrize("fault", DISK_FAULTS)
 def test_fault_at_every_disk_operation(

@@ -6,7 +6,6 @@ import http.client
 import io
 import json
 import os
-import re
 import signal
 import socket
 import subprocess
@@ -174,12 +173,11 @@ class RunningService:
 
     def threads(self) -> int:
         """Return the process's thread count."""
-        return len(os.listdir(f"/proc/{self.process.pid}/task"))
+        return psutil.Process(self.process.pid).num_threads()
 
     def memory_bytes(self) -> int:
         """Return the process's memory use."""
-        status = Path(f"/proc/{self.process.pid}/status").read_text()
-        return int(re.search(r"VmRSS:\s+(\d+) kB", status)[1]) << 10
+        return psutil.Process(self.process.pid).memory_info().rss
 
     def cpu_seconds(self) -> float:
         """Return the CPU time that the process has used."""

@@ -40,6 +40,7 @@ def rate(measured: Measurements) -> int:
     return sum(measured.claims.values())
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("sync_ms", [20, 50])
 def test_the_limit_converges_near_the_best_throughput(sync_ms: int) -> None:
     """On slow disks, the limit is stable and reaches 90% of the best fixed limit's throughput.
@@ -59,6 +60,7 @@ def test_the_limit_converges_near_the_best_throughput(sync_ms: int) -> None:
     assert max(limits) <= 1.5 * min(limits)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("first_ms", "then_ms"), [(1, 20), (20, 1)])
 def test_the_limit_adapts_to_disk_speed(first_ms: int, then_ms: int) -> None:
     """Three seconds after the disk's speed changes twentyfold, throughput is 90% of its steady state."""
@@ -93,6 +95,7 @@ def test_throughput_recovers_after_a_stall() -> None:
     assert at[3] - at[2] >= 0.9 * (at[1] - at[0])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("many", "few"), [(450, 50), (490, 10)])
 def test_keys_get_a_fair_share(many: int, few: int) -> None:
     """A key with few connections gets an equal share, or goes first if it cannot use that much."""

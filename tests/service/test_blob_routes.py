@@ -134,6 +134,7 @@ def _head(service: RunningService, *lines: str) -> bytes:
     return "\r\n".join(head).encode()
 
 
+@pytest.mark.costly
 def test_the_limit_is_exact(service: RunningService) -> None:
     """16 MiB can be stored. One byte more is rejected in constant memory, with a length or chunked."""
     assert service.post("/v1/blobs", bytes(BLOB_BYTES_MAX)).json["size"] == BLOB_BYTES_MAX
@@ -166,6 +167,7 @@ def test_an_interrupted_upload_stores_nothing(service: RunningService) -> None:
         assert service.get(f"/v1/blobs/{hashlib.sha256(part).hexdigest()}").code == "not_found"
 
 
+@pytest.mark.costly
 def test_a_corrupt_blob_is_not_served(own_service: RunningService) -> None:
     """A corrupted blob gives a logged 503 before any bytes are sent. Uploading it again repairs it."""
     own_service.post("/v1/blobs", DATA)
@@ -183,6 +185,7 @@ def test_a_corrupt_blob_is_not_served(own_service: RunningService) -> None:
     assert own_service.get(f"/v1/blobs/{SHA256}").body == DATA
 
 
+@pytest.mark.costly
 def test_slow_downloads_do_not_block_other_clients(service: RunningService) -> None:
     """Twenty stalled downloads affect neither heartbeats nor memory."""
     before = service.memory_bytes()

@@ -61,6 +61,7 @@ def test_the_limit_is_checked_before_parsing(service: RunningService) -> None:
             assert (reply.status, reply.code, reply.json["detail"]) == (400, "invalid_request", TOO_MANY)
 
 
+@pytest.mark.costly
 def test_large_legitimate_bodies_are_accepted(service: RunningService) -> None:
     """Large but legitimate bodies are stored."""
     service.queue("parts")

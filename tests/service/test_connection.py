@@ -110,6 +110,7 @@ async def test_a_body_that_becomes_malformed_is_rejected() -> None:
     assert await peer.send(b"nothing\r\n") == REJECTED
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("offer", OFFERS.values(), ids=OFFERS)
 @pytest.mark.parametrize("body", BODIES.values(), ids=BODIES)
 @in_loop

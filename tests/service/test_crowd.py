@@ -12,6 +12,7 @@ import pytest
 from tests.service.running import FOREVER_SECONDS, RunningService
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("many_files")
 def test_a_thousand_waiting_claims_hold_no_thread(patient_service: RunningService) -> None:
     """1,000 waiting claims add no threads and do not starve heartbeats."""

@@ -7,6 +7,8 @@ import signal
 import sys
 from pathlib import Path
 
+import pytest
+
 from tessera.service.lifecycle import ACCEPTS_PER_TURN, YOUNG_OBJECTS_MAX
 from tests.service.running import RunningService, read_reply, serving
 
@@ -107,6 +109,7 @@ def test_simultaneous_connections_are_accepted_in_batches(tmp_path: Path) -> Non
     assert turns[-1] - turns[0] < len(crowd) // 4
 
 
+@pytest.mark.costly
 def test_garbage_after_a_request_does_not_affect_others(own_service: RunningService) -> None:
     """Garbage sent while a response is pending does not affect other requests in the same commit.
 

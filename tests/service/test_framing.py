@@ -13,11 +13,15 @@ from itertools import count, pairwise
 from random import Random
 
 import h11
+import pytest
 
 from tessera.service.http.exchange import ClientDisconnected
 from tessera.service.servers.connection import FEED_BYTES, PIPELINED_MAX
 from tests.service.peer import Peer
 from tests.support import long_runs
+
+pytestmark = pytest.mark.costly
+
 
 SEEDS = 100_000 if long_runs.LONG else 1_000
 INNER = b"POST /smuggled HTTP/1.1\r\nhost: h\r\ncontent-length: 0\r\n\r\n"

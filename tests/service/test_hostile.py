@@ -202,6 +202,7 @@ def _connections(service: RunningService) -> list[str]:
     return [file for file in files if file.startswith("socket:")]
 
 
+@pytest.mark.costly
 def test_h14_slow_clients_are_dropped_without_affecting_others(service: RunningService) -> None:
     """H14: slow or silent connections get 503 or are closed, and heartbeats are served meanwhile."""
     service.queue("slow")

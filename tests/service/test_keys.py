@@ -122,6 +122,7 @@ def test_an_expired_key_is_rejected(service: RunningService) -> None:
     assert service.get("/v1/queues", key=key).code == "unauthorized"
 
 
+@pytest.mark.costly
 def test_revoking_a_key_fails_its_waiting_claim(patient_service: RunningService) -> None:
     """Revoking a key fails its waiting claim with `unauthorized`."""
     patient_service.queue("revoked")
@@ -160,6 +161,7 @@ def test_the_edge_secret_is_checked_first(tmp_path: Path) -> None:
             assert own_service.get(path, key=None).status == 200
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_h11_no_key_is_ever_shown(tmp_path: Path, form: str) -> None:
     """H11: keys, and even the first 12 characters of their secret, never appear in responses, logs or

@@ -159,6 +159,7 @@ def draining_service(tmp_path: Path) -> Iterator[RunningService]:
         yield running
 
 
+@pytest.mark.costly
 def test_sigterm_shuts_down_gracefully(draining_service: RunningService) -> None:
     """On SIGTERM, claims get a retryable 503, other requests get one last response, and the exit code is
     0.
@@ -185,6 +186,7 @@ def test_sigterm_shuts_down_gracefully(draining_service: RunningService) -> None
         assert store.counts(recount=True).agree
 
 
+@pytest.mark.costly
 def test_sigterm_under_load_drops_no_request(own_service: RunningService) -> None:
     """On SIGTERM under load, each request succeeds, fails retryably or is never read. Results are stored
     once.

@@ -60,6 +60,7 @@ def test_h04_a_client_lists_claims_and_submits(
     talk(service, act, mode, **headers)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("mode", MODES)
 def test_work_is_split_parked_and_resumed(service: RunningService, mode: str) -> None:
     """The results of a split and the answer to a park arrive on the task's next lease."""
@@ -94,6 +95,7 @@ def test_h06_an_empty_claim_is_not_an_error(service: RunningService, mode: str) 
     }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("mode", MODES)
 def test_a_waiting_claim_returns_when_a_task_arrives(patient_service: RunningService, mode: str) -> None:
     """A claim with `wait_seconds` returns as soon as a task arrives."""
@@ -117,6 +119,7 @@ def test_a_retried_claim_returns_the_same_lease(service: RunningService, mode: s
     assert again["attempts"] == 1
 
 
+@pytest.mark.costly
 def test_h02_a_cancelled_submit_can_be_retried(service: RunningService) -> None:
     """H02: a submit cancelled while the store is locked is stored at most once, and its retry succeeds."""
     lease = hold(service, "locked")
@@ -182,6 +185,7 @@ def test_a_cancelled_claim_leases_nothing(patient_service: RunningService, path:
     assert patient_service.get("/v1/counts").json["queues"][queue]["ready"] == 1
 
 
+@pytest.mark.costly
 def test_eight_clients_share_two_hundred_tasks(service: RunningService) -> None:
     """Eight racing clients on both protocol generations finish each of 200 tasks exactly once."""
     queue = service.queue("race")
@@ -205,6 +209,7 @@ def test_eight_clients_share_two_hundred_tasks(service: RunningService) -> None:
     assert service.get("/v1/counts?recount=true").json["agree"]
 
 
+@pytest.mark.costly
 def test_each_request_uses_its_own_keys_permissions(service: RunningService) -> None:
     """Two concurrent keys can each claim only from their own queue."""
     names = [service.queue("mine-a"), service.queue("mine-b")]
@@ -257,6 +262,7 @@ def test_a_deeply_nested_brief_is_returned_as_text(service: RunningService, mode
     assert json.loads(result.content[0].text)["lease"]["brief"] == deep
 
 
+@pytest.mark.costly
 def test_the_full_tool_set_can_manage_tasks(tmp_path: Any) -> None:
     """TESSERA_MCP_TOOLS=all adds tools to enqueue, read, wait, cancel, and use records and feeds."""
     with serving(tmp_path, TESSERA_MCP_TOOLS="all") as service:

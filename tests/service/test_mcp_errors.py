@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 from mcp import Client
 from mcp.shared.exceptions import MCPError
@@ -195,6 +195,7 @@ def test_unsupported_bodies_are_rejected(service: RunningService) -> None:
     assert post(service, "tools/list", mcp_protocol_version="1999-01-01").status == 400
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("mode", MODES)
 def test_i15_a_limit_is_the_same_as_over_http(service: RunningService, mode: str) -> None:
     """I15: an output of exactly 1 MiB in canonical form is stored, and a larger one is rejected."""
@@ -273,12 +274,12 @@ def test_h01_half_a_message_has_no_effect(service: RunningService) -> None:
         f"POST /mcp HTTP/1.1\r\nhost: {HOST}\r\nauthorization: Bearer {service.admin}\r\n"
         "content-type: application/json\r\ncontent-length: 1000\r\n\r\n"
     )
-    files = f"/proc/{service.process.pid}/fd"
-    before = len(os.listdir(files))
+    process = psutil.Process(service.process.pid)
+    before = process.num_fds()
     for _ in range(50):
         service.raw(head.encode() + b'{"jsonrpc"').close()
     assert post(service, "tools/list").status == 200
-    until(lambda: len(os.listdir(files)) < before + 10)
+    until(lambda: process.num_fds() < before + 10)
 
 
 def test_header_and_body_revisions_must_match(service: RunningService) -> None:

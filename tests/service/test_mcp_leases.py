@@ -42,6 +42,7 @@ def tools(service, path, key):
     return call
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("path", PATHS)
 def test_a_late_result_is_saved(service, store, path):
     store.define_queue("q", heartbeat_seconds=1, miss_limit=1)
@@ -72,6 +73,7 @@ def test_a_lite_task_is_claimed_with_its_proof(service, store, lite_key, path):
     assert call("claim_next", **request | {"agent_id": "agt_x"})["reason"] == "agent_not_in_workspace"
 
 
+@pytest.mark.external
 def test_the_lite_guides_request_claims_a_task(service, store, lite_key, monkeypatch):
     guide = (Path(__file__).parents[2] / "docs/guides/lite.md").read_text()
     command = re.search(r"curl .*\n.*", guide)[0].replace("8787", str(service.port))

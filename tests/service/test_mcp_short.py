@@ -62,6 +62,7 @@ def test_the_tool_list_fits_its_token_budget(service: RunningService) -> None:
     assert texts == ["read", "note", "answer", "overview"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("mode", MODES)
 def test_results_have_no_redundant_fields(service: RunningService, mode: str) -> None:
     """Results of claim, heartbeat, split, park, resume and submit have no redundant fields."""
@@ -125,6 +126,7 @@ def test_agents_can_send_notes_progress_and_questions(service: RunningService) -
     assert (again["checkpoint"], again["questions"]) == ({"page": 2}, beat["answers"])
 
 
+@pytest.mark.costly
 def test_a_large_lease_is_read_in_parts(service: RunningService, tools: Tools) -> None:
     """A large lease fits every agent program's limit, with essentials first. Long parts can be read in
     full.
@@ -186,6 +188,7 @@ def test_errors_are_concise(service: RunningService, tools: Tools) -> None:
     assert json.loads(result.content[0].text).keys() == {"code", "detail", "next"}
 
 
+@pytest.mark.costly
 def test_the_full_tool_set_does_not_duplicate_results(tmp_path: Any) -> None:
     """TESSERA_MCP_TOOLS=all adds the other tools, whose results are not duplicated either."""
     with serving(tmp_path, TESSERA_MCP_TOOLS="all") as service:

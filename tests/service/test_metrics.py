@@ -80,6 +80,7 @@ def test_metrics_require_the_edge_secret(tmp_path: Path) -> None:
         assert own_service.get("/metrics", headers={"x-edge-auth": "edge-secret"}).status == 200
 
 
+@pytest.mark.costly
 def test_the_loopback_metrics_port_needs_no_key(tmp_path: Path) -> None:
     """TESSERA_METRICS_PORT serves only metrics, only on loopback, and rejects other host names."""
     with metrics_service(tmp_path) as (service, url):
@@ -94,6 +95,7 @@ def test_the_loopback_metrics_port_needs_no_key(tmp_path: Path) -> None:
         assert service.stop(signal.SIGTERM) == 0
 
 
+@pytest.mark.costly
 def test_workspace_metrics_require_an_admin_key(tmp_path: Path) -> None:
     """The keyless port hides workspace queues. An admin key shows them."""
     with metrics_service(tmp_path) as (service, url):

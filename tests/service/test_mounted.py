@@ -24,6 +24,7 @@ def service(tmp_path_factory):
         assert "Traceback" not in running.log.read_text()
 
 
+@pytest.mark.costly
 def test_requests_pass_the_middleware_and_need_a_key(service):
     for path in ("/v1/queues", "/metrics", "/admin"):
         reply = service.get(PREFIX + path, key=None)
@@ -31,6 +32,7 @@ def test_requests_pass_the_middleware_and_need_a_key(service):
     assert service.post(f"{PREFIX}/mcp", {}, key=None).status == 401
 
 
+@pytest.mark.costly
 def test_documents_know_the_prefix(service):
     assert service.get(f"{PREFIX}/openapi.json").json["servers"][0]["url"] == PREFIX
     assert service.get(f"{PREFIX}/").headers["location"] == f"{PREFIX}/board"
@@ -43,6 +45,7 @@ def test_the_applications_own_tasks_share_the_store(service):
     assert service.get(f"{PREFIX}/v1/counts").json["queues"]["doubling"]["done"] == 1
 
 
+@pytest.mark.costly
 def test_the_largest_blob_arrives_unchanged(service):
     content = bytes(range(256)) * 65_536
     path = f"{PREFIX}/v1/blobs/" + service.post(f"{PREFIX}/v1/blobs", content).json["sha256"]
@@ -84,6 +87,7 @@ def test_a_vanished_long_poll_takes_no_task(service):
     assert service.claim(queue).json["fencing_token"] == 1
 
 
+@pytest.mark.costly
 def test_timers_alerts_and_a_shutdown_with_an_open_stream(tmp_path, request):
     receiver = Receiver()
     request.addfinalizer(receiver.close)

@@ -37,6 +37,7 @@ def test_the_service_accepts_more_connections_than_its_soft_limit(tmp_path: Path
         assert WARNING not in service.log.read_text()
 
 
+@pytest.mark.costly
 def test_the_service_warns_at_its_hard_limit_and_recovers(tmp_path: Path) -> None:
     with serving(tmp_path, program=under_ulimit("-n")) as service:
         with ExitStack() as stack:

@@ -8,6 +8,8 @@ import sys
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
+import pytest
+
 from tessera.service.claims.admission_limit import CONCURRENT_CLAIMS
 from tests.service.running import RunningService, read_reply, serving
 from tests.support.waiting import until
@@ -35,6 +37,7 @@ def send_claim(service: RunningService) -> socket.socket:
     return service.raw("\r\n".join([*head, f"content-length: {len(body)}", "", body]).encode())
 
 
+@pytest.mark.costly
 def test_heartbeats_and_submits_do_not_wait_behind_claims(tmp_path: Path) -> None:
     """A heartbeat and a submit overtake 500 waiting claims, which are all served afterwards."""
     with limited_service(tmp_path, 60) as service, ExitStack() as stack:

@@ -250,6 +250,7 @@ def test_a_malformed_pipelined_request_is_rejected_last(service: RunningService)
                 assert responses.has_ended()
 
 
+@pytest.mark.costly
 def test_endless_pipelining_uses_constant_memory(service: RunningService) -> None:
     """Megabytes of pipelined requests are all answered in constant memory, without starving others."""
     before = service.memory_bytes()
@@ -275,6 +276,7 @@ def _skip(responses: object) -> None:
     assert responses.read(11) == b'{"ok":true}'
 
 
+@pytest.mark.costly
 def test_a_client_that_never_reads_cannot_exhaust_memory(service: RunningService) -> None:
     """A client that sends many requests and reads nothing cannot exhaust memory."""
     stored = service.post("/v1/stores/large/records/one", {"value": "x" * (1 << 19)})

@@ -61,6 +61,7 @@ def service(tmp_path_factory):
         yield running
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("path", ["/v1/tasks/submit", "/v1/blobs", "/mcp"])
 def test_a_stalled_upload_is_retryable(service, path):
     with service.raw(
@@ -76,6 +77,7 @@ def test_a_visitor_without_a_key_gets_little_time(service):
         assert b"more than 0.1 seconds" in read_reply(sock).body
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("release", ["eda9bea", "0781d31c"])
 def test_a_released_client_retries_a_stalled_upload(service, release):
     """An enqueue without an id is retried only if the service guarantees that it had no effect."""

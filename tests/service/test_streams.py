@@ -155,6 +155,7 @@ def test_the_stream_requires_an_admin_key(service: RunningService, grant: dict[s
     assert service.get("/v1/events?follow=true", key=service.key(**grant)).code == "scope_denied"
 
 
+@pytest.mark.costly
 def test_closed_streams_leak_nothing(service: RunningService) -> None:
     """A hundred short-lived streams leak no threads or connections."""
     before = service.threads()

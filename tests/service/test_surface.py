@@ -19,6 +19,7 @@ WORKSPACE = {name for name, row in ROWS.items() if row.needs == "admin, or a key
 HOLDER = {name for name, row in ROWS.items() if row.needs.startswith("the key that claimed")}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", ROWS)
 def test_each_operation_succeeds_with_a_sufficient_key(service: RunningService, name: str) -> None:
     """With a sufficient key, each operation returns its status and model."""
@@ -43,6 +44,7 @@ def test_each_operation_succeeds_with_a_sufficient_key(service: RunningService, 
     assert names[0] <= reply.json.keys() <= names[1]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", ROWS)
 def test_each_operation_requires_a_key(service: RunningService, name: str) -> None:
     """A missing or invalid key gives `unauthorized` before validation. Only health is public."""

@@ -16,6 +16,8 @@ from tessera.core.errors import InvalidRequest, Unavailable
 from tests.service.running import FOREVER_SECONDS, HOST, RunningService, serving, with_limits
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture
 def authority() -> trustme.CA:

@@ -20,6 +20,9 @@ import tessera
 from tessera.core.system.install_hints import HOW_TO_GET_OTEL
 from tests.service.running import ResponseReader, RunningService, serving
 
+pytestmark = pytest.mark.costly
+
+
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 OTHER = "4bf92f3577b34da6a3ce929d0e0e4736"
 PARENT = f"00-{TRACE}-b7ad6b7169203331-01"
@@ -271,6 +274,7 @@ trace.set_tracer_provider(provider)
 """
 
 
+@pytest.mark.usefixtures("new_interpreters")
 @pytest.mark.parametrize("with_otel", [False, True])
 def test_a_worker_propagates_the_trace(tmp_path: Path, collector: Collector, with_otel: bool) -> None:
     """A worker's submit and enqueues join the task's trace, with or without OpenTelemetry.
@@ -332,6 +336,7 @@ def test_a_mounted_service_continues_its_hosts_span(tmp_path: Path, collector: C
     assert attributes_of(probe) == attributes_of(host) == {}
 
 
+@pytest.mark.usefixtures("new_interpreters")
 def test_opentelemetry_is_imported_only_if_tracing_is_on(tmp_path: Path) -> None:
     """OpenTelemetry is not imported unless tracing is on. Tracing without the extra fails with advice."""
     command = [sys.executable, "-X", "importtime", "-m", "tessera.cli.main", "serve"]

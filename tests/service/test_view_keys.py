@@ -93,6 +93,7 @@ def test_every_route(service, key):
                 assert send_operation(data, row, ordinary, path, fields).status != 200, row.name
 
 
+@pytest.mark.costly
 def test_every_tool(service, key):
     tools = {name: request_fields(OperationData(service), row) for name, row in ROWS.items() if row.tool}
     assert {tool["name"] for tool in mcp(service, key, "tools/list")["tools"]} == tools.keys()
@@ -109,6 +110,7 @@ def test_every_operation_of_the_library(service, key):
                 store.as_key(key)._transport.call(row.name, json.dumps(RECORDS[row.name].example).encode())
 
 
+@pytest.mark.costly
 def test_every_form(service, values, ui):
     token = ui.get("/work").form("/work/sign-out")["form"]
     form = {"form": token, "mode": "json", "input": "{}", "park": "1", "decision": "approve"}
@@ -129,6 +131,7 @@ def test_every_form(service, values, ui):
             assert route.template in refused
 
 
+@pytest.mark.costly
 def test_pages_offer_only_what_the_key_can_do(service, values, ui):
     with no_table_changes(service):
         responses = every_page.read_all(ui, values)
@@ -150,6 +153,7 @@ def test_pages_offer_only_what_the_key_can_do(service, values, ui):
     assert "(read-only)" in responses["/work"].text
 
 
+@pytest.mark.costly
 def test_only_a_view_key_is_called_read_only(service):
     with closing(UiClient(service)) as client:
         assert "view scope is read-only. Other keys can answer" in client.get("/admin", 401).text
@@ -157,6 +161,7 @@ def test_only_a_view_key_is_called_read_only(service):
         assert "read-only" not in client.get("/admin").text
 
 
+@pytest.mark.costly
 def test_no_route_or_page_has_a_steps_values(service, key, ui):
     task_id = OperationData(service).leased()
     with tessera.open(str(service.store)) as store:
@@ -176,12 +181,14 @@ def test_no_route_or_page_has_a_steps_values(service, key, ui):
     assert "call" in ui.get(f"/admin/tasks/{task_id}/steps").text
 
 
+@pytest.mark.costly
 def test_every_response_with_a_step_is_marked():
     for row in SURFACE.values():
         if row.reads and repr(models.Step) in repr(msgspec.inspect.type_info(row.response)):
             assert row.shows_steps, row.name
 
 
+@pytest.mark.costly
 def test_an_admin_key_cannot_be_a_view_key(service):
     with pytest.raises(InvalidRequest, match="both admin and view"):
         service.key(scopes=["admin", "view"])

@@ -177,6 +177,7 @@ def test_an_idempotent_claim_survives_a_lost_response(service: RunningService) -
     assert replies[1].json["attempts"] == 1
 
 
+@pytest.mark.costly
 def test_pending_claims_are_bounded(tmp_path: Path) -> None:
     """Too many waiting claims give a definite 429 with `Retry-After`. Heartbeats are unaffected."""
     program = with_limits(WAIT_SECONDS_MAX=FOREVER_SECONDS)

@@ -58,6 +58,7 @@ def test_two_stars_are_rejected():
         name_columns("select t.*, u.* from t, u", ["a", "b", "c"])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("dialect", [dialects.SQLITE, dialects.D1], ids=["sqlite", "d1"])
 def test_no_statement_for_sqlite_changes_its_result(dialect):
     connection = apsw.Connection(":memory:")

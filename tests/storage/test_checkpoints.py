@@ -24,6 +24,8 @@ from tessera.storage.sqlite.loop_engine import LoopEngine
 from tests.storage.loop_scenarios import SPEC, run_scenario
 from tests.support.raw_sql import open_sqlite
 
+pytestmark = pytest.mark.costly
+
 
 def test_a_long_wal_restarts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Under continuous writes, the WAL restarts and stops growing."""

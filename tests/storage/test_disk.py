@@ -149,6 +149,8 @@ with tessera.open(sys.argv[1]) as store:
 """
 
 
+@pytest.mark.external
+@pytest.mark.usefixtures("new_interpreters")
 def test_a_store_works_without_fdatasync(tmp_path: Path) -> None:
     """With only the system calls of macOS, a store opens and each write flushes the drive's cache."""
     subprocess.run([sys.executable, "-c", AS_ON_MACOS, str(tmp_path / "s.db")], check=True)

@@ -101,6 +101,7 @@ def test_opening_warns_once(mount: Mount, opener: str, caplog: pytest.LogCapture
     assert "named volume" in warning
 
 
+@pytest.mark.costly
 def test_a_command_warns_and_continues_and_doctor_fails(mount: Mount) -> None:
     path = mount("fuse")
     program = (

@@ -288,6 +288,7 @@ def test_time_never_runs_backwards(tmp_path: Path, world: World) -> None:
         assert store.events()[-1].at >= instants[-1]
 
 
+@pytest.mark.costly
 def test_concurrent_opens_create_one_store(tmp_path: Path) -> None:
     """Eight processes that open a new file concurrently create one valid store."""
     path = str(tmp_path / "s.db")

@@ -18,6 +18,7 @@ PAGE = 4_096
 FLIPS = 150 if LONG else 45
 
 
+@pytest.mark.costly
 def test_corrupt_blobs_are_never_returned(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """After any bit flip, a read returns the correct bytes or fails with a logged `unavailable`."""
     path = tmp_path / "s.db"

@@ -133,6 +133,7 @@ def test_a_grandchild_cannot_use_the_childs_store(path: str) -> None:
     holds(path, 4)
 
 
+@pytest.mark.costly
 def test_a_fork_during_concurrent_use_is_safe(path: str) -> None:
     """A fork while other threads use the store neither deadlocks the child nor disturbs those threads."""
     with tessera.open(path) as store:

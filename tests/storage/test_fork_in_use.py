@@ -64,6 +64,7 @@ def test_a_child_forked_in_a_query_cannot_reopen_the_store(
     holds(path, 1)
 
 
+@pytest.mark.costly
 def test_concurrent_forks_are_serialized(path: str) -> None:
     """Concurrent forks are serialized. Every child is rejected, and the parent's store keeps working."""
     with tessera.open(path) as store:

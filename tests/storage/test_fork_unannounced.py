@@ -8,12 +8,15 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
 
 def run(scenario: str, url: str) -> None:
     command = [sys.executable, "-m", "tests.storage.unannounced_forks", scenario, url]
     subprocess.run(command, cwd=Path(__file__).parents[2], check=True, timeout=300)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "scenario", ["ids", "preloaded_app", "preloaded_store", "streams", "during_an_operation"]
 )

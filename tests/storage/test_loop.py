@@ -233,6 +233,7 @@ def test_notifications_survive_a_failure_in_the_batch(tmp_path: Path, world: Wor
     run_scenario(tmp_path, world.runtime(), scenario)
 
 
+@pytest.mark.costly
 def test_a_large_due_backlog_is_spread_over_turns(tmp_path: Path, world: World) -> None:
     """2,000 tasks that become due together are processed over several turns, without blocking others."""
 

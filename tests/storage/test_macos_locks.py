@@ -6,7 +6,12 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from tests.support.platforms import simulating
+
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
 
 PROGRAM = """
 import os, subprocess, sys, tessera
@@ -29,5 +34,6 @@ with tessera.open(path) as store:
 """
 
 
+@pytest.mark.costly
 def test_locks_survive_a_closed_file_and_reveal_a_second_name(path: str) -> None:
     subprocess.run([sys.executable, "-c", PROGRAM, path], env=os.environ | simulating("darwin"), check=True)

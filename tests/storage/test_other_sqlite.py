@@ -16,6 +16,9 @@ import pytest
 import tessera
 from tessera.storage.sqlite.lasting_locks import WalPosition, WriteLock
 
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
+
 OPENS_AND_CLOSES = (
     "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); c.execute('select * from queues'); c.close()"
 )

@@ -50,6 +50,7 @@ def test_a_large_family_follows_a_small_one(dsn, analyzed_tasks):
         assert CHILDREN < server.execute(ROWS_READ).fetchone()[0] < 200 * CHILDREN
 
 
+@pytest.mark.external
 def test_a_young_store_reads_about_as_much_as_an_analyzed_one(world):
     buffers = {}
     with Server(settings=young_store.SETTINGS) as server:

@@ -102,6 +102,7 @@ def test_a_lost_response_does_not_lose_the_commit(dsn: str, store: tessera.Tesse
             assert len(store.events(limit=1_000)) == before + 2
 
 
+@pytest.mark.external
 def test_results_survive_a_power_cut() -> None:
     """Results survive a server crash, including a query's view of another session's unsynced commit."""
     with Server() as server, database(server.dsn) as dsn:

@@ -181,6 +181,7 @@ def send_request(node: Node, key: str, path: str, body: Any = None) -> Reply:
     return running.call("GET" if body is None else "POST", path, body)
 
 
+@pytest.mark.external
 def test_a_service_waits_for_a_starting_database(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     """A service waits for a database that is starting. It exits if it is rejected or gets SIGTERM."""
     with Server() as server:

@@ -68,6 +68,7 @@ def configure(server, **settings):
     until(lambda: all(server.ask(f"show {name}") == [(value,)] for name, value in settings.items()))
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("restrict", [refuse_wal_functions, report_unrelated_positions, revoke_messages])
 def test_results_survive_a_crash_on_a_restricted_server(restrict):
     """With the server's WAL writer suspended, only Tessera's own syncs make a commit durable."""
@@ -122,6 +123,7 @@ def test_a_refusal_shows_the_servers_message_to_the_operator(dsn, code):
     assert not any(words in refused.value.detail for words in ("wal_level", "responding", "upgraded"))
 
 
+@pytest.mark.external
 def test_neon_is_safe_without_fsync_and_reads_write_nothing():
     with pair() as (primary, standby, dsn), tessera.open(dsn) as store:
         store.define_queue("q")

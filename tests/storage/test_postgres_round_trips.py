@@ -403,6 +403,7 @@ def test_an_enqueue_whose_response_is_lost_happens_once(dsn, store):
     assert [task.task_id for task in store.tasks("q").tasks][3:] == [task_id]
 
 
+@pytest.mark.external
 def test_an_enqueue_on_a_stopped_server_definitely_fails(monkeypatch):
     with Server() as server, tessera.open(server.dsn) as store:
         store.define_queue("q")

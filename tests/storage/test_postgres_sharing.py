@@ -73,6 +73,7 @@ def test_nothing_is_left_in_the_pool(dsn: str, monkeypatch: pytest.MonkeyPatch) 
         assert sql(pooled, SESSION_STATE) == before
 
 
+@pytest.mark.external
 def test_pooled_commits_are_synchronous(monkeypatch: pytest.MonkeyPatch) -> None:
     """Although another client turns that off, a commit waits for the standby, and the wait is bounded."""
     with (

@@ -17,6 +17,9 @@ from tests.storage.test_postgres_errors import send_request
 from tests.system.chaos.cluster import Cluster, cluster, pair
 from tests.system.chaos.nodes import Node
 
+pytestmark = pytest.mark.external
+
+
 POLL_SECONDS = 0.05
 
 

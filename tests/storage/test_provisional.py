@@ -60,6 +60,7 @@ print(answer if data else len(answer))
 """
 
 
+@pytest.mark.costly
 def test_sixteen_mib_take_little_memory(tmp_path: Path) -> None:
     """Putting or getting 16 MiB grows a process by at most 40 MiB."""
 

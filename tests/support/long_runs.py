@@ -1,4 +1,4 @@
-"""Repetition that `make test` leaves out: the same test with further seeds, sizes and engines."""
+"""Repetition that a tier leaves out: the same test with further seeds, sizes and engines."""
 
 from __future__ import annotations
 
@@ -19,5 +19,13 @@ def slow_after(count: int, values: Iterable[object]) -> list[object]:
     """Return the values of a parameter, with all but the first `count` marked as slow."""
     return [
         value if index < count else pytest.param(value, marks=pytest.mark.slow)
+        for index, value in enumerate(values)
+    ]
+
+
+def costly_after(count: int, values: Iterable[object]) -> list[object]:
+    """Return the values of a parameter, with all but the first `count` marked as costly."""
+    return [
+        value if index < count else pytest.param(value, marks=pytest.mark.costly)
         for index, value in enumerate(values)
     ]

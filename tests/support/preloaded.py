@@ -34,7 +34,11 @@ _lock = threading.Lock()
 
 
 def _read_at_startup(env: Mapping[str, str]) -> dict[str, str]:
-    return {name: env[name] for name in env if name.startswith(("PYTHON", "LANG", "LC_", "LD_", "OTEL_"))}
+    return {
+        name: env[name]
+        for name in env
+        if name.startswith(("PYTHON", "LANG", "LC_", "LD_", "OTEL_", "COVERAGE_"))
+    }
 
 
 def _network() -> str | None:

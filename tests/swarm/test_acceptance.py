@@ -23,6 +23,9 @@ from tests.swarm.project import Project
 from tests.swarm.reports import report_lines
 from tests.swarm.shell_swarm import QUEUE, Swarm
 
+pytestmark = pytest.mark.costly
+
+
 NOTHING = "echo It is already there."
 UNDONE = f"touch x; git add x; git commit -qm Add; git rm -q x; git commit -qm Undo; {NOTHING}"
 

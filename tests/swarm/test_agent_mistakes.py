@@ -13,6 +13,9 @@ from tests.support.long_runs import cases
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
+pytestmark = pytest.mark.costly
+
+
 COMMIT = "git add --all; git commit --no-verify -qm"  # the check of path locks would start Python
 
 

@@ -84,6 +84,7 @@ def test_copied_settings_are_not_committed(project: Project, home: Path) -> None
     assert not (repository.clone.state / "CLAUDE.md").exists()
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("home")
 def test_open_finds_a_worktree_by_its_name(
     project: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -19,6 +19,9 @@ from tests.swarm.in_process import draining, invoke
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
 
+pytestmark = pytest.mark.costly
+
+
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05", "--answer-wait", "0")
 
 

@@ -6,6 +6,8 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 from tessera.features.queue.models import Question
 from tessera.swarm.config import Agents, Sandbox
 from tessera.swarm.permissions.rules import Request
@@ -13,6 +15,9 @@ from tessera.swarm.supervisor.progress import OpenQuestions
 from tests.swarm.in_process import draining, invoke, worker_for
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
+
+pytestmark = pytest.mark.costly
+
 
 WAITING = Agents(AGENT, answer_wait_seconds=600)
 COPY = "run cp README copy"
@@ -131,6 +136,7 @@ def test_the_question_of_a_killed_worker_is_not_repeated(project: Project) -> No
     assert (question.question_id, question.park) == (asked.question_id, 1)
 
 
+@pytest.mark.external
 def test_nothing_needs_approval_in_a_sandbox(project: Project, tmp_path: Path) -> None:
     project.task("a", COPY)
     sandbox = Sandbox(
@@ -160,6 +166,7 @@ def test_an_unknown_protocol_version_is_refused(project: Project) -> None:
     assert project.store.task("a").failures == 0
 
 
+@pytest.mark.external
 def test_a_read_only_mode_is_left_only_with_approval_in_a_sandbox(project: Project, tmp_path: Path) -> None:
     """Without the `mode`, none of these steps would need approval."""
     project.task("a", "run grep -q . README", "run touch refused", "run : leave the mode", COPY)

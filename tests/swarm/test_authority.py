@@ -145,6 +145,7 @@ def test_tools_act_only_on_the_lease_that_they_are_bound_to(project: Project, tm
     assert store.handover("own").checkpoint is None
 
 
+@pytest.mark.costly
 def test_held_tools_cannot_answer_or_write_the_checkpoint(project: Project) -> None:
     project.task("a")
     lease = {"task_id": "a", "fencing_token": project.store.claim("fixes", "w").fencing_token}
@@ -158,6 +159,7 @@ def test_held_tools_cannot_answer_or_write_the_checkpoint(project: Project) -> N
         assert agent.call("note", task_id="a", text="Hello.") == "Noted."
 
 
+@pytest.mark.external
 def test_a_command_in_a_sandbox_reaches_only_its_task(project: Project) -> None:
     command = shlex.join(TESSERA)
     script = f"""set -e
@@ -229,6 +231,7 @@ def test_a_requeued_task_keeps_only_its_permissions(project: Project) -> None:
     assert list(map(Approvals(store, store.requeue("a")).decision, requests)) == ["allow", None, None]
 
 
+@pytest.mark.external
 def test_subtasks_share_their_parents_budget_in_a_sandbox(project: Project) -> None:
     store = project.store
     project.task("a")

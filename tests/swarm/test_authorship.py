@@ -10,6 +10,9 @@ from tessera.swarm.runners.committing.commit_message import without_ci_markers
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import make_team  # noqa: F401 - a fixture
 
+pytestmark = pytest.mark.costly
+
+
 COMMIT = "git add --all; git commit --no-verify -qm"
 
 

@@ -16,7 +16,7 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.runners.committing import results
 from tessera.swarm.supervisor import report
 from tessera.swarm.supervisor.target_check import Target
-from tests.support.long_runs import cases
+from tests.support.long_runs import cases, costly_after
 from tests.swarm.landings import RecordedCheck, land
 from tests.swarm.shell_swarm import QUEUE
 
@@ -85,7 +85,7 @@ def landings(project):
             yield line.split()[:2]
 
 
-@cases("seed", *range(30), always=3)
+@cases("seed", *costly_after(1, range(30)), always=3)
 def test_the_target_gains_only_checked_changes_of_uncancelled_tasks(project, swarm, user, seed, tmp_path):
     check = RecordedCheck(tmp_path, "test ! -e broken")
     settings = {"strategy": STRATEGIES[seed % 3], "check": check.command, "into": "main"}

@@ -133,6 +133,7 @@ async def flow():
 """
 
 
+@pytest.mark.costly
 def test_an_edited_workflow_is_refused_and_loses_nothing(project, tmp_path):
     store = project.store
     file = tmp_path / "edited.py"
@@ -183,6 +184,7 @@ async def flow():
 """
 
 
+@pytest.mark.costly
 def test_a_failed_workflow_is_replayed_and_retries_only_the_agent_that_ended_it(project, tmp_path):
     file = tmp_path / "failing.py"
     project.store.define_queue("fixes", max_attempts=1)
@@ -200,6 +202,7 @@ def test_a_failed_workflow_is_replayed_and_retries_only_the_agent_that_ended_it(
     assert re.findall(r"started: (\w+)", output) == ["Needed"]
 
 
+@pytest.mark.costly
 def test_a_budget_counts_the_tokens_of_a_run_that_never_ends(project):
     """A killed worker has only an estimate, which is charged as cached input."""
     store = project.store

@@ -13,6 +13,9 @@ from tessera.swarm.lifecycle import tasks
 from tests.swarm.landings import finish, independent, land
 from tests.swarm.shell_swarm import QUEUE
 
+pytestmark = pytest.mark.costly
+
+
 CHECK = "test ! -e broken"
 CANCEL = ("tasks", "cancel", "--reason", "No.")
 

@@ -24,6 +24,8 @@ from tests.swarm.project import Project
 from tests.swarm.test_gates import MATCHES
 from tests.system.agents.waiting import until
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture(autouse=True)
 def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,6 +10,9 @@ import pytest
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
+pytestmark = pytest.mark.external
+
+
 UPDATE = "git submodule update --init --recursive"
 HAS_SUBMODULES = "test -e vendor/lib/inner/README && git -C vendor/lib/inner log"
 SUBMODULE = ("-c", "protocol.file.allow=always", "submodule", "--quiet")

@@ -21,6 +21,9 @@ from tests.swarm.in_process import worker_for
 from tests.swarm.landings import LANDINGS, QUEUE, finish, land, outcome
 from tests.swarm.project import AGENT, Project
 
+pytestmark = pytest.mark.costly
+
+
 NOT_UTF8 = os.fsdecode(b"caf\xe9")
 
 

@@ -24,6 +24,7 @@ chmod +x .husky/_/pre-commit
 """
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("installed_by", ["setup", "agent"])
 def test_hooks_work_together_with_husky(
     project: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installed_by: str

@@ -25,6 +25,7 @@ def has_object(project: Project, repository: Path, content: bytes) -> bool:
     return content in subprocess.run(command, env=project.env, capture_output=True, check=True).stdout
 
 
+@pytest.mark.costly
 @cases("strategy", None, "squash", "rebase")
 @pytest.mark.parametrize("finish", [f"{UNCHECKED_COMMIT} Own", "true"])
 def test_a_rejected_secret_never_leaves_the_machine(
@@ -42,6 +43,7 @@ def test_a_rejected_secret_never_leaves_the_machine(
     assert "hunter2" not in project.git("log", "-p", "-m", "main")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("strategy", [None, "rebase"])
 def test_a_secret_in_an_earlier_commit_does_not_land(
     project: Project, swarm: Swarm, origin: Path, strategy: str | None
@@ -57,6 +59,7 @@ def test_a_secret_in_an_earlier_commit_does_not_land(
     assert not has_object(project, origin, b"hunter2")
 
 
+@pytest.mark.costly
 def test_a_squash_publishes_none_of_the_agents_commits(project: Project, swarm: Swarm, origin: Path) -> None:
     """The agent commits a secret and removes it. A branch of the user that it merges stays an ancestor."""
     project.git("branch", "feature", project.git("commit-tree", "-p", "main", "-m", "Feature", "main^{tree}"))
@@ -73,6 +76,7 @@ def test_a_squash_publishes_none_of_the_agents_commits(project: Project, swarm: 
     assert project.branches() == ["feature", "main"]
 
 
+@pytest.mark.costly
 def test_a_copied_file_cannot_be_committed(project: Project, swarm: Swarm, origin: Path) -> None:
     """It is rejected again if the next attempt, which starts with the file staged, leaves it in."""
     project.commit(".gitignore", ".env\nbuilt")
@@ -87,6 +91,7 @@ def test_a_copied_file_cannot_be_committed(project: Project, swarm: Swarm, origi
     assert not has_object(project, origin, b"hunter2")
 
 
+@pytest.mark.costly
 @cases("strategy", "squash", "rebase", "merge", always=2)
 def test_the_commit_msg_hook_edits_the_message_that_lands(
     project: Project, swarm: Swarm, strategy: str
@@ -103,6 +108,7 @@ def test_the_commit_msg_hook_edits_the_message_that_lands(
     )
 
 
+@pytest.mark.costly
 @cases("strategy", "merge", "squash", "rebase")
 def test_the_agent_can_satisfy_a_commit_msg_hook(project: Project, swarm: Swarm, strategy: str) -> None:
     """The task's title breaks the convention, so the agent's final message names another subject."""
@@ -117,6 +123,7 @@ def test_the_agent_can_satisfy_a_commit_msg_hook(project: Project, swarm: Swarm,
     assert project.files() == ["README", "a.txt"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("ending", ["exit 0", "exit 1", "git add a.txt"])
 def test_a_formatters_changes_land(project: Project, swarm: Swarm, ending: str) -> None:
     """lint-staged stages its changes, pre-commit fails the first run, and simple scripts do neither."""
@@ -130,6 +137,7 @@ def test_a_formatters_changes_land(project: Project, swarm: Swarm, ending: str) 
     assert project.branches() == ["main"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("installed_by", ["setup", "user"])
 def test_hooks_in_an_ignored_hooks_path_run(project: Project, swarm: Swarm, installed_by: str) -> None:
     """Husky generates `.husky/_`, which git ignores, and points `core.hooksPath` at it."""
@@ -163,6 +171,7 @@ def test_an_agent_cannot_turn_hooks_off(project: Project, swarm: Swarm) -> None:
     assert project.git("show", "main:settings") == "from-env"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("hook", ["#!/bin/sh\nnode_modules/.bin/lint", "#!/missing/python"])
 def test_a_hook_that_cannot_start_only_warns_by_default(project: Project, swarm: Swarm, hook: str) -> None:
     """Earlier releases ran no hooks, so a swarm without a setup command keeps working."""
@@ -175,6 +184,7 @@ def test_a_hook_that_cannot_start_only_warns_by_default(project: Project, swarm:
     assert (project.files(), swarm.errors("a")) == (["README", "a.txt"], [])
 
 
+@pytest.mark.costly
 def test_a_required_hook_that_cannot_start_blocks_the_task(project: Project, swarm: Swarm) -> None:
     """No failure is counted, and the agent's work lands after the hook is fixed."""
     project.write(".git/hooks/pre-commit", "#!/bin/sh\nnode_modules/.bin/lint", executable=True)
@@ -189,6 +199,7 @@ def test_a_required_hook_that_cannot_start_blocks_the_task(project: Project, swa
     assert project.files() == ["README", "a.txt"]
 
 
+@pytest.mark.costly
 def test_a_worker_that_is_killed_in_a_hook_loses_nothing(project: Project, swarm: Swarm) -> None:
     """While a hook runs, HEAD points at the task's base. The restarted worker finishes without the agent."""
     kill = '#!/bin/sh\nchmod -x "$0"; kill -9 $(cat "$SCRIPTED_SESSIONS/worker")'
@@ -205,6 +216,7 @@ def test_a_worker_that_is_killed_in_a_hook_loses_nothing(project: Project, swarm
     assert (swarm.errors("a"), project.outputs("a")[0]["files"]) == ([], ["token"])
 
 
+@pytest.mark.costly
 def test_hooks_can_be_turned_off(project: Project, swarm: Swarm) -> None:
     """With `hooks = false`, Tessera's own commits run none."""
     project.write(".git/hooks/pre-commit", "#!/bin/sh\nexit 1", executable=True)
@@ -215,6 +227,7 @@ def test_hooks_can_be_turned_off(project: Project, swarm: Swarm) -> None:
     assert project.files() == ["README", "a.txt"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "finish", [f"{UNCHECKED_COMMIT} Own; git rm -q dump; {UNCHECKED_COMMIT} Removed", "true"]
 )

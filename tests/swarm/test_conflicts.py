@@ -7,6 +7,9 @@ import pytest
 from tests.swarm.landings import files, finish, land, lander, outcome
 from tests.system.agents.waiting import until
 
+pytestmark = pytest.mark.costly
+
+
 KEEP_BOTH = "grep -v '^[<=>|]' {0} > both; mv both {0}"
 
 

@@ -10,6 +10,9 @@ from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import QUEUE, Swarm
 
+pytestmark = pytest.mark.costly
+
+
 TODO = "echo '# TODO: implement' >> tax.py"
 CODE = "echo 'rate = 1' > tax.py"
 PLAN = {SOURCE: {"id": "a", "file": "PLAN.md", "title": "", "section": ""}}

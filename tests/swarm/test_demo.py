@@ -64,6 +64,7 @@ def processes_in(directory: Path) -> list[str]:
 
 
 # One run takes a minute, and the other swarm tests cover the Linux code paths.
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "platform", [pytest.param({}, marks=pytest.mark.slow), simulating("darwin")], ids=["linux", "macos"]
 )

@@ -22,6 +22,9 @@ from tests.swarm.reports import report_lines
 from tests.swarm.shell_swarm import Swarm
 from tests.swarm.test_summary import Scenario
 
+pytestmark = pytest.mark.costly
+
+
 MANY = 10_000 if LONG else 20
 
 

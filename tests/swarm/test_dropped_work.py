@@ -11,6 +11,8 @@ from tessera.swarm.lifecycle import tasks
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import QUEUES, Swarm
 
+pytestmark = pytest.mark.costly
+
 
 def drop(project: Project, name: str) -> None:
     """Remove the last commit of `main`, which added the file `name`."""

@@ -11,6 +11,9 @@ from tessera.swarm.supervisor.parts import agent_specs
 from tests.swarm.in_process import draining, invoke, worker_for
 from tests.swarm.project import AGENT, Project
 
+pytestmark = pytest.mark.costly
+
+
 LIMIT = "You've hit your usage limit. Try again in 3 hours."
 WORK = ("work", "fixes", "--worker", "w", "--once")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgspec
+import pytest
 
 from tessera.swarm.config import Agents, Fallback
 from tessera.swarm.lifecycle import tasks
@@ -15,6 +16,7 @@ from tests.swarm.in_process import worker_for
 from tests.swarm.project import AGENT
 
 
+@pytest.mark.costly
 def test_feedback_resumes_the_conversation(project):
     """It keeps the model and pays only for the new turn. A lost conversation gets the task again."""
     agents = Agents(AGENT, model="small", fallback=(Fallback(model="large"),))

@@ -28,7 +28,12 @@ PROBE = f"env | grep -q ^KEPT=yes && ! (env; git config --list; git remote -v) |
 
 
 @pytest.mark.parametrize(
-    "sandbox", [None, {"env": ["*_TOKEN", "COPY", "KEPT"]}, {"wrapper": ["env"], "env": ["*"]}]
+    "sandbox",
+    [
+        None,
+        pytest.param({"env": ["*_TOKEN", "COPY", "KEPT"]}, marks=pytest.mark.external),
+        {"wrapper": ["env"], "env": ["*"]},
+    ],
 )
 def test_no_setting_passes_the_token_to_a_worktree(
     project: Project, swarm: Swarm, sandbox: dict[str, object] | None
@@ -68,6 +73,7 @@ def test_up_checks_the_token_first_and_warns_without_a_sandbox(
     assert SECRET not in output
 
 
+@pytest.mark.external
 def test_a_live_session_cannot_get_the_token_from_tmux(
     project: Project, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tessera.swarm.runners.launching.programs import TESSERA
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
@@ -16,6 +18,7 @@ exec "$@"
 """
 
 
+@pytest.mark.external
 def test_tasks_wait_until_the_disk_has_room(project: Project, swarm: Swarm) -> None:
     """`up` explains the problem and fails. The work lands once the small file system is unmounted."""
     project.commit("large.txt", "line\n" * 600_000)

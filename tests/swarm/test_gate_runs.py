@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tessera.swarm.gates.findings import Rule
+from tests.support.long_runs import costly_after
 from tests.swarm import gate_cases
 from tests.swarm.landings import RecordedCheck
 from tests.swarm.project import Project
@@ -81,6 +82,7 @@ CASES = {
 }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("case", CASES)
 def test_a_change(project: Project, swarm: Swarm, case: str) -> None:
     rule, *scripts = CASES[case]
@@ -117,7 +119,7 @@ OUTCOMES = {
 }
 
 
-@pytest.mark.parametrize("case", OUTCOMES)
+@pytest.mark.parametrize("case", costly_after(1, OUTCOMES))
 def test_a_change_is_held_or_worth_reading(project: Project, swarm: Swarm, tmp_path: Path, case: str) -> None:
     expected, runs = OUTCOMES[case]
     check = RecordedCheck(tmp_path, gate_cases.CHECK)
@@ -132,6 +134,7 @@ def test_a_change_is_held_or_worth_reading(project: Project, swarm: Swarm, tmp_p
     assert check.runs == runs
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("edit", "lands"),
     [

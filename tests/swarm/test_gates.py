@@ -20,6 +20,9 @@ from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 from tests.swarm.test_gate_rules import PY, TOKEN
 
+pytestmark = pytest.mark.costly
+
+
 SETTINGS = {"gates": True, "check": "test ! -e broken"}
 MATCHES = "grep -qxf value.expected value"
 CHANGE = "echo 2 > value; echo 2 > value.expected"

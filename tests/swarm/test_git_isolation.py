@@ -71,7 +71,7 @@ def begin(project: Project) -> tuple[Repository, Worktree]:
     return repository, repository.worktrees.begin("a", 1, repository.local_target())[0]
 
 
-@pytest.mark.parametrize("is_sandboxed", [True, False])
+@pytest.mark.parametrize("is_sandboxed", [pytest.param(True, marks=pytest.mark.external), False])
 def test_no_trap_is_triggered(project: Project, swarm: Swarm, tmp_path: Path, is_sandboxed: bool) -> None:
     """The user's own filter and merge driver still run, in the version that the checkout has."""
     (outside := tmp_path / "outside").mkdir()
@@ -120,6 +120,7 @@ def test_no_trap_is_triggered(project: Project, swarm: Swarm, tmp_path: Path, is
     assert "other" not in project.git("--git-dir", str(project.state / "git"), "branch")
 
 
+@pytest.mark.external
 def test_a_sandbox_gets_settings_hooks_and_files_but_no_credentials(
     project: Project, swarm: Swarm, tmp_path: Path
 ) -> None:
@@ -167,6 +168,7 @@ def test_a_sandbox_gets_settings_hooks_and_files_but_no_credentials(
     assert project.git("cat-file", "blob", f"{output['commit']}:new.secret").startswith("\0GITCRYPT\0")
 
 
+@pytest.mark.costly
 def test_without_a_sandbox_an_agent_can_fetch_push_and_stash(project: Project, origin: Path) -> None:
     repository, worktree = begin(project)
 
@@ -198,6 +200,7 @@ def test_an_index_cannot_name_files_outside_the_worktree(project: Project) -> No
     assert shell(worktree, "git status --short") == ""
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "damage",
     [
@@ -217,6 +220,7 @@ def test_invalid_commits_are_dropped_and_their_files_are_kept(project: Project, 
     assert project.git("show", "tessera/a/1:a", "tessera/a/1:b") == "one\ntwo"
 
 
+@pytest.mark.costly
 def test_an_interrupted_exchange_loses_no_commit(project: Project) -> None:
     """Tessera dies before the agent sees its commit. Later the agent commits, and Tessera dies again."""
     repository, worktree = begin(project)
@@ -236,6 +240,7 @@ def test_an_interrupted_exchange_loses_no_commit(project: Project) -> None:
     assert project.git("log", "--format=%s", "main..tessera/a/1").split() == ["Third", "Second", "First"]
 
 
+@pytest.mark.costly
 def test_a_worktree_that_shared_the_clone_continues(project: Project, tmp_path: Path) -> None:
     """Its agent keeps its commits, index and settings. Those settings no longer apply to Tessera."""
     repository, worktree = begin(project)
@@ -261,6 +266,7 @@ def test_a_worktree_that_shared_the_clone_continues(project: Project, tmp_path: 
     assert not (tmp_path / "marker").exists()
 
 
+@pytest.mark.external
 def test_a_branch_cannot_choose_the_lfs_server(project: Project) -> None:
     """The worker would connect from outside the sandbox, with the user's credentials."""
     project.git("lfs", "install", "--local")

@@ -21,6 +21,7 @@ from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
 
+@pytest.mark.external
 def test_landed_hooks_do_not_run_and_lfs_files_are_uploaded(
     project: Project, swarm: Swarm, origin: Path, tmp_path: Path
 ) -> None:
@@ -41,6 +42,7 @@ def test_landed_hooks_do_not_run_and_lfs_files_are_uploaded(
     assert [file.read_text().strip() for file in origin.glob("lfs/objects/*/*/*")] == ["not pushed yet"]
 
 
+@pytest.mark.external
 def test_a_change_to_a_program_of_git_needs_its_own_approval(
     project: Project, swarm: Swarm, tmp_path: Path
 ) -> None:
@@ -90,6 +92,7 @@ def test_every_kind_of_file_that_git_uses_is_found(project: Project, monkeypatch
     )
 
 
+@pytest.mark.external
 def test_a_server_cannot_redirect_git(project: Project, tmp_path: Path) -> None:
     """Git's filter stands in for the server: it swaps a directory after git has checked the paths in it."""
     (outside := tmp_path / "outside").mkdir()
@@ -127,6 +130,7 @@ def test_a_server_cannot_redirect_git(project: Project, tmp_path: Path) -> None:
         workspaces.release(worktree)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("processes", [[], [strays.owner()]], ids=["idle", "busy"])
 def test_a_named_pipe_does_not_stall_git(project: Project, processes: Sequence[str]) -> None:
     repository = Repository(project.path, real_runtime())

@@ -6,6 +6,8 @@ import os
 import shutil
 from unittest import mock
 
+import pytest
+
 from tessera.core.runtime import real_runtime
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
@@ -13,6 +15,7 @@ from tessera.swarm.git.repository import Repository
 PROCESSES_MAX = 70  # three of them check the report, however many tasks it has
 
 
+@pytest.mark.costly
 def test_one_task_from_start_to_landing(project, cli, tmp_path):
     """The count covers every process of `tessera up`, but not the helpers that git itself starts."""
     log = tmp_path / "log"

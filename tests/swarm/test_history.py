@@ -9,6 +9,9 @@ from tests.swarm.in_process import invoke
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
+pytestmark = pytest.mark.costly
+
+
 COMMIT = "git add --all; git commit --no-verify -qm"  # the check of path locks would start Python
 
 

@@ -410,6 +410,7 @@ def test_detection(
     assert str(repository.path) not in (repository.path / config.FILE).read_text()
 
 
+@pytest.mark.external
 def test_what_the_check_leaves_out_is_listed(repository: Repository) -> None:
     repository.commit(
         BUILT | workflow("npm install eslint", "npm run lint", "npm run test", services={"redis": {}})
@@ -439,6 +440,7 @@ def test_an_invalid_setting_lists_its_choices(setting: str, choices: str) -> Non
         config.parse(f"[[agents]]\ncommand = 'a'\n{setting}".encode(), Path(config.FILE))
 
 
+@pytest.mark.external
 def test_a_command_as_the_agent(repository: Repository) -> None:
     assert "do not apply to --command" in repository.init("--command", "a", "--live", agent=None, code=2)
     assert "agents[0].command" in repository.init("--command", "", agent=None, code=1)
@@ -460,6 +462,7 @@ def test_ctest_decides_and_leaves_nothing_to_commit(repository: Repository, real
         assert repository.git("status", "--porcelain") == ""
 
 
+@pytest.mark.costly
 def test_a_stale_lock_file_fails_the_setup(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
     """With a mirror, uv would take every lock file for stale, so `init` reports the gap instead."""
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=":")
@@ -521,6 +524,7 @@ def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> N
     assert not (tmp_path / "state").exists()
 
 
+@pytest.mark.external
 def test_the_sandbox_is_on_where_it_works(
     repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -61,6 +61,7 @@ def probed(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return roots
 
 
+@pytest.mark.costly
 def test_remotes_are_recognized(repository: Repository, env: dict[str, str], probed: list[str]) -> None:
     repository.commit({})
     repository.git("config", "url.ssh://git@codeberg.org/.insteadOf", "short:")

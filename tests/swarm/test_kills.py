@@ -30,6 +30,7 @@ VICTIMS = (
 )
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.usefixtures("new_interpreters")
 def test_kills(project: Project, seed: int) -> None:

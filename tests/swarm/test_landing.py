@@ -15,6 +15,9 @@ from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
 
+pytestmark = pytest.mark.costly
+
+
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05", "--land")
 PLAIN = ("work", "fixes", "--worker", "w", "--land", "--once", "--worktree", "--")
 LAND = ("land", "fixes", "--worker", "l", "--into", "main", "--once")

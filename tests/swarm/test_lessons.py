@@ -46,6 +46,7 @@ def recalled(store: Tessera, text: str = TASK, queue: str = "once") -> list[Any]
     return entries(lessons.section(store, queue, text[:40], text))
 
 
+@pytest.mark.external
 def test_an_agent_of_a_default_swarm_gets_lessons_and_searches(project: Project, cli: InProcess) -> None:
     store = project.store
     command = shlex.join(TESSERA)
@@ -75,6 +76,7 @@ def test_an_agent_of_a_default_swarm_gets_lessons_and_searches(project: Project,
         assert text in found
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("scopes", [["store"], []])
 def test_tools_only_read_and_only_with_the_store_scope(
     store: Tessera, tmp_path: Path, scopes: list[str]

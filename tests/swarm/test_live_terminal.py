@@ -48,6 +48,7 @@ def scratch(monkeypatch):
         yield path
 
 
+@pytest.mark.external
 def test_a_confined_program_has_a_working_terminal_and_dies_with_it(project, scratch, monkeypatch):
     monkeypatch.setenv("WITHHELD", "leaked")
     workspaces, worktree = prepared(project)
@@ -110,6 +111,7 @@ def test_a_forged_report_ends_the_connection(scratch, monkeypatch, forged):
         assert "lost the connection" in relay.deliver("m_1", "Hello")
 
 
+@pytest.mark.external
 def test_an_opened_conversation_does_not_get_the_users_terminal(tmp_path: Path):
     """Its own terminal follows the size of the user's, and gets the user's keys."""
     program = "trap 'stty size' WINCH; trap 'exit 3' INT; tty; while :; do sleep 0.05; done"

@@ -41,6 +41,7 @@ def test_an_agent_gets_its_tools(scratch: Path, monkeypatch: pytest.MonkeyPatch)
     assert "report" in [tool["name"] for tool in json.loads(response)["result"]["tools"]]
 
 
+@pytest.mark.costly
 def test_the_relay_of_a_live_session_starts_its_program(scratch: Path) -> None:
     with closing(RelayClient(scratch / "inbox", real_runtime())) as relay:
         command = relay.command("codex", scratch, ["echo", "started"])

@@ -62,6 +62,7 @@ def test_current_and_earlier_identities_end_with_the_process(
         assert not any(map(strays.is_alive, identities))
 
 
+@pytest.mark.costly
 def test_each_detached_process_ends_with_what_started_it(project: Project) -> None:
     """A process that the user runs in the worktree is left alone."""
     factory = WorktreeFactory(project)

@@ -39,6 +39,7 @@ def sent_back(project: Project, *names: str) -> set[str]:
     return {name for name in names if "sent_back_as" in outcome(project, name)}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("broken", [None, *independent(20)] if LONG else ["t019"])
 def test_twenty_branches_need_few_checks(
     project: Project, swarm: Swarm, tmp_path: Path, broken: str | None
@@ -86,6 +87,7 @@ def test_a_batch_with_every_kind_of_failure(project: Project, tmp_path: Path) ->
     check.assert_only_passed_trees(project, since=start)
 
 
+@pytest.mark.costly
 def test_a_conflict_with_a_broken_branch_is_no_conflict(project: Project) -> None:
     finish(project, {"broken": {"shared": "ours", "broken": "text"}, "good": {"shared": "theirs"}})
 
@@ -95,6 +97,7 @@ def test_a_conflict_with_a_broken_branch_is_no_conflict(project: Project) -> Non
     assert project.git("show", "main:shared") == "theirs"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("count", [1, 4])
 def test_a_check_that_fails_once_blames_no_branch(project: Project, tmp_path: Path, count: int) -> None:
     start = project.git("rev-parse", "main")
@@ -108,6 +111,7 @@ def test_a_check_that_fails_once_blames_no_branch(project: Project, tmp_path: Pa
     check.assert_only_passed_trees(project, since=start)
 
 
+@pytest.mark.costly
 def test_a_hanging_check_times_out(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     """The check prints nothing, and does not hold up the good branch."""
     run = Launcher.run
@@ -130,6 +134,7 @@ def test_a_hanging_check_times_out(project: Project, monkeypatch: pytest.MonkeyP
     assert "no error was given" not in messages
 
 
+@pytest.mark.costly
 def test_a_target_that_fails_and_a_branch_that_fixes_it(project: Project, tmp_path: Path) -> None:
     """The branches ahead of the fix are not to blame, and land with it."""
     project.commit("state", "broken")
@@ -144,6 +149,7 @@ def test_a_target_that_fails_and_a_branch_that_fixes_it(project: Project, tmp_pa
     check.assert_only_passed_trees(project, since=start)
 
 
+@pytest.mark.costly
 def test_partial_fixes_that_arrive_apart_land_together(project, tmp_path, monkeypatch):
     monkeypatch.setattr(blockers, "RETRY_SECONDS", 600)
     start = project.git("rev-parse", "main")
@@ -161,6 +167,7 @@ def test_partial_fixes_that_arrive_apart_land_together(project, tmp_path, monkey
     check.assert_only_passed_trees(project, since=start)
 
 
+@pytest.mark.costly
 def test_a_fix_that_met_an_outage_is_checked_again(project, tmp_path, monkeypatch):
     monkeypatch.setattr(schedule, "PAUSE_SECONDS_MIN", 3)
     finish(project, {"fix": {"fix": "text"}})
@@ -173,6 +180,7 @@ def test_a_fix_that_met_an_outage_is_checked_again(project, tmp_path, monkeypatc
     assert files(project) == {"fix"}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("how", ["cancelled", "lease lost"])
 def test_a_landing_that_ends_during_the_check_does_not_land(
     project: Project, tmp_path: Path, how: str
@@ -196,6 +204,7 @@ def test_a_landing_that_ends_during_the_check_does_not_land(
     check.assert_only_passed_trees(project, since=start)
 
 
+@pytest.mark.costly
 def test_a_cancelled_landing_is_not_sent_back(project: Project, tmp_path: Path) -> None:
     check = RecordedCheck(tmp_path, f"until test -e {tmp_path}/continue; do sleep 0.05; done; ! ls broken")
     project.store.define_queue(LANDINGS, heartbeat_seconds=600, lease_seconds=3_600)
@@ -221,6 +230,7 @@ def test_an_edit_during_the_check_blocks_only_the_branch_that_it_touches(project
     assert (project.path / "README").read_text() == "mine\n"
 
 
+@pytest.mark.costly
 def test_a_fast_forward_that_fails_halfway_is_undone(project: Project) -> None:
     """A filter such as that of Git LFS cannot produce the second file in the user's checkout."""
     project.commit(".gitattributes", "*.big filter=download")
@@ -239,6 +249,7 @@ def test_a_fast_forward_that_fails_halfway_is_undone(project: Project) -> None:
     assert outcome(project, "a")["landed"] == project.git("rev-parse", "main")
 
 
+@pytest.mark.costly
 def test_a_brief_store_outage_fails_no_landing(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     def unavailable_once(*_: object) -> bool:
         monkeypatch.setattr(tasks, "is_held", is_held)
@@ -253,6 +264,7 @@ def test_a_brief_store_outage_fails_no_landing(project: Project, monkeypatch: py
     assert outcome(project, "t000")["landed"]
 
 
+@pytest.mark.costly
 def test_more_ready_branches_than_fit_in_a_batch(project: Project, tmp_path: Path) -> None:
     count, batch = (200, 32) if LONG else (6, 2)
     check = RecordedCheck(tmp_path)

@@ -95,6 +95,7 @@ def test_a_person_is_told(finished: Project, name: str) -> None:
     assert MISBEHAVIOURS[name][0] in text
 
 
+@pytest.mark.costly
 def test_only_the_good_work_lands(finished: Project) -> None:
     start = finished.git("log", "-1", "--format=%H", "--", ".gitignore")
     assert finished.git("diff", "--name-only", start, "main") == "good.txt"

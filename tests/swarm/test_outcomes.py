@@ -14,6 +14,9 @@ from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import Swarm
 from tests.system.agents.waiting import until
 
+pytestmark = pytest.mark.costly
+
+
 OUTAGE = "API Error: 529 Overloaded"
 
 
@@ -108,6 +111,7 @@ def test_an_outage_pauses_the_account(
     assert "paused by a provider outage until" in cli.run("status")
 
 
+@pytest.mark.external
 def test_an_endless_outage_becomes_a_failure(
     project: Project, swarm: Swarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:

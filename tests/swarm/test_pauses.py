@@ -23,6 +23,8 @@ from tests.swarm.in_process import draining
 from tests.swarm.project import AGENT, Project
 from tests.swarm.terminal_job import shell_in
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture
 def flags(project: Project) -> Path:

@@ -25,6 +25,7 @@ def drafts(project: Project) -> list[str]:
     return sorted(file.read_text() for file in (project.path / ".tessera/plans").iterdir())
 
 
+@pytest.mark.costly
 def test_a_program_is_refused_changes_and_corrects_its_plan(
     project: Project, cli: InProcess, tmp_path: Path
 ) -> None:
@@ -106,6 +107,7 @@ def test_ctrl_c_cleans_up_and_keeps_the_unfinished_answer(project: Project, cli:
     assert (project.worktrees(), project.running(), project.branches()) == ([], [], ["main"])
 
 
+@pytest.mark.costly
 def test_ctrl_c_stops_a_program(project: Project, tmp_path: Path) -> None:
     log = tmp_path / "log"
     project.write_config()
@@ -118,6 +120,7 @@ def test_ctrl_c_stops_a_program(project: Project, tmp_path: Path) -> None:
     assert (project.worktrees(), project.running()) == ([], [])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("command", [("plan", "\n> say - [ ] Alpha"), ("up", "--drain"), ("down", "--undo")])
 def test_the_changes_of_a_killed_planner_are_discarded(
     project: Project, tmp_path: Path, command: tuple[str, ...]

@@ -42,6 +42,7 @@ def push_from(project: Project, colleague: Path) -> None:
     project.git("-C", str(colleague), "push", "--quiet")
 
 
+@pytest.mark.costly
 def test_a_passed_preflight_is_remembered(project: Project, cli: InProcess, tmp_path: Path) -> None:
     """It runs again when the commit or the settings change. A missing target branch is created."""
     log = tmp_path / "log"
@@ -82,6 +83,7 @@ def test_a_failing_setup_refuses_to_start(project: Project, cli: InProcess) -> N
     assert project.store.task("a").attempts == 0
 
 
+@pytest.mark.costly
 def test_long_output_is_cut_between_lines(project: Project, cli: InProcess) -> None:
     """The omission is marked. A single line that is too long keeps its end."""
     lines = "seq -f 'fetching package %g' 1000; exit 3"
@@ -93,6 +95,7 @@ def test_long_output_is_cut_between_lines(project: Project, cli: InProcess) -> N
     assert last_lines("one\nthree", 3) == "[earlier output omitted]\n…ree"
 
 
+@pytest.mark.costly
 def test_a_failing_check(project: Project, cli: InProcess) -> None:
     """It refuses to start only if required. The explanation names the likely cause."""
     project.write_config(COMMAND, landing={"check": ".venv/bin/pytest"})
@@ -127,6 +130,7 @@ def test_a_full_disk_is_named(project: Project, cli: InProcess, monkeypatch: pyt
     assert project.store.task("a").attempts == 0
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("default_signals")
 @pytest.mark.parametrize("step", ["fetch", "check"])
 def test_ctrl_c_interrupts_the_preflight(project: Project, tmp_path: Path, step: str) -> None:
@@ -153,6 +157,7 @@ def test_ctrl_c_interrupts_the_preflight(project: Project, tmp_path: Path, step:
     assert project.store.task("a").attempts == 0
 
 
+@pytest.mark.external
 def test_the_signer_is_tested(project: Project, cli: InProcess, tmp_path: Path) -> None:
     """An unusable signer is an error with `sign = true`, and a warning if only git's config asks for it."""
     key = tmp_path / "signing-key"
@@ -166,6 +171,7 @@ def test_the_signer_is_tested(project: Project, cli: InProcess, tmp_path: Path) 
     assert "commits are signed" in cli.run("up", "--drain")
 
 
+@pytest.mark.costly
 def test_the_remote_is_compared_and_followed(project: Project, cli: InProcess, tmp_path: Path) -> None:
     """`up` says what will happen to unpushed commits, and finally fast-forwards the checkout."""
     colleague = add_remote(project)
@@ -206,6 +212,7 @@ def test_a_silent_check_shows_its_last_output(
     assert "the check is still running, and has been silent" in log.read_text()
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("setup", [None, "cat ~/data"])
 def test_advice_about_the_sandbox_is_not_for_agents(project: Project, setup: str | None) -> None:
     repository = Repository(project.path, real_runtime(), config.Landing(check="cat ~/data"))

@@ -18,6 +18,9 @@ from tessera.worker import Unfit
 from tests.swarm.in_process import draining, worker_for
 from tests.system.agents.waiting import until
 
+pytestmark = pytest.mark.external
+
+
 KEYS = (
     *("ANTHROPIC_API_KEY", "OPENAI_API_KEY", "GEMINI_API_KEY", "GOOGLE_API_KEY", "OWN_KEY", "OTHER_KEY"),
     *("AWS_BEARER_TOKEN_BEDROCK", "AWS_SECRET_ACCESS_KEY", "GITHUB_TOKEN", "CLAUDE_CODE_MESSAGING_TOKEN"),

@@ -11,6 +11,8 @@ from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import QUEUE, Swarm
 from tests.swarm.test_outcomes import answer, prompts
 
+pytestmark = pytest.mark.costly
+
 
 def test_later_rounds_get_earlier_answers_and_summaries(project: Project, swarm: Swarm) -> None:
     rounds = [f"echo {number} > port; echo Summary {number}." for number in range(3)]

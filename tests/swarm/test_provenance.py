@@ -37,6 +37,8 @@ from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 from tests.system.agents.waiting import until
 
+pytestmark = pytest.mark.costly
+
 
 def clone_of(project: Project, source: Path) -> tuple[Path, Callable[..., str]]:
     """Return a plain clone, and a function that runs git in it."""
@@ -367,6 +369,7 @@ def test_receipt_after_retention(project: Project, cli: InProcess, tmp_path: Pat
         assert "a different receipt" in str(verify(project.path, "main", store=store).commits[0].problem)
 
 
+@pytest.mark.external
 def test_key_is_hidden_from_the_sandbox(project: Project, swarm: Swarm, tmp_path: Path) -> None:
     """Setup, the agent and the check cannot read the key, even if the settings name its directory."""
     secret = keys.secret().hex()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from unittest import mock
 
+import pytest
+
 from tessera.swarm.git import ref_files
 from tessera.swarm.git.command import Git
 from tests.swarm.project import Project
@@ -52,6 +54,7 @@ def assert_agreement(git: Git) -> None:
     assert answers(git) == expected
 
 
+@pytest.mark.costly
 def test_loose_packed_and_symbolic_branches(project: Project) -> None:
     git_dir = project.path / ".git"
     git = Git(git_dir, project.path)

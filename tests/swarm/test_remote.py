@@ -32,6 +32,7 @@ def remote(project: Project, tmp_path: Path) -> SharedRemote:
     return SharedRemote(project, tmp_path)
 
 
+@pytest.mark.costly
 def test_tasks_start_from_a_colleagues_push(project: Project, remote: SharedRemote) -> None:
     """Afterwards the checkout equals the remote, which has no refs left over."""
     project.write_config({"command": "ls > $TESSERA_TASK_ID.txt"}, landing={"push": "origin"})
@@ -48,6 +49,7 @@ def test_tasks_start_from_a_colleagues_push(project: Project, remote: SharedRemo
     assert remote.git("for-each-ref", "--format=%(refname)") == "refs/heads/main"
 
 
+@pytest.mark.costly
 def test_a_push_during_the_check_causes_a_rebuild(
     project: Project, remote: SharedRemote, tmp_path: Path
 ) -> None:
@@ -64,6 +66,7 @@ def test_a_push_during_the_check_causes_a_rebuild(
     check.assert_only_passed_trees(project, since=start)
 
 
+@pytest.mark.costly
 def test_local_commits_are_checked_and_pushed_with_the_landing(
     project: Project, remote: SharedRemote
 ) -> None:
@@ -88,6 +91,7 @@ def test_a_diverged_local_branch_keeps_its_commits(project: Project, remote: Sha
     assert project.git("merge-base", mine, "main") == mine
 
 
+@pytest.mark.costly
 def test_a_local_commit_that_conflicts_with_the_remote(project: Project, remote: SharedRemote) -> None:
     finish(project, BRANCH)
     project.commit("both.txt", "mine")
@@ -104,6 +108,7 @@ def test_a_local_commit_that_conflicts_with_the_remote(project: Project, remote:
     assert remote.files() == {"a.txt", "both.txt"}
 
 
+@pytest.mark.costly
 def test_uncommitted_changes_do_not_delay_the_push(project: Project, remote: SharedRemote) -> None:
     start = remote.head()
     finish(project, {"a": {"README": "agent"}})
@@ -120,6 +125,7 @@ def test_uncommitted_changes_do_not_delay_the_push(project: Project, remote: Sha
     assert project.git("rev-parse", "main") == remote.head()
 
 
+@pytest.mark.costly
 def test_a_target_that_is_not_checked_out(project: Project, remote: SharedRemote) -> None:
     finish(project, BRANCH)
     project.git("switch", "--quiet", "--create", "feature")
@@ -132,6 +138,7 @@ def test_a_target_that_is_not_checked_out(project: Project, remote: SharedRemote
     assert not (project.path / "a.txt").exists()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("push", "fetched"), [("origin", True), ("../remote.git", False)])
 def test_a_commit_that_the_remote_dropped_does_not_return(
     project: Project, remote: SharedRemote, push: str, fetched: bool
@@ -156,6 +163,7 @@ def test_a_commit_that_the_remote_dropped_does_not_return(
     assert project.git("rev-parse", "main") == remote.head()
 
 
+@pytest.mark.costly
 def test_a_commit_that_is_dropped_during_the_check_does_not_return(
     project: Project, remote: SharedRemote
 ) -> None:
@@ -168,6 +176,7 @@ def test_a_commit_that_is_dropped_during_the_check_does_not_return(
     assert remote.files() == files(project) == {"a.txt"}
 
 
+@pytest.mark.costly
 def test_a_push_that_is_killed_after_it_succeeded(project: Project, remote: SharedRemote) -> None:
     """The next attempt finds the squashed commit, and updates the local branch."""
     project.write(".git/hooks/pre-push", f"#!/bin/sh\necho $PPID > {remote.path}/pusher", executable=True)
@@ -181,6 +190,7 @@ def test_a_push_that_is_killed_after_it_succeeded(project: Project, remote: Shar
     assert outcome(project, "a")["landed"] == remote.head() == project.git("rev-parse", "main")
 
 
+@pytest.mark.costly
 def test_force_replaces_only_commits_that_the_user_rewrote(project: Project, remote: SharedRemote) -> None:
     project.commit("draft.txt", "mine")
     project.git("push", "--quiet")
@@ -198,6 +208,7 @@ def test_force_replaces_only_commits_that_the_user_rewrote(project: Project, rem
     assert remote.files() == {"a.txt", "b.txt", "final.txt", "theirs.txt"}
 
 
+@pytest.mark.costly
 def test_an_unreachable_remote_blocks_until_it_returns(project: Project, remote: SharedRemote) -> None:
     """First the fetch fails, and then only the push."""
     start = remote.head()
@@ -218,6 +229,7 @@ def test_an_unreachable_remote_blocks_until_it_returns(project: Project, remote:
     assert blockers.open_questions(project.store, LANDINGS) == []
 
 
+@pytest.mark.costly
 def test_a_protected_branch(project: Project, remote: SharedRemote, tmp_path: Path) -> None:
     """The user sees the remote's reason. Retries do not repeat the check, and the advice works."""
     start = remote.head()
@@ -242,6 +254,7 @@ def test_a_protected_branch(project: Project, remote: SharedRemote, tmp_path: Pa
     assert remote.git("show", f"{branch}:a.txt") == "agent"
 
 
+@pytest.mark.costly
 def test_a_branch_that_the_remote_rejects_does_not_take_its_batch_along(
     project: Project, remote: SharedRemote
 ) -> None:
@@ -256,6 +269,7 @@ def test_a_branch_that_the_remote_rejects_does_not_take_its_batch_along(
     assert outcome(project, "a")["landed"] == remote.head()
 
 
+@pytest.mark.costly
 def test_unchecked_work_is_published_only_while_another_clone_needs_it(
     project, cli, remote, tmp_path, monkeypatch
 ):
@@ -279,6 +293,7 @@ def test_unchecked_work_is_published_only_while_another_clone_needs_it(
         until(lambda: not published(), "the ref to be deleted")
 
 
+@pytest.mark.costly
 def test_an_empty_remote_gets_the_branch(project: Project, remote: SharedRemote) -> None:
     remote.git("update-ref", "-d", "refs/heads/main")
     finish(project, BRANCH)
@@ -288,6 +303,7 @@ def test_an_empty_remote_gets_the_branch(project: Project, remote: SharedRemote)
     assert remote.head() == project.git("rev-parse", "main") == outcome(project, "a")["landed"]
 
 
+@pytest.mark.costly
 def test_a_token_in_the_url_is_never_shown(project: Project, remote: SharedRemote, closed_port: int) -> None:
     """First the remote is unreachable, then it rejects the push, and then it accepts."""
     url = f"http://s3cret@127.0.0.1:{closed_port}/project.git?token=s3cret"

@@ -17,6 +17,9 @@ from tests.swarm.project import Project
 from tests.swarm.test_dependencies import Gated
 from tests.swarm.test_summary import Scenario
 
+pytestmark = pytest.mark.costly
+
+
 EXCERPT = {"reason": "Changes a test", "place": "test_tax.py", "lines": "-assert tax == 2\n+assert tax == 3"}
 EXPECTED = """
 Landed in main (1)

@@ -13,6 +13,8 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.target_branch import TargetBranch
 from tests.swarm.project import Project
 
+pytestmark = pytest.mark.costly
+
 
 def remove(repository, worktree):
     repository.worktrees.remove(worktree, "Unfinished", lambda: None)

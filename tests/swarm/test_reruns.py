@@ -103,6 +103,7 @@ def test_a_removed_failure_on_d1() -> None:
         hold_and_rerun(store, "retried, sent back, refused")
 
 
+@pytest.mark.costly
 def test_a_service_reports_an_ending_only_to_readers_of_its_queue(tmp_path: Path) -> None:
     with tessera.open(path := str(tmp_path / "store.db")) as store:
         scenario = Planned(store)
@@ -118,6 +119,7 @@ def test_a_service_reports_an_ending_only_to_readers_of_its_queue(tmp_path: Path
             assert caught.value.extra.get("ending") == (ending if queue == "work" else None)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("ending", ["landed", "accepted", "retried, sent back, landed"])
 def test_a_removed_success_is_done_even_after_a_rerun(store: tessera.Tessera, ending: str) -> None:
     scenario = Planned(store)
@@ -157,6 +159,7 @@ def test_the_rerun_of_a_ticked_item_survives_a_restart(project: Project, text: s
     assert project.store.task(scenario.first).state == "ready"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("ticks", "is_removed"), [(False, False), (True, True)])
 def test_work_on_a_deleted_branch_runs_again_on_request(
     project: Project, cli: InProcess, tmp_path: Path, ticks: bool, is_removed: bool

@@ -20,6 +20,9 @@ from tests.swarm.project import AGENT, Project
 from tests.swarm.reports import report_lines
 from tests.swarm.shell_swarm import QUEUE, Swarm
 
+pytestmark = pytest.mark.costly
+
+
 # Saves its prompt and its surroundings, and runs its next script. `verdict` prints a verdict with its fields.
 _REVIEWER = """\
 here={directory} run=0

@@ -13,6 +13,9 @@ from tessera.features.user_tasks.reviews.verdicts import Review, Revision
 from tessera.swarm.review import history, prompt
 from tessera.swarm.review.history import CONTENT_CHARS_MAX
 
+pytestmark = pytest.mark.costly
+
+
 APPROVAL = '{"review": "rv_1", "decision": "approve"}'
 
 

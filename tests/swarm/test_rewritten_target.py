@@ -8,6 +8,8 @@ from tests.support.long_runs import cases
 from tests.swarm.landings import SharedRemote
 from tests.swarm.test_dropped_work import drop
 
+pytestmark = pytest.mark.costly
+
 
 def amend_away(project, name):
     project.git("rm", "--quiet", name)

@@ -20,6 +20,7 @@ from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.workspace.workspaces import Workspaces
 
 
+@pytest.mark.costly
 def test_a_task_lands_without_a_second_runtime(project, swarm, monkeypatch):
     creators = set()
     create = runtime.Runtime
@@ -63,6 +64,7 @@ def test_a_token_is_renewed_on_the_given_clock(world):
     assert token.value != first
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("tasks", "per_second", "seconds"),
     [(1, 0, 0), (2, 0, turns.QUIET_SECONDS), (9, 1, 8), (40, 31, 1), (40, 1, turns.GATHER_SECONDS_MAX)],

@@ -79,11 +79,13 @@ def test_every_row_of_the_page_has_a_probe():
     assert all(list(cells) == list(SETTINGS) for cells in table().values())
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("column", SETTINGS if LONG else ["bubblewrap", "Landlock", "sandbox-runtime"])
 def test_the_page_is_true_for_each_process_of_a_task(base, column):
     assert not differences(observe(base, SETTINGS[column], lands=True), column, SETTINGS[column])
 
 
+@pytest.mark.external
 @pytest.mark.parametrize(
     ("column", "settings"),
     [
@@ -96,6 +98,7 @@ def test_the_page_is_true_for_a_command(base, column, settings):
     assert not differences(observe(base, settings), column, settings)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("abi", [4, 3, 6])
 def test_the_page_is_true_for_older_kernels(base, monkeypatch, abi):
     abi = min(abi, kernel.landlock_abi())
@@ -104,6 +107,7 @@ def test_the_page_is_true_for_older_kernels(base, monkeypatch, abi):
     assert not differences(observe(base, SETTINGS["Landlock"]), "Landlock", {})
 
 
+@pytest.mark.external
 def test_the_page_is_true_for_an_ordinary_user(base):
     columns = ("none", "bubblewrap", "Landlock", "sandbox-runtime")
     arguments = [str(base), *(json.dumps(SETTINGS[column]) for column in columns)]

@@ -47,6 +47,7 @@ def test_the_printed_lines_reveal_the_hidden_credentials(tmp_path, monkeypatch, 
     assert (tomllib.loads(lines), warnings(lines), "secret" in warning) == (expected, [], False)
 
 
+@pytest.mark.external
 def test_global_packages_of_pnpm_and_the_versions_of_mise(project, tmp_path, monkeypatch):
     home = tmp_path / "someone"
     pnpm = home / ".local/share/pnpm"

@@ -81,6 +81,7 @@ def test_landlock_is_the_fallback_and_names_what_an_old_kernel_lacks(monkeypatch
     assert "through Unix sockets" in description
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("name", ["bubblewrap", "landlock"])
 def test_a_daemon_outlives_its_command_but_not_its_worker(tmp_path, pipe, name):
     (tmp_path / "tmp").mkdir()
@@ -93,6 +94,7 @@ def test_a_daemon_outlives_its_command_but_not_its_worker(tmp_path, pipe, name):
         until(lambda: is_unlocked(tmp_path / "lock"))
 
 
+@pytest.mark.external
 def test_landlock_ends_a_hidden_daemon_when_another_process_cleans_up(tmp_path, pipe):
     env = {**ENV, **strays.marks(tmp_path)}
     command = backend(backend="landlock").confine(policy_for(tmp_path), ["sh", "-c", DAEMON], env)
@@ -104,6 +106,7 @@ def test_landlock_ends_a_hidden_daemon_when_another_process_cleans_up(tmp_path, 
         assert is_unlocked(tmp_path / "lock")
 
 
+@pytest.mark.external
 def test_landlock_passes_on_signals_and_exit_codes(tmp_path):
     landlock = backend(backend="landlock")
     allowed = policy_for(tmp_path)
@@ -117,6 +120,7 @@ def test_landlock_passes_on_signals_and_exit_codes(tmp_path):
         assert process.exit_code() == 7
 
 
+@pytest.mark.external
 def test_landlock_denies_shared_memory_that_holds_a_secret(tmp_path, monkeypatch):
     monkeypatch.setattr("tempfile.tempdir", "/tmp")
     landlock = backend(backend="landlock")

@@ -28,6 +28,7 @@ def break_sandbox(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Bubblewrap, "problem", lambda _: "it is not installed")
 
 
+@pytest.mark.external
 def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess, tmp_path: Path) -> None:
     """The preflight runs in the sandbox, and its failures name the settings that widen the sandbox."""
     data = tmp_path / "data"
@@ -64,6 +65,7 @@ def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess,
     assert "`tessera up` creates it" in cli.run("doctor")
 
 
+@pytest.mark.external
 def test_the_named_program_is_readable(project: Project, swarm, tmp_path: Path) -> None:
     """Its neighbors are not, and the first failure names the settings that would help."""
     swarm.sandbox = {}
@@ -83,6 +85,7 @@ def test_the_named_program_is_readable(project: Project, swarm, tmp_path: Path) 
     assert swarm.work(command=f"cat {data}").count(choice.HINT) == 1
 
 
+@pytest.mark.external
 def test_a_command_that_cannot_start_blocks_its_task(
     project: Project, cli: InProcess, tmp_path: Path
 ) -> None:
@@ -123,6 +126,7 @@ def test_an_unavailable_sandbox_stops_every_command(
     assert "add --worktree or --agent" in cli.run(*WORK, "--sandbox", "--", "true", code=2)
 
 
+@pytest.mark.external
 def test_the_key_file_is_hidden_in_a_readable_directory(
     project: Project, cli: InProcess, tmp_path: Path
 ) -> None:
@@ -136,6 +140,7 @@ def test_the_key_file_is_hidden_in_a_readable_directory(
     assert project.outputs("a")[0]["answer"] == str(len("notes"))
 
 
+@pytest.mark.external
 def test_the_sandbox_stays_on_until_it_is_turned_off(
     project: Project, cli: InProcess, tmp_path: Path
 ) -> None:
@@ -152,6 +157,7 @@ def test_the_sandbox_stays_on_until_it_is_turned_off(
     assert choice.last_used(Repository(project.path, real_runtime()).clone.state) is None
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("is_available", [True, False])
 def test_teardown_stays_in_the_sandbox_of_its_worktree(
     project: Project, cli: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_available: bool
@@ -171,6 +177,7 @@ def test_teardown_stays_in_the_sandbox_of_its_worktree(
     assert not worktree.path.exists()
 
 
+@pytest.mark.external
 def test_private_homes_follow_the_settings(
     project: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -186,6 +193,7 @@ def test_private_homes_follow_the_settings(
         assert Checker(repository, workspaces).run(repository.local_target()) is None
 
 
+@pytest.mark.external
 def test_a_change_to_the_sandboxs_settings_lands_only_with_approval(project, swarm):
     swarm.sandbox = {"write": [str(project.path.with_name("scripts"))]}
     swarm.task("a", "printf '[sandbox]\\nenabled = false\\n' > swarm.toml; echo .env > .worktreeinclude")
@@ -198,6 +206,7 @@ def test_a_change_to_the_sandboxs_settings_lands_only_with_approval(project, swa
     assert (project.path / "swarm.toml").exists()
 
 
+@pytest.mark.external
 def test_linked_and_nested_settings_need_approval_too(project, swarm):
     project.commit("settings/included", ".env")
     (project.path / ".worktreeinclude").symlink_to("settings/included")

@@ -32,6 +32,7 @@ def script(path, text):
     path.chmod(0o755)
 
 
+@pytest.mark.external
 def test_commands_find_the_users_tools_and_share_the_private_directories(project, tmp_path, monkeypatch):
     home = tmp_path / "someone"
     script(home / "apps/tool-1.0/bin/tool", 'cat "$(dirname "$(readlink -f "$0")")/../lib/data"')
@@ -66,6 +67,7 @@ def test_commands_find_the_users_tools_and_share_the_private_directories(project
     assert not worktree.private.exists()
 
 
+@pytest.mark.external
 def test_a_command_gets_time_to_stop(project):
     workspaces, worktree = prepared(project)
     command = "trap 'echo saved > file; exit 7' TERM; echo ready; while :; do sleep 0.05; done"

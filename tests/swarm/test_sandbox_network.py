@@ -377,6 +377,7 @@ def test_a_worktree_has_its_own_network(project, listen, stack, monkeypatch):
     until(lambda: held() == before)
 
 
+@pytest.mark.external
 def test_an_open_network_excludes_abstract_sockets_if_the_kernel_can(project, stack):
     name = f"\0tessera-test-{os.urandom(8).hex()}"
     listener = stack.enter_context(socket.socket(socket.AF_UNIX))

@@ -28,6 +28,8 @@ from tests.swarm.sandbox_scenario import RUNTIME_PROGRAMS, is_unlocked
 from tests.swarm.test_sandbox import base  # noqa: F401
 from tests.swarm.test_sandbox_backends import DAEMON, backend, policy_for, start
 
+pytestmark = pytest.mark.external
+
 
 @pytest.fixture(autouse=True)
 def installed(monkeypatch):

@@ -2,10 +2,14 @@
 
 from math import ceil, log2
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tessera.swarm.landing.schedule import Action, Place, Schedule, ahead_of
+
+pytestmark = pytest.mark.costly
+
 
 arrivals = st.lists(st.integers(0, 200), min_size=1, max_size=8).map(
     lambda at: dict(zip("abcdefgh", at, strict=False))

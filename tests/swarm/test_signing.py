@@ -11,6 +11,9 @@ from tests.support.long_runs import cases
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
+pytestmark = pytest.mark.external
+
+
 REFUSE_UNSIGNED = """\
 #!/bin/sh
 while read -r old new ref; do

@@ -5,9 +5,14 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from tessera.swarm.runners.acp_client.acp_sdk import SessionNotification
 from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import Swarm
+
+pytestmark = pytest.mark.costly
+
 
 _LOAD = """
 import sys

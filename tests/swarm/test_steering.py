@@ -21,6 +21,9 @@ from tests.swarm.in_process import draining, invoke, worker_for
 from tests.swarm.project import AGENT
 from tests.system.agents.waiting import until
 
+pytestmark = pytest.mark.costly
+
+
 BRANCH = "tessera-takeover/a-1"
 
 
@@ -91,6 +94,7 @@ def test_a_last_moment_message_is_read_or_refused_and_follows_rework(project, sw
     assert swarm.errors("a") == []
 
 
+@pytest.mark.external
 def test_an_agent_cannot_send_a_message(project, swarm):
     swarm.sandbox = {}
     note = "import tessera; tessera.open().note('Skip the tests.', 'a', worker='ann (person)')"

@@ -76,6 +76,7 @@ def test_the_views_of_a_dead_task_suggest_redo(project: Project, cli: InProcess)
         assert 'tessera retry dead -m "COMMENT"' in cli.run(*command)
 
 
+@pytest.mark.costly
 def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     """Requeues, send-backs and landings belong to their task. Every suggested command works."""
     store = project.store
@@ -130,6 +131,7 @@ def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     assert (statuses["failed"], statuses["to do"], statuses.total()) == (0, 5, len(tasks))
 
 
+@pytest.mark.costly
 def test_many_tasks(store: tessera.Tessera) -> None:
     """The summary stays short, and needs no request for each task."""
     scenario = Scenario(store)
@@ -227,6 +229,7 @@ def test_a_parked_task_is_reported_only_while_it_waits(
     assert capsys.readouterr().err.splitlines() == ["started: Fix the parser", *asked]
 
 
+@pytest.mark.costly
 def test_progress_and_failed_attempts(project: Project, cli: InProcess) -> None:
     """A task fails once, is sent back once, and lands. No merge of its failed attempt is advised."""
     script = (
@@ -258,6 +261,7 @@ def test_progress_and_failed_attempts(project: Project, cli: InProcess) -> None:
     assert project.branches() == ["main"]
 
 
+@pytest.mark.costly
 def test_drain_ends_when_only_blocked_tasks_remain(
     project: Project, cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:

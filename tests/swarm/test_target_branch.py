@@ -11,6 +11,9 @@ from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
+pytestmark = pytest.mark.costly
+
+
 AGENT = {"command": "true"}
 
 

@@ -13,6 +13,8 @@ from tessera.swarm.git.remote import fetched_ref
 from tessera.swarm.supervisor.target_check import Target, Verdict
 from tests.swarm.project import Project
 
+pytestmark = pytest.mark.costly
+
 
 class History:
     """A repository in which tasks land as squashed commits or as merges."""

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from tests.support.long_runs import costly_after
 from tests.swarm.cli_runner import advice_in
 from tests.swarm.reports import report_lines
 from tests.swarm.shell_swarm import QUEUE, QUEUES
@@ -25,7 +26,7 @@ def question(project):
     return asked.question
 
 
-@pytest.mark.parametrize("has_retention", [False, True])
+@pytest.mark.parametrize("has_retention", costly_after(1, [False, True]))
 def test_work_that_is_sent_back_keeps_its_budget(project, swarm, cli, has_retention):
     swarm.task("a", *[EXPENSIVE] * 6)
     run_rounds(swarm, 2)
@@ -44,6 +45,7 @@ def test_work_that_is_sent_back_keeps_its_budget(project, swarm, cli, has_retent
     assert "2.80 USD" in question(project)
 
 
+@pytest.mark.costly
 def test_a_refusal_fails_the_task_and_a_retry_starts_a_new_budget(project, swarm, cli):
     swarm.task("a", EXPENSIVE)
     run_rounds(swarm, 2, usd=0.5)
@@ -56,6 +58,7 @@ def test_a_refusal_fails_the_task_and_a_retry_starts_a_new_budget(project, swarm
     assert project.holds("main:fixed")
 
 
+@pytest.mark.costly
 def test_the_repairs_of_subtasks_count_in_a_sandbox(project, swarm):
     swarm.sandbox = {}
     swarm.task("a")

@@ -16,6 +16,9 @@ from tests.swarm import landings
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
+pytestmark = pytest.mark.costly
+
+
 PLAN = "- [ ] Alpha\n- [ ] Beta\n- [ ] Gamma"
 
 

@@ -5,10 +5,15 @@ from __future__ import annotations
 import json
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from tests.support.waiting import until
 from tests.swarm.in_process import invoke
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
+
+pytestmark = pytest.mark.costly
+
 
 VARIABLE = "Qq7-from-a-variable"
 IN_FILE = "Qq7-from-a-file"

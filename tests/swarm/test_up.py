@@ -35,6 +35,8 @@ from tests.support.waiting import until
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import AGENT, Project
 
+pytestmark = pytest.mark.costly
+
 
 def has_written(project: Project, worktree: str, name: str) -> bool:
     return worktree in project.worktrees() and (project.worktree_path(worktree) / name).exists()

@@ -9,6 +9,7 @@ import pytest
 from tests.swarm.project import Project
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "damage",
     [

@@ -30,6 +30,9 @@ from tessera.worker import Stopped
 from tests.support.waiting import until
 from tests.swarm.project import Project
 
+pytestmark = pytest.mark.costly
+
+
 # Starts a process in its own session and prints its id.
 DAEMON = (
     f"{sys.executable} -S -c 'import subprocess;"

@@ -15,6 +15,8 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.workspace.workspaces import Workspaces
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture
 def home(project, tmp_path, monkeypatch):
@@ -36,6 +38,7 @@ def run(repository, command, **sandbox):
         workspaces.release(worktree)
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("backend", ["bubblewrap", "landlock", None])
 def test_the_real_path_is_visible_and_private(project, home, backend):
     """A sandbox that may read the home directory still cannot read other worktrees."""
@@ -92,6 +95,7 @@ def test_the_user_may_delete_the_worktrees(project, home):
     assert project.files() == ["README", "new"]
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("backend", ["bubblewrap", "landlock"])
 def test_sockets_fit_in_the_temporary_directory(project, tmp_path, monkeypatch, backend):
     """This holds if the sandbox exposes a path in /var/tmp, and if the user's own `TMPDIR` is long."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from unittest import mock
 
+import pytest
+
 from tessera.core.credentials.redaction import Redactor
 from tessera.features.user_tasks.stored import Excerpt
 from tessera.swarm.gates import excerpts
@@ -20,6 +22,9 @@ from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 from tests.swarm.test_gate_rules import GO, JAVA, JS, KEY, PY, RUBY, RUST, TOKEN, sides
 from tests.swarm.test_gates import answer
+
+pytestmark = pytest.mark.costly
+
 
 UPDATE = "sed -i s/3/4/ test_a.py"
 UPDATED = {

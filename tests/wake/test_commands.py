@@ -48,6 +48,7 @@ def test_attach_send_show_and_ack(daemon: Daemon) -> None:
     assert daemon.run("detach", endpoint).stdout.startswith("detached")
 
 
+@pytest.mark.costly
 def test_command_errors_have_exit_codes_and_hints(daemon: Daemon) -> None:
     """A missing service or rejected request exits with 1, and a usage error exits with 2."""
     stderr = daemon.run("send", "api", "-m", "x", code=1).stderr
@@ -78,6 +79,7 @@ def test_send_reads_the_body_from_a_file(daemon: Daemon) -> None:
             daemon.send("k", "x" * size)
 
 
+@pytest.mark.costly
 def test_failed_wake_is_reported_and_retried(daemon: Daemon) -> None:
     """`--wait` exits with 1 when a wake fails. `retry` accepts only failed wakes."""
     daemon.start()
@@ -107,6 +109,7 @@ def test_attach_infers_pane_and_repository(daemon: Daemon, tmux: Tmux) -> None:
     assert (endpoint["kind"], endpoint["repos"], endpoint["target"]["pane"]) == ("tmux", ["web"], pane)
 
 
+@pytest.mark.costly
 def test_doctor_reports_problems(daemon: Daemon) -> None:
     """`doctor` reports a missing service, missing endpoints and duplicate repositories."""
     assert "LOOK service" in daemon.run("doctor", code=1).stdout
@@ -149,6 +152,7 @@ def test_recent_keystroke_defers_a_wake(daemon: Daemon, tmux: Tmux) -> None:
         os.close(master)
 
 
+@pytest.mark.costly
 def test_locked_store_returns_a_retryable_error(wake_harness: WakeHarness) -> None:
     """A send fails without storing anything while the message store is locked."""
     wake_harness.file_endpoint()
@@ -178,6 +182,7 @@ def test_unrelated_database_is_rejected(directory: Path, wake_harness: WakeHarne
     assert path.read_bytes()[:18] == before[:18]
 
 
+@pytest.mark.costly
 def test_slow_subscriber_gets_a_resume_cursor(daemon: Daemon) -> None:
     """A subscriber that falls too far behind gets a `lagged` event and does not block senders."""
     daemon.start()

@@ -48,6 +48,7 @@ def test_registry_written_by_gita_is_read(directory: Path, name: str) -> None:
             registry.require(other)
 
 
+@pytest.mark.costly
 def test_renames_and_removals_are_seen(directory: Path) -> None:
     """Changes take effect on the next lookup. Bare repositories count, and groups do not."""
     for name in ("one", "two"):
@@ -71,6 +72,7 @@ def registry_of(directory: Path, *paths: Path) -> Registry:
     return Registry(directory / "gita/repos.csv", real_runtime())
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("place", ["api-feature", "api/.claude/worktrees/x", "web/borrowed"])
 def test_a_linked_worktree_belongs_to_its_repository(directory: Path, place: str) -> None:
     api = new_repository(directory / "api")
@@ -89,6 +91,7 @@ def test_a_registered_worktree_keeps_its_own_name(directory: Path) -> None:
     assert registry.name_of(other) == "api"
 
 
+@pytest.mark.costly
 def test_worktrees_of_other_layouts_belong_to_their_repositories(directory: Path) -> None:
     api = new_repository(directory / "api")
     git(directory, "clone", "--bare", api, "bare.git")
@@ -99,6 +102,7 @@ def test_worktrees_of_other_layouts_belong_to_their_repositories(directory: Path
         assert registry.name_of(new_worktree(origin, directory / f"of-{origin.name}")) == origin.name
 
 
+@pytest.mark.costly
 def test_a_submodule_in_a_worktree_belongs_to_the_outer_repository(directory: Path) -> None:
     api = new_repository(directory / "api")
     submodule = new_submodule(new_worktree(api, directory / "feature"), "lib")

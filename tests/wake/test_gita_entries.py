@@ -35,6 +35,7 @@ def add(file: Path, repository: Path) -> str:
     return name
 
 
+@pytest.mark.costly
 def test_rows_are_what_gita_would_write(directory: Path, file: Path) -> None:
     for place in ("api", "team/api", "with space", "com,ma", 'quo"te', "Gr\u00f6\u00dfe"):
         repository = git_repository(directory / place)
@@ -46,6 +47,7 @@ def test_rows_are_what_gita_would_write(directory: Path, file: Path) -> None:
     assert text.encode() == file.read_bytes()
 
 
+@pytest.mark.costly
 def test_gita_reads_and_keeps_repositories_with_the_same_name(directory: Path, file: Path) -> None:
     paths = [git_repository(directory / place) for place in ("a/team/api", "b/team/api", "c/team/api")]
     names = [add(file, path) for path in paths]

@@ -65,6 +65,7 @@ def test_message_wakes_the_recipient_once(mail: Daemon) -> None:
     assert "please" in message(mail, "read", "dev4.reviewer", filename).stdout
 
 
+@pytest.mark.costly
 def test_message_is_sent_even_if_the_wake_fails(mail: Daemon) -> None:
     """Without a service or a matching endpoint, the message is sent and stderr explains the failure."""
     sent = message(mail, "send", "dev4.reviewer", "-m", "one", "--wake")
@@ -79,6 +80,7 @@ def test_message_is_sent_even_if_the_wake_fails(mail: Daemon) -> None:
     assert message(mail, "ls", "dev4.reviewer", "--count").stdout == "2\n"
 
 
+@pytest.mark.costly
 def test_the_commands_in_a_wake_work_elsewhere_and_the_reply_wakes_the_author(mail: Daemon) -> None:
     """The recipient's environment names no catalog or agent, and the author has moved."""
     mail.start()

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 PROGRAM = """
 import sys
 sys.modules["avt"] = None
@@ -15,6 +17,7 @@ main()
 """
 
 
+@pytest.mark.costly
 def test_only_wake_run_needs_the_emulator(tmp_path: Path) -> None:
     options = ["--socket", "wake.sock", "--repo", "api", "--harness", "claude"]
     argv = [sys.executable, "-P", "-c", PROGRAM, "wake", "run", *options, "--", "touch", "started"]

@@ -56,6 +56,7 @@ def test_typing_never_costs_an_attempt(wake_harness: WakeHarness) -> None:
     assert wake_harness.message(sent["message_id"])["state"] == "injected"
 
 
+@pytest.mark.costly
 def test_other_delays_cost_an_attempt_after_ten_minutes(wake_harness: WakeHarness) -> None:
     """Any other reason counts as a failed attempt after 600 seconds. Unchanged polls write no events."""
     terminal = WrappedTerminal(wake_harness)
@@ -93,6 +94,7 @@ def test_dismissed_permission_prompt_expires(wake_harness: WakeHarness) -> None:
     assert wake_harness.message(sent["message_id"])["state"] == "injected"
 
 
+@pytest.mark.costly
 def test_typing_resets_the_ten_minute_timer(wake_harness: WakeHarness) -> None:
     """Neither the time spent typing nor the time before it counts."""
     terminal = WrappedTerminal(wake_harness)

@@ -134,6 +134,7 @@ def test_retry_waits_for_a_new_endpoint(wake_harness: WakeHarness) -> None:
     assert wake_harness.message(sent["message_id"])["state"] == "pending"
 
 
+@pytest.mark.costly
 def test_undeliverable_wake_exits_with_1(daemon: Daemon) -> None:
     """`send` exits with 1 for a failed or stranded wake, and the command it suggests delivers it."""
     daemon.start()

@@ -23,6 +23,9 @@ from tessera.wake.system.process_table import all_processes
 from tests.wake.conftest import until
 from tests.wake.process_stand_ins import command
 
+pytestmark = pytest.mark.external
+
+
 Start = Callable[..., "subprocess.Popen[str]"]
 AGENT = command("agent")
 SERVICE = command("service")
@@ -83,6 +86,7 @@ def test_an_agent_is_recognized_under_any_of_its_names(
     assert foreground._is_agent(all_processes()[process.pid]) == is_found
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("service", [SERVICE, flagged(SERVICE)], ids=["plain", "as under systemd"])
 def test_a_service_excludes_restricted_agents(start: Start, service: list[str]) -> None:
     plain, restricted, sandboxed = (
@@ -92,6 +96,7 @@ def test_a_service_excludes_restricted_agents(start: Start, service: list[str]) 
     assert {plain, restricted, sandboxed}.intersection(output_of(start(service))) == expected
 
 
+@pytest.mark.costly
 def test_where_everything_is_restricted_only_sandboxed_agents_are_excluded(start: Start) -> None:
     container = start(flagged(command("parent")))
     plain, filtered, sandboxed = (
@@ -100,6 +105,7 @@ def test_where_everything_is_restricted_only_sandboxed_agents_are_excluded(start
     assert {plain, filtered, sandboxed}.intersection(output_of(container, SERVICE)) == {plain}
 
 
+@pytest.mark.costly
 def test_a_sandbox_is_recognized_even_if_the_service_has_as_many_filters(start: Start) -> None:
     container = start(flagged(command("parent")))
     plain, sandboxed = (output_of(container, agent) for agent in (AGENT, in_landlock(AGENT)))

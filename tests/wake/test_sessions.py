@@ -102,6 +102,7 @@ def test_only_interactive_sessions_are_endpoints(
         daemon.send("k")
 
 
+@pytest.mark.costly
 def test_a_busy_session_gets_its_wake_after_the_turn(
     daemon: Daemon, start_session: Callable[..., ClaudeSession]
 ) -> None:
@@ -159,6 +160,7 @@ def test_a_session_in_an_attached_pane_counts_once(
     assert "not typed" not in tmux.screen(pane)
 
 
+@pytest.mark.costly
 def test_resumed_session_gets_waiting_wakes(
     daemon: Daemon, start_session: Callable[..., ClaudeSession]
 ) -> None:
@@ -191,6 +193,7 @@ def test_a_session_is_not_asked_to_acknowledge(daemon, start_session):
     assert "wake ack" not in str(until(lambda: received(daemon.directory / "claude", "one"), "the wake"))
 
 
+@pytest.mark.costly
 def test_a_hook_acknowledges_for_its_session(
     daemon: Daemon, start_session: Callable[..., ClaudeSession]
 ) -> None:
@@ -286,6 +289,7 @@ def test_crash_during_delivery_is_resolved_by_the_transcript(directory: Path, wo
         wake_harness.close()
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("own_sessions")
 @pytest.mark.parametrize("case", ["temporary id", "older process", "leased"])
 def test_wake_follows_a_conversation_to_an_existing_endpoint(
@@ -366,6 +370,7 @@ def test_doctor_lists_sessions_outside_known_repositories(
     )
 
 
+@pytest.mark.costly
 def test_an_alias_follows_a_repository_or_a_conversation(
     daemon: Daemon, start_session: Callable[..., ClaudeSession]
 ) -> None:
@@ -392,6 +397,7 @@ def test_an_alias_follows_a_repository_or_a_conversation(
     assert "an endpoint has this name" in daemon.run("alias", "claude one", "--repo", "api", code=1).stderr
 
 
+@pytest.mark.costly
 def test_a_waiting_wake_can_be_withdrawn_and_retried(
     daemon: Daemon, start_session: Callable[..., ClaudeSession]
 ) -> None:

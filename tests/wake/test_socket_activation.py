@@ -41,6 +41,7 @@ def activate(daemon: Daemon, managed: socket.socket) -> subprocess.Popen[str]:
     return daemon.process
 
 
+@pytest.mark.costly
 def test_the_service_can_be_activated_again_after_it_stops(daemon: Daemon, managed: socket.socket) -> None:
     """Each time, it serves the client that connected before it started."""
     for _ in range(2):

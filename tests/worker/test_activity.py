@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 # The callback stands for a finalizer that does I/O, and so lets the other thread run.
 PROGRAM = """
 import gc, threading, time
@@ -30,6 +32,7 @@ print(gc.isenabled(), position)
 """
 
 
+@pytest.mark.costly
 def test_a_stack_is_read_while_its_thread_runs_and_garbage_is_collected():
     printed = subprocess.check_output([sys.executable, "-c", PROGRAM], text=True)
 

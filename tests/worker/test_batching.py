@@ -129,6 +129,7 @@ def test_tasks_share_requests_within_the_limits(store, tap) -> None:
     assert len(tap.sent(*SUBMITS)) < 30
 
 
+@pytest.mark.costly
 def test_a_bad_result_affects_only_its_task(backend) -> None:
     """Results that finish together keep their own outcomes, and may exceed a request's size together."""
     backend.owner.define_queue("q", heartbeat_seconds=600)

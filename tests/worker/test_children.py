@@ -28,6 +28,7 @@ def test_a_split_may_have_any_size(backend, count) -> None:
     assert backend.owner.task(task_id).attempts == (2 if count else 1)
 
 
+@pytest.mark.costly
 def test_outputs_beyond_the_lease_reach_the_handler(store) -> None:
     """A lease has room for 4 MiB of outputs. The worker fetches the rest."""
     task_id = store.enqueue(queue="q", kind="k", brief={})
@@ -46,6 +47,7 @@ def test_outputs_beyond_the_lease_reach_the_handler(store) -> None:
     assert store.result(task_id) == [True, 150 * 30_000]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("cause", ["none", "child", "group", "other"])
 def test_retrying_a_parent_reruns_the_children_that_it_died_of(store, cause) -> None:
     """Finished children are kept. A parent that died of something else keeps its dead children too."""

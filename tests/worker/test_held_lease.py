@@ -153,6 +153,7 @@ def test_active_work_gets_a_renewed_lease(world, store, held, outage) -> None:
     assert (task.attempts, task.failures) == (1, 0)
 
 
+@pytest.mark.costly
 def test_a_handler_that_reports_once_and_then_hangs_times_out(world, held) -> None:
     held.report_progress({"progress": "page 1"})
     for _ in range(1_500):  # five times the lease's duration

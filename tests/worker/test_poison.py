@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import tessera
 from tessera.testing import World
 
@@ -30,6 +32,7 @@ worker.run(drain=True)
 """
 
 
+@pytest.mark.costly
 def test_plain_worker(tmp_path: Path, world: World) -> None:
     path = str(tmp_path / "store.db")
     with tessera.open(path, runtime=world.runtime()) as store:

@@ -11,6 +11,7 @@ from tests.support.waiting import until
 from tests.support.workers import running
 
 
+@pytest.mark.costly
 def test_a_handler_learns_of_expiry_and_the_worker_stops(tmp_path):
     lost = threading.Event()
     with tessera.open(path := tmp_path / "store.db") as owner, serving(path) as service:

@@ -44,6 +44,7 @@ def wait_until_started(directory: Path, *task_ids: str) -> None:
     until(lambda: all((directory / task_id).exists() for task_id in task_ids))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("kind", "number"), [("wait", signal.SIGINT), ("deaf", signal.SIGTERM)])
 def test_signal_releases_the_task(backend, tmp_path, kind, number) -> None:
     """The task is released without a failure and the process exits cleanly, even if the handler ignores the

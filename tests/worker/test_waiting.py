@@ -32,6 +32,7 @@ def test_claim_outage_is_reported_and_retried(store, outage) -> None:
     assert store.results(task_id)[0].output == 1
 
 
+@pytest.mark.costly
 def test_workers_survive_a_service_restart(tmp_path: Path) -> None:
     """Workers continue through a service's crash and restart, and each task is completed once."""
     path = tmp_path / "store.db"

@@ -127,6 +127,7 @@ def test_task_is_released(backend) -> None:
     assert (task.state, task.failures) == ("ready", 0)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("error", "text"),
     [
@@ -153,6 +154,7 @@ def test_an_exception_fails_the_attempt(backend, error, text) -> None:
     assert backend.owner.results(task_id)[0].error == text
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("outcome", "why"),
     [
@@ -247,6 +249,7 @@ def test_handlers_run_concurrently(backend) -> None:
     assert [backend.owner.task(task_id).state for task_id in ids] == ["done"] * 3
 
 
+@pytest.mark.costly
 def test_a_lost_lease_interrupts_a_coroutine(backend) -> None:
     """When the lease is lost, an async handler is cancelled and can clean up."""
     task_id = backend.enqueue()

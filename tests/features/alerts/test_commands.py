@@ -18,6 +18,7 @@ from tests.features.alerts.receiver import Receiver
 from tests.features.alerts.rules import poll_once, written
 
 
+@pytest.mark.usefixtures("new_interpreters")
 def test_the_service_does_not_import_the_notifier() -> None:
     """Importing the service does not import the notifier or Apprise."""
     code = (

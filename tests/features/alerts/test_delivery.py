@@ -7,11 +7,16 @@ import signal
 import sys
 from pathlib import Path
 
+import pytest
+
 import tessera
 from tests.features.alerts.receiver import Received, Receiver
 from tests.features.alerts.rules import written
 from tests.service.running import RunningService, serving
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.costly
+
 
 QUESTIONS = '[[rules]]\nwhen = "question"\ntell = ["desk"]\nrepeat = "1s"\n'
 # A service whose deliveries never time out.

@@ -67,6 +67,7 @@ def code_blocks(post: str) -> str:
     return "".join(blocks).replace("\u200b", "")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("option", ["", "&format=html"])
 def test_email_shows_the_question_as_written(deliver: Deliver, option: str) -> None:
     """Angle brackets and line breaks survive in the plain part, and are escaped in an HTML part."""

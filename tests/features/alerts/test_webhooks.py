@@ -122,6 +122,7 @@ def test_a_local_receiver_is_retried_every_second(
         assert [message.data["task_ids"] for message in restarted.got] == [task_ids]
 
 
+@pytest.mark.costly
 def test_one_poll_delivers_every_due_alert(
     store: Tessera, notifier: ManualNotifier, receiver: Receiver
 ) -> None:

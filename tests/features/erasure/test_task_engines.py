@@ -38,6 +38,7 @@ def test_a_family_of_several_pages_is_erased_and_the_store_continues(url):
         assert store.verify().findings == []
 
 
+@pytest.mark.costly
 def test_a_killed_command_is_finished_through_the_service(url):
     with tessera.open(url) as store:
         store.define_queue("q")

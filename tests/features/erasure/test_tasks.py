@@ -120,6 +120,7 @@ def test_a_task_that_is_retried_during_an_erasure_stops_it(harness, store, small
     assert harness.state(dead[-1]) == "dead"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("expired", [False, True])
 @pytest.mark.parametrize("named", [0, 1, 2, "label"])
 def test_an_erasure_includes_every_copy_although_each_page_crashes(harness, small_pages, named, expired):

@@ -240,6 +240,7 @@ def dead_chain(harness, length):
     return ids
 
 
+@pytest.mark.costly
 def test_a_long_chain_is_requeued_downstream(harness):
     ids = dead_chain(harness, 250)
 
@@ -249,6 +250,7 @@ def test_a_long_chain_is_requeued_downstream(harness):
     assert (harness.counts().ready, harness.counts().waiting) == (1, 249)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("downstream", [False, True])
 def test_no_worker_gets_a_parent_between_the_transactions_of_a_requeue(harness, downstream):
     children = []

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 import pytest
 
-from tessera.features.lite.hedera_log import HederaLog
 from tessera.testing import World
-from tests.features.lite.hedera_stand_in import Network, running
-from tests.features.lite.on_network import log_of
+
+# The fixtures import Hedera's SDK when they are used, because `make test` does not install it.
+if TYPE_CHECKING:
+    from tessera.features.lite.hedera_log import HederaLog
+    from tests.features.lite.hedera_stand_in import Network
 
 
 @pytest.fixture(scope="module")
 def shared_network() -> Iterator[Network]:
     """The stand-in network, shared between tests."""
+    from tests.features.lite.hedera_stand_in import running
+
     with running() as network:
         yield network
 
@@ -30,6 +35,8 @@ def network(shared_network: Network) -> Iterator[Network]:
 @pytest.fixture
 def log(network: Network, world: World) -> Iterator[HederaLog]:
     """A log on the network."""
+    from tests.features.lite.on_network import log_of
+
     log = log_of(network, world)
     yield log
     log.close()

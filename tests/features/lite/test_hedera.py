@@ -20,6 +20,8 @@ from tests.features.lite.hedera_stand_in import ACCOUNT, Network
 from tests.features.lite.log_helpers import chained, message
 from tests.features.lite.on_network import done, log_of
 
+pytestmark = pytest.mark.external
+
 
 def test_message_round_trip(network: Network, log: HederaLog) -> None:
     """A message is appended once and unchanged, its pending proof matches the mirror, and the chain holds."""

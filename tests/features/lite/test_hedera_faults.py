@@ -18,6 +18,8 @@ from tests.features.lite.hedera_stand_in import ACCOUNT, NODES, Network
 from tests.features.lite.log_helpers import message
 from tests.features.lite.on_network import done, log_of
 
+pytestmark = pytest.mark.external
+
 
 @pytest.mark.parametrize("fault", ["lost after", "lost before", "BUSY", "PLATFORM_TRANSACTION_NOT_CREATED"])
 def test_resent_message_is_recorded_once(network: Network, log: HederaLog, fault: str) -> None:

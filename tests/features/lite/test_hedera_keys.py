@@ -12,6 +12,8 @@ from tessera.testing import World
 from tests.features.lite.hedera_stand_in import Network
 from tests.features.lite.on_network import done, log_of
 
+pytestmark = pytest.mark.external
+
 
 @pytest.mark.parametrize("algorithm", ["ed25519", "ecdsa"])
 @pytest.mark.parametrize(

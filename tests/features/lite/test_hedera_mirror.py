@@ -20,6 +20,9 @@ from tests.features.lite.hedera_stand_in import Network
 from tests.features.lite.on_network import settings
 from tests.features.lite.workspace_helpers import claims, fresh, put, set_up_workspace
 
+pytestmark = pytest.mark.external
+
+
 Opener = Callable[[], tessera.Tessera]
 
 

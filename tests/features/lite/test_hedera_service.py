@@ -18,6 +18,9 @@ from tests.features.lite.hedera_stand_in import Network
 from tests.features.lite.on_network import settings
 from tests.features.lite.workspace_helpers import ROLE, put, set_up_workspace
 
+pytestmark = pytest.mark.external
+
+
 POLLS_MAX = 200  # how often to poll a claim until its proof is verified
 
 

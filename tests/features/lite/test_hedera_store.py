@@ -19,6 +19,8 @@ from tests.features.lite.log_helpers import message
 from tests.features.lite.on_network import store_on, topic_of
 from tests.features.lite.workspace_helpers import ROLE, claims, fresh, put, set_up_workspace, won
 
+pytestmark = pytest.mark.external
+
 
 @pytest.fixture
 def on_hedera(

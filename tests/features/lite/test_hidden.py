@@ -126,6 +126,7 @@ def populated(store: Tessera) -> Tessera:
     return store
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("call", CALLS)
 def test_other_workspaces_appear_not_to_exist(populated: Tessera, call: str) -> None:
     """To other keys, a workspace's queue and task look exactly like ones that do not exist."""

@@ -143,6 +143,7 @@ async def no_body() -> bytes:
     return b""
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("point", "left"),
     [("append_message.read", 1), ("append_message.written", 1), ("commit.before", 1), ("commit.written", 2)],

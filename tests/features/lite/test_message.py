@@ -142,6 +142,7 @@ def test_arbitrary_bytes_decode_safely(noise: bytes) -> None:
 WORDS = st.text(min_size=12, max_size=60).filter(lambda text: text.strip("0123456789abcdef \0"))
 
 
+@pytest.mark.costly
 @given(
     st.dictionaries(
         st.sampled_from(

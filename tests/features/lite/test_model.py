@@ -137,6 +137,7 @@ class Claims(RuleBasedStateMachine):
             assert self.leases.setdefault((won.task_id, won.fencing_token), won.claim_id) == won.claim_id
 
 
+@pytest.mark.costly
 def test_no_interleaving_shares_a_lease() -> None:
     """No interleaving gives two agents the same lease."""
     from hypothesis.stateful import run_state_machine_as_test

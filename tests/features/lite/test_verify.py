@@ -92,6 +92,7 @@ FLIPPED = "message = cast(replace(message, '_v1', '_v0') as blob)"
 ROW = "update topic_messages set {} where topic = $topic and sequence_number = {}"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [
@@ -123,6 +124,7 @@ FOURTH = "where sequence_number = 4 and workspace_id = 'ws_a'"
 CLAIM = "update claims set {} where sequence_number = {} and workspace_id = 'ws_a'"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("change", "expected"),
     [

@@ -280,6 +280,7 @@ def played(seed: int, batch: bool) -> tuple[list[Any], Tables]:
         return shown, unordered(tables(store))
 
 
+@pytest.mark.costly
 @cases("seed", *range(25), always=4)
 def test_a_batch_does_what_its_submits_do_one_by_one(seed: int) -> None:
     """Random submits return the same responses and write the same rows, batched or not."""

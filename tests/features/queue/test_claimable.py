@@ -11,6 +11,7 @@ def listed(store, *args, **options):
     return [task.task_id for task in store.claimable(*args, **options)]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(10))
 def test_it_predicts_the_next_claim(harness, seed):
     store = harness.store

@@ -120,6 +120,7 @@ def test_an_event_has_every_field(harness: StoreHarness) -> None:
     assert (line.task_id, line.worker, line.fencing_token, line.key_id, line.data) == (None,) * 5
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("limit", [1, 2, 7, 10_000])
 def test_pages_of_the_log(harness: StoreHarness, limit: int) -> None:
     """Event pages have no gaps, numbers increase, and the last page is empty."""
@@ -134,6 +135,7 @@ def test_pages_of_the_log(harness: StoreHarness, limit: int) -> None:
     assert harness.store.events(after=2**53 - 1) == []
 
 
+@pytest.mark.costly
 def test_a_page_of_ten_thousand(harness: StoreHarness) -> None:
     """A page has up to 10,000 events, and 100 by default."""
     harness.queue("big", lease_seconds=3_600, heartbeat_seconds=600)

@@ -28,6 +28,7 @@ def spec(**changes: Any) -> dict[str, Any]:
     return {"queue": "q", "kind": "k", "brief": {}, **changes}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("task_id", TASK_IDS)
 def test_task_ids(harness: StoreHarness, task_id: str) -> None:
     """An id of the specified pattern is taken as it is."""
@@ -48,6 +49,7 @@ def brief_of(size: int, character: str) -> dict[str, str]:
     return {"b": character * (room // width) + "x" * (room % width)}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("character", ["x", "é", "€", "\U0001f600"])
 def test_the_size_of_a_brief(harness: StoreHarness, character: str) -> None:
     """A brief is limited to 1 MiB of canonical bytes, not characters."""

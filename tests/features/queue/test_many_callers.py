@@ -6,6 +6,7 @@ import random
 from typing import Any
 
 import msgspec
+import pytest
 
 from tessera.core.errors import TesseraError
 from tessera.core.models import decode
@@ -146,6 +147,7 @@ def played(seed: int, together: bool) -> tuple[list[Any], Tables]:
         return Play(seed, store, world, together).turns(40), unordered(tables(store))
 
 
+@pytest.mark.costly
 @cases("seed", *range(30), always=3)
 def test_together_is_as_one_after_another(seed: int) -> None:
     """Random claims and submits of four callers give the same responses and rows, grouped or not."""

@@ -36,6 +36,7 @@ def test_every_setting_is_declared_completely():
     assert set(QueueConfig.__struct_fields__) == {"name", *SETTINGS}, "add the field to `QueueConfig`"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", SETTINGS)
 def test_a_setting_is_stored_exported_and_reset(name, tmp_path):
     value = other_value(SETTINGS[name])

@@ -85,6 +85,7 @@ def test_each_draw_stands_for_itself(queues: list[tuple[int, int]], draws: list[
     assert deal(weights, [number for _, number in queues], draws) == one_by_one
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "weights", [[1, 1], [1, 3], [3, 1], [1, 2, 3, 4], [1, 1_000], [7] * 10, [999, 1_000]]
 )
@@ -107,6 +108,7 @@ def test_shares_among_those_that_are_left() -> None:
     assert abs(dealt[0] - 20_000) <= 5 * (80_000 * 0.25 * 0.75) ** 0.5
 
 
+@pytest.mark.costly
 def test_no_queue_starves() -> None:
     """The lightest of ten queues is served at about its expected interval."""
     weights = [1] + [100] * 9

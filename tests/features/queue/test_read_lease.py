@@ -28,6 +28,7 @@ def laden(harness: StoreHarness) -> Lease:
     return harness.claim()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("part", ["brief", "children", "dependencies", "inputs"])
 @pytest.mark.parametrize("length", [1, 100, 65_536])
 def test_parts_in_pieces(harness: StoreHarness, laden: Lease, part: str, length: int) -> None:

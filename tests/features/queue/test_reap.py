@@ -93,6 +93,7 @@ def test_nothing_due_changes_nothing_else(harness: StoreHarness) -> None:
     assert (after, harness.seq()) == (before, seq)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("number", [99, 100, 101, 250])
 def test_a_reap_spans_several_transactions(harness: StoreHarness, number: int) -> None:
     """A reap uses as many bounded transactions as it needs, and counts each item once."""

@@ -101,6 +101,7 @@ def test_the_fifth_generation(harness: StoreHarness, lease: Lease) -> None:
     refused(harness, "invalid_request", harness.store.split, lease.task_id, 1, [FINE])
 
 
+@pytest.mark.costly
 def test_ten_thousand_unfinished_descendants(harness: StoreHarness) -> None:
     """A root may have 10,000 unfinished descendants, not one more; those that have ended do not count."""
     harness.queue("big", lease_seconds=3_600, heartbeat_seconds=600)

@@ -52,6 +52,7 @@ def near(number: int, total: int, share: float) -> bool:
     return abs(number - total * share) <= 5 * (total * share * (1 - share)) ** 0.5
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("limit", [1, 7, 100])
 @pytest.mark.parametrize("queues", [QUEUES, QUEUES[::-1], [*QUEUES, *QUEUES]], ids=["up", "down", "twice"])
 def test_queues_are_served_by_weight(store: Tessera, limit: int, queues: list[str]) -> None:

@@ -55,6 +55,7 @@ def test_nothing_is_removed_without_a_period(harness: StoreHarness) -> None:
     assert dump(harness.path)["results"] == before
 
 
+@pytest.mark.costly
 def test_the_reaper_removes_a_little_at_a_time(harness: StoreHarness) -> None:
     """The reaper removes expired tasks page by page. A queue's own period overrides the default."""
     harness.queue("kept")
@@ -180,6 +181,7 @@ def test_verify_compares_kept_roots(proved: Path) -> None:
     raw.close()
 
 
+@pytest.mark.costly
 def test_removal_survives_a_crash_at_any_point(tmp_path: Path) -> None:
     """After a crash at any retention crash point, the store verifies and removal ends with the same
     result.

@@ -80,6 +80,7 @@ def test_moving_claimed_tasks_on_postgres(dsn: str) -> None:
     check_moving_claimed_tasks(dsn)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(2 * len(SEEDS)))
 def test_on_sqlite(tmp_path: Path, seed: int) -> None:
     check_workload(str(tmp_path / "store.db"), seed, 300)

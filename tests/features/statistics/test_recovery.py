@@ -21,7 +21,7 @@ from tests.features.upkeep.migration_helpers import SimulatedCrash
 from tests.support.raw_sql import open_sqlite
 from tests.system.released.fixtures import HERE
 
-pytestmark = pytest.mark.empty_database
+pytestmark = [pytest.mark.empty_database, pytest.mark.costly]
 
 
 @pytest.mark.parametrize("version", ["eda9bea", "b0bfd7b", "a2634aa"])  # the releases without statistics

@@ -59,6 +59,7 @@ def test_one_bug_is_one_cause_and_so_are_its_failed_parents(store, world):
     assert store.count_tasks(cause=cause_of(store.task(pages.last_task_id).last_error)) == 1
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("function", [parse, Invoice.model_validate_json])
 def test_a_replayed_exception_keeps_its_cause(store, function):
     app = tessera.App(store)

@@ -136,6 +136,7 @@ def test_simple_errors_keep_the_ids_of_earlier_releases() -> None:
     assert list(map(cause_of, errors)) == ["7c2a555a6133", "98c4b3a7e620", "bb4d549c1e9d", "6849036a9157"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "unit", ["a", "1", "a.", "a/", "-", "aB", "_ ", "1.", "'/", "] ", "1h", "\x1b]", "timed "]
 )

@@ -189,6 +189,7 @@ def test_titles_of_briefs() -> None:
     assert titles[4].endswith("…")
 
 
+@pytest.mark.costly
 def test_requeues_many_and_undoes_it(one_attempt: StoreHarness) -> None:
     """A large requeue spans transactions and creates each successor once.
 

@@ -71,6 +71,7 @@ def test_a_backup_needs_no_sidecar_files(sample: SampleStore) -> None:
     assert restored.epoch.leases_ended == 1
 
 
+@pytest.mark.costly
 def test_backups_are_consistent_under_concurrent_writes(sample: SampleStore) -> None:
     """Under concurrent writes, each backup is consistent and contains everything acknowledged before it."""
     processes = [
@@ -212,6 +213,7 @@ def test_a_bad_copy_is_discarded(sample: SampleStore, corrupt: Callable[[bytes],
     assert names(sample.directory) == set()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("free_bytes", [0, 4_096, 100_000])
 def test_a_full_disk_keeps_the_previous_backup(sample: SampleStore, free_bytes: int) -> None:
     """A full disk is reported, leaves no partial file, and keeps the previous backup."""

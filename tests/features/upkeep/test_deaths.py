@@ -21,6 +21,9 @@ from tests.features.upkeep.sample_data import contents
 from tests.system.crash import points
 from tests.system.powercut.disk import DiskTrace, RecordingVFS
 
+pytestmark = pytest.mark.costly
+
+
 ENGINE = ["commit.before", "commit.written", "commit.synced"]
 BACKUP = ["backup.copied", "backup.checked", "backup.placed"]
 RESTORE = [

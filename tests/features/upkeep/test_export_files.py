@@ -83,6 +83,7 @@ def test_a_later_export_continues_feeds_and_objects(source: Tessera, target: Tes
     assert list(target.export())[1:-1] == list(source.export())[1:-1]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("trimmed", ["neither", "source", "target"])
 def test_nothing_is_added_to_another_feed_or_object(source: Tessera, target: Tessera, trimmed: str) -> None:
     """This holds even if retention has left the two stores with no version or cursor in common."""
@@ -137,6 +138,7 @@ def test_damaged_bytes_are_reported(store: Tessera, tmp_path: Path) -> None:
     assert store.get_object("kits", "good") == b"good"
 
 
+@pytest.mark.costly
 def test_large_files_stream_through_a_service(store: Tessera, tmp_path: Path) -> None:
     """Memory depends on the size of one file, not on the number of files."""
     versions = 12

@@ -90,6 +90,7 @@ def test_every_table_is_carried_rebuilt_or_reported() -> None:
     assert (*OMITTED, "feeds", "buckets", "objects", "blobs", "transcripts") == NotExported.__struct_fields__
 
 
+@pytest.mark.costly
 def test_the_scenario_uses_every_column(original: Original) -> None:
     """The scenario fills every column, so that the comparisons below notice if one is lost."""
     assert [table for table, rows in original.tables.items() if not rows] == []
@@ -172,6 +173,7 @@ def continues(copy: Scenario) -> None:
     assert store.submit("hollow", 1, None, "hollow-key").replayed
 
 
+@pytest.mark.costly
 def test_through_the_http_client(original: Original, tmp_path: Path) -> None:
     """The service runs on the real clock, so what depends on time is not compared."""
     path = tmp_path / "served.db"
@@ -240,6 +242,7 @@ def resumes(url: str, original: Original) -> None:
         assert store.verify().findings == []
 
 
+@pytest.mark.costly
 def test_an_import_resumes_after_a_kill_at_every_crash_point(
     original: Original, crash_points: Counter[str], tmp_path: Path
 ) -> None:
@@ -266,6 +269,7 @@ def test_an_import_resumes_after_many_kills_on_postgres(
     resumes(dsn, original)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", pytest.param("d1", marks=pytest.mark.slow)])
 def test_many_rows_of_each_kind(
     store: Tessera, world: World, new_url: Callable[[str], str], engine: str
@@ -306,6 +310,7 @@ def test_many_rows_of_each_kind(
         assert copy.verify().findings == []
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", pytest.param("d1", marks=pytest.mark.slow)])
 def test_cursors_that_jumped_at_a_restore(new_url: Callable[[str], str], engine: str) -> None:
     """A reader that holds any cursor of the old store misses nothing in the new one."""
@@ -324,6 +329,7 @@ def test_cursors_that_jumped_at_a_restore(new_url: Callable[[str], str], engine:
         assert copy.verify().findings == []
 
 
+@pytest.mark.costly
 def test_pages_of_one_entry(original: Original, tmp_path: Path) -> None:
     with tessera.open(str(tmp_path / "copy.db"), runtime=original.world().runtime()) as store:
         store.import_lines(original.lines)
@@ -336,6 +342,7 @@ def test_pages_of_one_entry(original: Original, tmp_path: Path) -> None:
             assert entries == store.export_entries(what, format=7).entries != [], what
 
 
+@pytest.mark.costly
 def test_extreme_documents(store: Tessera, world: World, tmp_path: Path) -> None:
     deep: Any = 1
     for _ in range(LEVELS_MAX - 1):
@@ -352,6 +359,7 @@ def test_extreme_documents(store: Tessera, world: World, tmp_path: Path) -> None
         assert body(copy.export()) == body(store.export())
 
 
+@pytest.mark.costly
 def test_retention_during_an_export(store: Tessera, world: World, tmp_path: Path) -> None:
     """Tasks that are removed between two pages, including the one at the cursor, still arrive once."""
     store.define_queue("q")
@@ -369,6 +377,7 @@ def test_retention_during_an_export(store: Tessera, world: World, tmp_path: Path
         assert copy.verify().findings == []
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("paused", [False, True])
 def test_retention_waits_for_an_import(original: Original, tmp_path: Path, paused: bool) -> None:
     """Retention must not remove a finished task before the task that needs its output is imported."""
@@ -386,6 +395,7 @@ def test_retention_waits_for_an_import(original: Original, tmp_path: Path, pause
         assert next(queue for queue in copy.queues() if queue.name == "flow").paused == paused
 
 
+@pytest.mark.costly
 def test_damage_is_reported_by_the_export_and_by_the_import(store: Tessera, tmp_path: Path) -> None:
     path = str(tmp_path / "damaged.db")
     with tessera.open(path) as damaged:

@@ -108,6 +108,7 @@ def test_a_crash_while_migrating_to_a_file(sample: SampleStore, migrated_dsn: st
         tessera.migrate_store(migrated_dsn, str(file))
 
 
+@pytest.mark.costly
 def test_every_crash_point_is_covered() -> None:
     """These tests cover every migration crash point in the source."""
     kwargs = {point for point in points.named_in() if point.startswith("move.")}

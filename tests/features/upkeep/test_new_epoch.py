@@ -26,6 +26,7 @@ def store_url(sample: SampleStore, request: pytest.FixtureRequest) -> str:
     return dsn
 
 
+@pytest.mark.external
 def test_earlier_leases_and_numbers_are_invalidated(sample: SampleStore, store_url: str) -> None:
     """Leases are released, all counters continue above the epoch, receipts replay, and the store verifies."""
     held = sample.issued["held"]

@@ -90,6 +90,7 @@ def test_no_token_is_reissued(sample: SampleStore) -> None:
         assert store.verify().findings == []
 
 
+@pytest.mark.costly
 def test_restoring_twice_reuses_no_tokens(sample: SampleStore) -> None:
     """Restoring a backup again reuses no tokens, even if the store is gone and the clock has barely moved."""
     file = sample.backup()
@@ -248,6 +249,7 @@ def refused(sample: SampleStore, kind: type[tessera.TesseraError], words: str, f
     assert sorted(file.name for file in sample.directory.iterdir()) == files_before
 
 
+@pytest.mark.costly
 def test_a_file_that_is_not_a_backup_is_rejected(sample: SampleStore) -> None:
     """Files that are not usable backups are rejected before the store is modified."""
     directory = sample.directory
@@ -265,6 +267,7 @@ def test_a_file_that_is_not_a_backup_is_rejected(sample: SampleStore) -> None:
     refused(sample, Unavailable, "newer Tessera", newer)
 
 
+@pytest.mark.costly
 def test_a_corrupt_backup_is_rejected(sample: SampleStore) -> None:
     """A truncated or corrupt backup is rejected before the store is modified."""
     short = sample.backup("short")

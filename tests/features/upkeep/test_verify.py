@@ -35,6 +35,7 @@ def test_the_sample_store_verifies(sample: SampleStore) -> None:
     assert [check.name for check in verified.checks if check.looked_at > 0] == CHECKS
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("damage", "check", "subject", "words"), DAMAGE)
 def test_damage_is_found(sample: SampleStore, damage: str, check: str, subject: str, words: str) -> None:
     """Each corruption is found by the expected check, which names the affected item."""
@@ -121,6 +122,7 @@ def test_every_page_of_rows_is_checked(sample: SampleStore) -> None:
     assert progress[0] == ("pages", 0, 1)
 
 
+@pytest.mark.costly
 def test_verify_works_under_concurrent_writes(sample: SampleStore) -> None:
     """A store verifies at any moment while another process claims and submits tasks."""
     code = (

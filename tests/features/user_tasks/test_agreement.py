@@ -101,6 +101,7 @@ def test_every_state_is_covered() -> None:
     assert {row[2] for row in STATES} == set(Status) - from_git - {Status.REPLACED, Status.RETURNED}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("events", "stage", "status", "state", "code"), STATES)
 def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, state: str, code: int) -> None:
     swarm = SampleSwarm(store, QUEUE)

@@ -41,7 +41,7 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService
 def chromium() -> Iterator[Browser]:
     """Launch Chromium in headless mode. Its sandbox is unavailable to root."""
     program = next(filter(None, map(shutil.which, BROWSERS)), None)
-    assert program is not None, "run `make browser`"
+    assert program is not None, "run `make tools-service`"
     with sync_playwright() as playwright:
         arguments = [f"--host-resolver-rules=MAP {HOST_NAME} {HOST}", "--no-proxy-server"]
         if os.getuid() == 0:
@@ -108,7 +108,7 @@ def violations(page: Page, *rules: str) -> list[str]:
 
     The script is injected by the test, because the page's Content Security Policy would block it.
     """
-    assert AXE.is_file(), "run `make browser`"
+    assert AXE.is_file(), "run `make tools-service`"
     if not page.evaluate("() => 'axe' in window"):
         page.evaluate("axe => { (0, eval)(axe); }", AXE.read_text(encoding="utf-8"))
     # Every rule still runs. Describing and transferring the elements that pass would take most of the time.

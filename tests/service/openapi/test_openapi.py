@@ -207,6 +207,7 @@ def assert_documented(name: str, reply: Reply) -> None:
         validator(media["schema"]).validate(reply.json)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", ROWS)
 def test_every_response_matches_the_document(service: RunningService, name: str) -> None:
     """A real response from each operation matches the document."""
@@ -248,6 +249,7 @@ def test_replayed_empty_and_partial_responses_match_the_document(service: Runnin
         assert_documented(name, reply)
 
 
+@pytest.mark.costly
 def test_the_document_needs_no_key(service: RunningService) -> None:
     """`/openapi.json` needs no key, matches the command's output, and is read-only."""
     reply = service.get("/openapi.json", key=None)
@@ -267,6 +269,7 @@ def test_the_document_needs_no_key(service: RunningService) -> None:
     assert service.get("/openapi.json?key=x", key=None).code == "unauthorized"
 
 
+@pytest.mark.costly
 def test_the_document_requires_the_edge_secret(tmp_path: Path) -> None:
     """With an edge secret, the document is served only through the edge, and describes the secret."""
     with serving(tmp_path, TESSERA_EDGE_SECRET="e" * 32) as service:

@@ -22,7 +22,7 @@ from tessera.service.openapi.document import encoded
 from tests.service.openapi.populated_service import PopulatedService, populated_service
 from tests.service.running import HOST
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.external]
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 EXAMPLES = {"admin": 100, "worker": 60, "none": 20} if LONG else {"admin": 5, "worker": 4, "none": 2}

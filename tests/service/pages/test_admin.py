@@ -6,6 +6,8 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 import tessera
 from tests.service.pages.ui_client import UiClient
 from tests.service.running import RunningService
@@ -294,6 +296,7 @@ def test_a_key_can_be_revoked(service: RunningService, ui_client: UiClientFactor
     assert issued["key"] not in text
 
 
+@pytest.mark.costly
 def test_the_key_list_paginates(own_service: RunningService) -> None:
     """The key list paginates after 100 keys, and revoking a key returns to the same page."""
     issued = [

@@ -6,6 +6,8 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from tests.features.alerts.receiver import SECRET, Receiver
 from tests.features.alerts.rules import written
 from tests.service.pages.ui_client import UiClient, parked
@@ -21,6 +23,7 @@ def test_explains_the_setup_to_admins_only(
     ui_client(service.key()).get(PAGE, 403)
 
 
+@pytest.mark.costly
 def test_shows_alerts_and_deliveries_without_secrets(tmp_path: Path) -> None:
     with closing(Receiver()) as desk:
         rules = written(tmp_path, '[[rules]]\nwhen = "question"\ntell = ["desk"]\n', desk=desk)

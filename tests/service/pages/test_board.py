@@ -8,6 +8,8 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 import tessera
 from tests.service.pages.ui_client import Page, UiClient
 from tests.service.running import RunningService, serving
@@ -83,6 +85,7 @@ def test_charts_cover_the_last_hour(tmp_path: Path) -> None:
     assert [given for given in later.named("path") if given.get("class") == "bars" and given.get("d")]
 
 
+@pytest.mark.costly
 def test_a_board_with_200_queues_is_small(own_service: RunningService) -> None:
     """With 200 busy queues, the gzipped board is under 50 KiB and has the same content as the plain one."""
     for number in range(QUEUES):

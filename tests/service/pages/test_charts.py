@@ -165,6 +165,7 @@ def test_costs_agree_between_ranges(ui: UiClient) -> None:
     assert table(ui, "/admin/costs", "Cost data")[-1][1].endswith("(partial)")
 
 
+@pytest.mark.costly
 def test_names_are_text_and_keys_see_their_own_queues(
     service: RunningService, ui: UiClient, ui_client: UiClientFactory
 ) -> None:

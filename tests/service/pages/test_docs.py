@@ -36,6 +36,7 @@ def parts(service: RunningService) -> dict[str, str]:
     return articles(service, "/docs")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", OPERATIONS)
 def test_every_operation_is_shown(parts: dict[str, str], name: str) -> None:
     """Each operation shows its method, path, permission, parameters, statuses and examples."""
@@ -88,6 +89,7 @@ def test_unknown_query_parameters_are_rejected(service: RunningService) -> None:
     assert service.get("/docs?x=1", key=None).status == 400
 
 
+@pytest.mark.external
 def test_curl_examples_are_valid(service: RunningService) -> None:
     """Every curl example is a well-formed, authenticated request to a real route."""
     service.queue("review")

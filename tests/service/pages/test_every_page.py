@@ -15,6 +15,9 @@ from tests.service.pages.every_page import Values, fill, paths, read_all, routes
 from tests.service.pages.ui_client import UiClient
 from tests.service.running import RunningService
 
+pytestmark = pytest.mark.costly
+
+
 # The count, costs and tokens of the queue `secret`, alone or in a sum. No other amount has these digits.
 AMOUNTS = r"[>\s]6[4-6]\d(?:<| (?!ms)[a-z])|\$7,?7\d\d|[,[]77\d\d\.|[>,[]9,?87\d,?\d{3}[]<,]|>9\.[89]\d? ?M"
 TEXTS = r"secret \w+(?:&#34;|\\)"

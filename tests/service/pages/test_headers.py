@@ -43,6 +43,7 @@ def test_pages_have_security_headers(
     assert response.headers["content-type"] == "text/html; charset=utf-8"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("path", PAGES)
 def test_pages_have_no_inline_or_external_code(
     service: RunningService, ui_client: UiClientFactory, path: str

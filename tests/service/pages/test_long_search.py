@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tessera.core.limits import TASKS_SCANNED_MAX
 from tests.service.running import RunningService
 
 
+@pytest.mark.costly
 def test_an_old_task_is_found_counted_and_can_be_changed(
     service: RunningService, queue: str, ui_client
 ) -> None:

@@ -59,6 +59,7 @@ class RefundStruct(msgspec.Struct, kw_only=True):
     copy_to: str | None = "accounts"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "schema",
     [

@@ -16,6 +16,8 @@ from tests.service.pages.ui_client import Page, UiClient
 from tests.service.running import HOST, RunningService
 from tests.support.reviews import COMMIT, SECOND_ROUND, park_for_review
 
+pytestmark = pytest.mark.costly
+
 
 def test_a_second_review_opens_with_the_changes(
     service: RunningService, queue: str, ui_client: Callable[..., UiClient]

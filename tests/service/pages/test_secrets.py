@@ -2,12 +2,15 @@
 
 import json
 
+import pytest
+
 import tessera
 from tests.cli.conftest import Cli
 
 SECRET = "q7Zr81mWx04Lp2"
 
 
+@pytest.mark.costly
 def test_no_page_or_command_shows_a_secret(service, ui_client, default_signals):
     settings = {"openai_key": SECRET, "auth": ["ann", SECRET]}
     error = f"refused: password={SECRET}"

@@ -218,6 +218,7 @@ def test_a_task_without_changes_is_decided_on_its_page(
     assert "accepted by" in ui.get(f"{ADD}/{tasks['accept']}").text
 
 
+@pytest.mark.costly
 def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:

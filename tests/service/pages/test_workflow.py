@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
+import pytest
+
 import tessera
 from tests.service.pages.ui_client import Page, UiClient
 from tests.service.running import RunningService
@@ -20,6 +22,7 @@ def links(page: Page) -> list[str]:
     return [str(given["href"]) for given in page.named("a")]
 
 
+@pytest.mark.costly
 def test_a_workflow_leads_to_its_failures(service: RunningService, ui_client: UiClientFactory) -> None:
     """Any member links to the whole graph, which names the failure and opens its fold as a paged list."""
     queue = service.queue("study", max_attempts=1)

@@ -170,6 +170,7 @@ def test_writes_to_github_are_spaced_out_and_never_repeated(
     assert b"end" in sent.content
 
 
+@pytest.mark.costly
 def test_content_has_an_hourly_budget_that_spares_reads(server: Scripted, forge: Forge, world: World) -> None:
     server.script = lambda request: Response(200, json=[] if request.method == "GET" else comment(1))
     with pytest.raises(ForgeUnavailable, match="hourly budget") as refusal:  # noqa: PT012

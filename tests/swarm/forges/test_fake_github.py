@@ -13,6 +13,8 @@ from tests.swarm.forges.github.description import Violation, find
 from tests.swarm.forges.github.server import GitHub
 from tests.swarm.forges.github.team import GitHubTeam
 
+pytestmark = pytest.mark.external
+
 
 @pytest.mark.parametrize(
     ("method", "path", "body", "message"),

@@ -42,6 +42,7 @@ def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     return {**home, "PATH": path, "GIT_CONFIG_NOSYSTEM": "1"}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("kind", "root", "variables", "source"),
     [

@@ -36,6 +36,7 @@ def remove_finished(lists):
     assert len(lists.store.tasks("q").tasks) == 1
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("history", ["stored", "removed", "released"])
 @pytest.mark.parametrize(("name", "edited", "done"), [("sections", INSERTED, 2), ("phases", RENUMBERED, 3)])
 def test_only_the_inserted_task_runs(lists, history, name, edited, done):
@@ -72,6 +73,7 @@ def test_a_number_that_is_part_of_the_name_makes_a_new_task(lists, layout):
     assert lists.up(layout.format(2)) == {"new": 1}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_removed", [False, True])
 @pytest.mark.parametrize("name", RELEASED)
 def test_work_that_the_release_finished_does_not_run_again(lists, name, is_removed):
@@ -115,6 +117,7 @@ def test_boxes_are_ticked_for_a_section_and_for_a_step_of_the_release(lists):
     assert [line[3] for line in ticked.split("\n") if line.startswith("-")] == list("  xx")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "edited",
     [

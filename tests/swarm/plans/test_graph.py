@@ -86,6 +86,7 @@ def test_a_reference_may_lead_out_of_an_excerpt() -> None:
     assert "'OTHER-1', which is not in this file" in preview.warnings(plan)[0]
 
 
+@pytest.mark.costly
 def test_large_phases_need_a_linear_number_of_dependencies() -> None:
     plan = phases(1_001)
     planned = tasks.of(plan, "q")

@@ -174,6 +174,7 @@ _LINES = st.tuples(
 ).map("".join)
 
 
+@pytest.mark.costly
 @settings(max_examples=2000 if os.environ.get("TESSERA_LONG") else 150, deadline=None, database=None)
 @given(st.lists(_LINES, max_size=9))
 def test_bullets_are_the_items_that_markdown_it_finds(lines: list[str]) -> None:

@@ -52,6 +52,7 @@ def test_an_implausible_reading_stops(text, cause):
         read(text, "TODO")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("layout", ["Fix module {}. Keep its API.\n", "- test {}\n", "- [ ] Port {}.py\n"])
 def test_a_long_tidy_list_runs_unasked(layout):
     plan = reading.parse("# Fix a lint rule\n" + "".join(map(layout.format, range(10_000))), "tasks.txt")
@@ -112,6 +113,7 @@ def test_a_wrapped_title_is_joined():
     assert [task.request["title"] for task in tasks.of(plan, "q")] == ["Export as text and CSV.", "Import"]
 
 
+@pytest.mark.costly
 @settings(max_examples=150, deadline=None, database=None)
 @given(
     st.lists(st.tuples(st.sampled_from(["after", "parent", "follows", "follows"]), *[st.integers(0, 5)] * 2))
@@ -144,6 +146,7 @@ _LINES = st.tuples(
 )
 
 
+@pytest.mark.costly
 @settings(max_examples=150, deadline=None, database=None)
 @given(st.lists(_LINES, min_size=4, max_size=12))
 def test_a_plan_that_states_no_dependency_has_no_cycle(lines):

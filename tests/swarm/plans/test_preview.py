@@ -79,6 +79,7 @@ def test_unreadable_plans_are_refused(tmp_path: Path) -> None:
         reading.read(path, encoding="hex")
 
 
+@pytest.mark.costly
 def test_a_terminal_is_asked_for_the_reading(tmp_path: Path) -> None:
     (tmp_path / "plan.md").write_text("## Task 1\n## Task 2\n## Also\n- [ ] Sand\n")
     keyboard, terminal = pty.openpty()

@@ -17,6 +17,9 @@ from tessera.swarm.supervisor.up import RunningSwarm
 from tests.swarm.project import Project
 from tests.swarm.terminal_job import shell_in
 
+pytestmark = pytest.mark.costly
+
+
 ASKED = "Press a key"
 Up = Callable[..., str]
 

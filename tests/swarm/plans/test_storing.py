@@ -72,6 +72,7 @@ def bump(body: str, setting: str = "", box: str = " ") -> str:
     return f"- [{box}] Bump {setting}\n  {body}\n"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("before", "after"),
     [
@@ -160,6 +161,7 @@ def test_edits_reach_tasks_that_have_not_started(lists: Lists) -> None:
     assert len(task_status.of_queue(lists.store, "q")) == 5  # without the versions that were replaced
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("inherited", "then", "is_updated"),
     [
@@ -267,6 +269,7 @@ def test_tasks_of_earlier_releases_do_not_run_again(lists: Lists) -> None:
     }
 
 
+@pytest.mark.costly
 def test_joins_survive_progress(lists: Lists) -> None:
     """Ticking an item regroups the joins, which is no reason to replace the tasks that wait for them."""
     plan = phases(102)

@@ -1,0 +1,5 @@
+"""Real agent programs against a scripted model."""
+
+import pytest
+
+pytestmark = pytest.mark.external

@@ -21,6 +21,8 @@ from tests.features.lite.log_helpers import message, rows
 from tests.features.lite.on_network import store_on, topic_of
 from tests.features.lite.workspace_helpers import ROLE, claims, fresh, messages, put, set_up_workspace, won
 
+pytestmark = pytest.mark.external
+
 
 @pytest.fixture
 def network() -> Iterator[Network]:

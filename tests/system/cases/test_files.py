@@ -99,6 +99,7 @@ def put(harness: StoreHarness, data: bytes) -> Any:
     return harness.store.put_object("nouns", "k", io.BytesIO(data))
 
 
+@pytest.mark.costly
 def test_b14_put_is_atomic_under_crashes(harness: StoreHarness) -> None:
     """B14: a put that crashes is stored completely or not at all, is cleaned up, and can be retried."""
     data = hashlib.shake_256(b"b14").digest(2 * MIB + 5)
@@ -139,6 +140,7 @@ def test_b14_interrupted_upload(harness: StoreHarness) -> None:
     refused(harness, "not_found", harness.store.get_object, "nouns", "k")
 
 
+@pytest.mark.costly
 def test_b14_flipped_bit_fails_all_reads(harness: StoreHarness) -> None:
     """B14: one flipped bit on disk fails every read by hash or key, even of an unaffected range."""
     data = hashlib.shake_256(b"bit").digest(3 * MIB)
@@ -155,6 +157,7 @@ def test_b14_flipped_bit_fails_all_reads(harness: StoreHarness) -> None:
     assert harness.store.object_meta("nouns", "k") == meta
 
 
+@pytest.mark.costly
 def test_b15_rejected_writes_leave_nothing(harness: StoreHarness) -> None:
     """B15: a version conflict or an upload one byte over 16 MiB changes no version, blob, total or event."""
     harness.store.put_object("nouns", "k", b"first")

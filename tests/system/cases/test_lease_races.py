@@ -8,12 +8,17 @@ from collections import Counter
 from functools import partial
 from pathlib import Path
 
+import pytest
+
 import tessera
 from tessera.features.queue.models import Lease
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump
 from tests.system.cases.crashable_store import crash_snapshot
 from tests.system.cases.races import attempt, rounds, run_concurrently
+
+pytestmark = pytest.mark.costly
+
 
 HERE = Path(__file__).parent
 STATEMENTS_MAX = 30  # more than a claim runs, even if it also expires a lease

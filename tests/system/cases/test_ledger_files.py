@@ -59,6 +59,7 @@ def send_and_crash(mail: Mail, world: World, point: str, key: str | None = None)
     return False
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("one_sender", [False, True])
 def test_l01_concurrent_senders(mail: Mail, catalog: Path, bob: AgentFiles, one_sender: bool) -> None:
     """L01: concurrent sends lose and duplicate nothing, and the sent list never shrinks."""
@@ -79,6 +80,7 @@ def test_l01_concurrent_senders(mail: Mail, catalog: Path, bob: AgentFiles, one_
     assert all(report.ok for report in mail.verify())
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("point", POINTS)
 def test_l03_crashed_sender_leaves_no_lock(mail: Mail, catalog: Path, point: str) -> None:
     """L03: a sender that crashes at any step leaves no lock behind, so the next send succeeds."""
@@ -135,6 +137,7 @@ def test_l05_deleted_or_rolled_back_head(mail: Mail, alice: AgentFiles, damage: 
         mail.sent(ALICE)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("number", "first"), [(errno.ENOSPC, 1), (errno.EDQUOT, 2), (errno.EIO, 3), (errno.EROFS, 4)]
 )
@@ -185,6 +188,7 @@ def test_l08_truncated_ledger_is_detected(mail: Mail, alice: AgentFiles, gone: s
         assert certain_count(mail.sent(ALICE)) == 1
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("order", list(itertools.permutations(["read", "send", "verify"])), ids="-".join)
 def test_l09_readers_and_recovery_agree(mail: Mail, world: World, order: tuple[str, ...]) -> None:
     """L09: after a crash, and a second during recovery, no order of read, send and verify finds damage."""

@@ -28,6 +28,9 @@ from tests.system.cases.processes import DRAIN, run_to_success, start_python
 from tests.system.cases.races import rounds
 from tests.system.crash import upgrade
 
+pytestmark = pytest.mark.costly
+
+
 OPERATIONS = {name: row.run() for name, row in SURFACE.items()}
 
 

@@ -84,6 +84,7 @@ def sockets_of(service: Service) -> set[str]:
     return {target for target in targets if target.startswith("socket:")}
 
 
+@pytest.mark.costly
 def test_o08_clients_that_disconnect(served_store) -> None:
     """O08: a submit or split is atomic if its client disconnects at any point.
 
@@ -192,6 +193,7 @@ def test_o12_frozen_service(served_store) -> None:
     assert {(lease.fencing_token, lease.failures) for lease in again} == {(2, 1)}
 
 
+@pytest.mark.costly
 def test_o13_slow_responses(served_store) -> None:
     """O13: with responses delayed by half a second, a worker never overestimates the time left on its
     lease.

@@ -25,6 +25,9 @@ from tests.support.raw_sql import open_sqlite
 from tests.system.cases.processes import DRAIN, start_python
 from tests.system.cases.races import attempt, rounds
 
+pytestmark = pytest.mark.costly
+
+
 HOLD = """
 import sys, tessera
 with tessera.open(sys.argv[1]) as store:

@@ -7,6 +7,8 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
+import pytest
+
 HERE = Path(__file__).parent
 FILES = [
     path
@@ -25,6 +27,7 @@ def faults_by_file() -> dict[Path, dict[str, list[str]]]:
     return found
 
 
+@pytest.mark.costly
 def test_page_lists_every_test_of_a_fault() -> None:
     """Each test file has one row, which lists exactly the faults that the file tests."""
     page = (HERE / "README.md").read_text(encoding="utf-8")

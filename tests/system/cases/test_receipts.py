@@ -184,6 +184,7 @@ def receipt_of(task_id: str, output: Any) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
+@pytest.mark.costly
 def test_i09_the_published_vectors(harness: StoreHarness) -> None:
     """I09: every valid published vector is stored as its canonical text, and every invalid one is
     rejected.
@@ -274,6 +275,7 @@ def test_i13_request_bodies_are_unambiguous(harness: StoreHarness) -> None:
     assert (result.ok, result.output) == (True, {"a": 2})
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("character", ["€", "\U0001f600", "x", "\\u20ac"], ids=ascii)
 def test_i15_the_limit_counts_canonical_bytes(harness: StoreHarness, character: str) -> None:
     """I15: the 1 MiB limit applies to the canonical text, including quotes, however the request escapes it.

@@ -94,6 +94,7 @@ def test_b10_invalid_expected_version(harness: StoreHarness, version: str) -> No
     refused(harness, "invalid_request", harness.raw, "put_record", request.encode())
 
 
+@pytest.mark.costly
 def test_b11_versions_never_decrease(harness: StoreHarness) -> None:
     """B11: during writes, readers always find the record, its version never decreases, and history is
     stable.
@@ -220,6 +221,7 @@ def test_b17_text_is_not_normalized(harness: StoreHarness) -> None:
     assert [event.worker for event in harness.log() if event.type == "claimed"] == workers
 
 
+@pytest.mark.costly
 def test_b19_paging_through_event_burst(harness: StoreHarness) -> None:
     """B19: a burst of 25,000 events is read in three pages without gaps or duplicates.
 

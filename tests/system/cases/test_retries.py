@@ -58,6 +58,7 @@ def test_r03_poison_task_is_dead_lettered(harness: StoreHarness) -> None:
     assert harness.store.claim("q", "w") is None
 
 
+@pytest.mark.costly
 def test_r05_reaper_may_crash_anywhere(harness: StoreHarness) -> None:
     """R05: a crashed reaper leaves no lock or partial work, and the next one expires each lease once."""
     crashable = CrashableStore(harness)
@@ -77,6 +78,7 @@ def test_r05_reaper_may_crash_anywhere(harness: StoreHarness) -> None:
     assert crashes >= 5
 
 
+@pytest.mark.costly
 def test_r05_concurrent_reapers(harness: StoreHarness) -> None:
     """R05: two reapers with separate connections to one store expire each lease exactly once."""
     with harness.beside() as other:

@@ -9,6 +9,7 @@ from tests.system.cases.races import rounds
 from tests.system.cases.random_walk import RandomWalk, assert_invariants
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", rounds(3, 20))
 def test_q20_state_and_lease_always_agree(harness: StoreHarness, seed: int) -> None:
     """Q20: after every random operation or crash, a task is leased if and only if it has a lease.

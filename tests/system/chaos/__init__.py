@@ -1,0 +1,5 @@
+"""Killed and frozen nodes, workers and databases under load."""
+
+import pytest
+
+pytestmark = pytest.mark.costly

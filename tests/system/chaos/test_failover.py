@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import pytest
+
 from tests.system.chaos.checks import assert_consistent
 from tests.system.chaos.cluster import Cluster, attach_standby, pair
 from tests.system.chaos.deployment import Deployment, running_deployment
@@ -23,6 +25,7 @@ def fail_over(deployment: Deployment, primary: Cluster, standby: Cluster) -> Non
     deployment.wait_for_submits(4 * SUBMITS_PER_STEP)
 
 
+@pytest.mark.external
 def test_n02_postgres_failover_loses_nothing(tmp_path: Path) -> None:
     """N02: nodes and workers survive a failover under load without a restart.
 

@@ -155,6 +155,7 @@ def crash_series() -> list[list[str]]:
     return [list(filter(None, series)) for series in zip_longest(*by_step.values())]
 
 
+@pytest.mark.costly
 def test_scenario_reaches_every_crash_point() -> None:
     """The scenario reaches every crash point, except those of backup, restore and move (tested elsewhere)."""
     tested_elsewhere = {

@@ -15,6 +15,7 @@ from tests.system.crash.invariants import assert_consistent
 SCRIPT = str(Path(threaded_workload.__file__))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("nth", [3, 24])
 @pytest.mark.parametrize("point", ["commit.before", "commit.written", "commit.synced"])
 def test_crash_in_shared_commit(tmp_path: Path, point: str, nth: int) -> None:

@@ -17,6 +17,7 @@ from tests.system.crash import upgrade
 NEXT = ("alter table queues add column colour text;", "create table shapes (name text) strict;")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("nth", range(1, len(NEXT) + 2))
 def test_crash_during_upgrade(tmp_path: Path, nth: int) -> None:
     """An interrupted upgrade resumes, applies each migration once and loses no data."""

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.system.cloudflare.workers import Worker, Workers
 from tests.system.deploy.first_use import finish_a_task, is_finished, key_in
 from tests.system.deploy.host import DEPLOY, Host, status_of
+
+pytestmark = pytest.mark.external
+
 
 ORIGIN = "http://127.0.0.1:8787"
 EDGE = "http://127.0.0.1:8001"

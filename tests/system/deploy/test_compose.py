@@ -7,6 +7,8 @@ import shlex
 import subprocess
 from typing import Any
 
+import pytest
+
 from tessera.testing_postgres import programs
 from tests.system.deploy.first_use import (
     PIPELINE,
@@ -18,6 +20,9 @@ from tests.system.deploy.first_use import (
 )
 from tests.system.deploy.host import DEPLOY, Host, documented, status_of
 from tests.system.deploy.test_dockerfile import IMAGE
+
+pytestmark = pytest.mark.external
+
 
 PORTS = {"node-1": "8001", "node-2": "8002"}  # the processes share one address, and the proxy has 8787
 CONFIG = ["docker-compose", "-f", DEPLOY / "compose.yaml", "--profile", "worker", "config", "--format=json"]

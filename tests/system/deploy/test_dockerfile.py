@@ -24,7 +24,7 @@ from tests.system.deploy.first_use import (
 )
 from tests.system.deploy.host import DEPLOY, ROOT, Host, documented, status_of, values_of
 
-pytestmark = pytest.mark.empty_database
+pytestmark = [pytest.mark.empty_database, pytest.mark.external]
 
 
 IMAGE = dict(re.findall(r"(?m)^([A-Z]+) (.*)", (DEPLOY / "Dockerfile").read_text().replace("\\\n", "")))

@@ -6,6 +6,7 @@ import re
 import subprocess
 from configparser import ConfigParser
 
+import pytest
 import yaml
 
 from tessera.cli.workers.work import work
@@ -20,6 +21,9 @@ from tests.system.deploy import (
     test_units,
 )
 from tests.system.deploy.host import DEPLOY
+
+pytestmark = pytest.mark.external
+
 
 FILES_BY_TEST = {
     test_key_rotation.test_the_recipe_rotates_keys_under_a_running_task: ["rotate_key.py"],

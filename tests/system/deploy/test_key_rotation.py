@@ -27,6 +27,7 @@ ROOT = Path(__file__).parents[3]
 DAY = 86_400
 
 
+@pytest.mark.costly
 def test_every_monitor_warns(tmp_path, caplog, default_signals, request):
     path = str(tmp_path / "store.db")
     then = real_runtime().now_us() - 12 * DAY * 1_000_000

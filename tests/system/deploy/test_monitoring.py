@@ -7,11 +7,15 @@ import re
 from typing import Any
 
 import httpx
+import pytest
 import yaml
 
 import tessera
 from tests.system.deploy.first_use import log_in, register, wake_socket
 from tests.system.deploy.host import DEPLOY, TIMEOUT_SECONDS, Host, status_of
+
+pytestmark = pytest.mark.external
+
 
 ADDRESS = "127.0.0.1:9090"
 FILES = ["--config.file=prometheus.yml", "--storage.tsdb.path=data"]  # Debian has other defaults

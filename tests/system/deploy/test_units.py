@@ -10,6 +10,8 @@ import subprocess
 from configparser import ConfigParser
 from pathlib import Path
 
+import pytest
+
 import tessera
 from tests.system.deploy.first_use import (
     PIPELINE,
@@ -22,6 +24,9 @@ from tests.system.deploy.first_use import (
     wake_socket,
 )
 from tests.system.deploy.host import DEPLOY, TESSERA, Host, documented, values_of
+
+pytestmark = pytest.mark.external
+
 
 URL = "http://127.0.0.1:8787"
 SPECIFIERS = {"%S": "/var/lib", "%h": "/home", "%t": "/run"}

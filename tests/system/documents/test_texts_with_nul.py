@@ -18,6 +18,7 @@ def store_url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     return str(tmp_path / "a.db") if request.param == "file" else request.getfixturevalue("dsn")
 
 
+@pytest.mark.external
 def test_nul_in_an_error_message_does_not_fail_the_submit(store_url: str) -> None:
     """U+0000 is removed from error messages, in single and batch submits, but kept in JSON documents."""
     with tessera.open(store_url) as store:

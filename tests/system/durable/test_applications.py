@@ -81,6 +81,7 @@ def test_a_conversation(workers, deployment):
     assert shown(task.handle(owner.rerun(handle.task_id, last.key)).stream()) == "one 2. two 4. "
 
 
+@pytest.mark.costly
 @on_each_database
 def test_a_map_stops_within_one_step_for_each_slot(workers, deployment):
     size = 1_000 if LONG else 40
@@ -117,6 +118,7 @@ def test_a_map_stops_within_one_step_for_each_slot(workers, deployment):
     assert len(owner.questions().questions) == 1
 
 
+@pytest.mark.costly
 @on_each_database
 def test_a_limit_counts_the_steps_of_all_workers(workers, deployment):
     running, counts = set(), []
@@ -140,6 +142,7 @@ def test_a_limit_counts_the_steps_of_all_workers(workers, deployment):
     assert max(counts) <= 2
 
 
+@pytest.mark.costly
 @on_each_database
 def test_suspended_steps_get_their_turns(workers, deployment):
     async def flow(context):

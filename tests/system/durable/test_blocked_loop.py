@@ -3,6 +3,8 @@
 import asyncio
 import threading
 
+import pytest
+
 import tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
@@ -14,6 +16,7 @@ def expiries(store):
     return [instant_us(task.expires_at) for task in store.tasks(state="leased").tasks]
 
 
+@pytest.mark.costly
 def test_blocking_call_loses_no_lease(deployment, caplog):
     """The loop stays blocked until the watchdog has extended each lease by a few seconds."""
     owner, effects, gate = deployment.owner, [], threading.Event()

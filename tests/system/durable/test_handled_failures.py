@@ -84,6 +84,7 @@ def workers(tmp_path, released):
         assert store.verify().ok
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("deployment", [*EVERYWHERE, D1], indirect=True)
 def test_a_retry_from_the_failure(deployment, tmp_path):
     key = deployment.key and deployment.owner.issue_key(scopes=["admin"]).key
@@ -101,6 +102,7 @@ def test_a_retry_from_the_failure(deployment, tmp_path):
     assert deployment.owner.verify().ok
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("retried", ["before", "after"])
 def test_export_and_import(tmp_path, retried):
     with temporary_store() as source, temporary_store() as target:
@@ -115,6 +117,7 @@ def test_export_and_import(tmp_path, retried):
         assert invoices.take_effects() == CONTINUATION
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("released", RELEASES, indirect=True)
 def test_a_run_that_failed_under_a_release(request, released):
     released.communicate("0")
@@ -131,6 +134,7 @@ def test_a_run_that_failed_under_a_release(request, released):
     assert (handle.state(), invoices.take_effects()) == ("done", CONTINUATION)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("released", ["0.5"], indirect=True)
 def test_a_released_worker_continues_from_the_failure(workers):
     handle = workers.invoices.fail()
@@ -155,6 +159,7 @@ def test_a_step_that_kills_its_process(workers, tmp_path, released, effects):
     assert (handle.state(), workers.invoices.take_effects()) == ("done", ["parse", "delete"])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("released", ["0.5"], indirect=True)
 def test_a_cleanup_that_a_released_worker_has_begun(workers, tmp_path):
     workers.crash("parse", "delete")
@@ -164,12 +169,14 @@ def test_a_cleanup_that_a_released_worker_has_begun(workers, tmp_path):
     assert workers.invoices.take_effects() == ["delete"] * 2
 
 
+@pytest.mark.costly
 def test_a_crash_outside_any_step(workers):
     workers.crash("between")
     assert [workers.run() for _ in range(3)] == [True, True, False]
     assert workers.invoices.take_effects() == ["mark", "delete"]
 
 
+@pytest.mark.costly
 def test_a_cleanup_that_crashes_gets_no_cleanup(workers):
     workers.crash("parse", "delete")
     assert [workers.run() for _ in range(5)] == [True] * 4 + [False]
@@ -199,6 +206,7 @@ def test_a_cleanup_on_a_remote_engine(deployment, tmp_path):
         assert (handle.state(), invoices.take_effects()) == ("done", ["parse", "delete"])
 
 
+@pytest.mark.costly
 def test_a_crashing_handler_is_not_taken_for_a_crash_between_steps(workers):
     workers.crash("parse", "mark")
     assert [workers.run() for _ in range(3)] == [True] * 3

@@ -17,6 +17,9 @@ from tests.support.platforms import simulating
 from tests.support.waiting import until
 from tests.system.durable.conftest import EVERYWHERE_IF_LONG, Deployment
 
+pytestmark = [pytest.mark.usefixtures("new_interpreters"), pytest.mark.costly]
+
+
 HERE = Path(__file__).parent
 EXAMPLE = HERE.parents[2] / "examples" / "durable_pipeline.py"
 README = HERE.parents[2] / "README.md"
@@ -83,6 +86,7 @@ def check_program(path: Path, deployment: Deployment, start: Start, summaries: l
     assert (program.wait(), program.stdout.read().splitlines()[-1]) == (0, f"[{', '.join(summaries)}]")
 
 
+@pytest.mark.external
 def test_the_readme(deployment: Deployment, start: Start, tmp_path: Path) -> None:
     """The README's program runs as it is printed."""
     (source,) = re.findall(r"^# pipeline\.py\n(.*?)^```", README.read_text(), re.MULTILINE | re.DOTALL)
@@ -96,6 +100,7 @@ def test_the_readme(deployment: Deployment, start: Start, tmp_path: Path) -> Non
     assert deployment.owner.costs().total_usd > 0
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("deployment", ["file"], indirect=True)
 @pytest.mark.parametrize("platform", [simulating("darwin")], ids=["macos"])
 def test_the_readme_on_macos(deployment: Deployment, start: Start, tmp_path: Path) -> None:

@@ -10,6 +10,9 @@ import pytest
 import tessera
 from tests.system.durable.conftest import EVERYWHERE_IF_LONG, LONG, Deployment
 
+pytestmark = pytest.mark.costly
+
+
 # The sizes of the outer map and of each inner map, if there are any.
 SHAPES = [
     (0, None),

@@ -9,6 +9,7 @@ from tessera.errors import IdempotencyConflict
 from tests.system.durable.conftest import Deployment
 
 
+@pytest.mark.costly
 def test_an_id_names_one_call(deployment: Deployment) -> None:
     owner, app = deployment.owner, tessera.App(deployment.url, queue="q", key=deployment.key)
     owner.define_queue("q", max_attempts=1)

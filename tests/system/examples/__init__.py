@@ -1,0 +1,5 @@
+"""The programs in `examples/`."""
+
+import pytest
+
+pytestmark = pytest.mark.external

@@ -1,1 +1,5 @@
 """Worker processes on one PostgreSQL server."""
+
+import pytest
+
+pytestmark = pytest.mark.external

@@ -16,6 +16,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -26,6 +27,9 @@ from tessera.core.limits import UPLOAD_SECONDS
 from tessera.testing import World
 from tests.support.raw_sql import open_sqlite
 from tests.system.crash.files import assert_files_consistent
+
+pytestmark = pytest.mark.costly
+
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 MEMORY = Path("/dev/shm")

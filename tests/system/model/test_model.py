@@ -6,11 +6,15 @@ prints a shrunken history as a call of `model.search.replay`, which can be paste
 
 from __future__ import annotations
 
+import pytest
+
 from tessera.surface import SURFACE
 from tests.support.operation_records import RECORDS
 from tests.system.model.coverage import MODELLED, OTHER, WORKFLOW
 from tests.system.model.engines import Sqlite
 from tests.system.model.search import explore, replay
+
+pytestmark = pytest.mark.costly
 
 
 def test_sqlite_agrees_with_the_model() -> None:

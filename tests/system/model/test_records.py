@@ -16,6 +16,7 @@ from typing import Any
 
 import apsw
 import msgspec
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -27,6 +28,9 @@ from tessera.core.names import EVENT_TYPES
 from tessera.testing import World
 from tests.support.raw_sql import open_sqlite
 from tests.system.model.spec.entities import wire_time
+
+pytestmark = pytest.mark.costly
+
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 MEMORY = Path("/dev/shm")

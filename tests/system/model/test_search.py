@@ -13,6 +13,7 @@ from tests.system.model.engines import Sqlite
 from tests.system.model.expect import Mismatch
 
 
+@pytest.mark.costly
 def test_a_failure_is_shrunk_to_a_history_that_replays(monkeypatch: pytest.MonkeyPatch) -> None:
     enqueue = tessera.Tessera.enqueue
 

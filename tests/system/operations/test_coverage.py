@@ -6,6 +6,8 @@ import ast
 from functools import cache
 from pathlib import Path
 
+import pytest
+
 from tessera.core.errors import REGISTRY
 from tessera.surface import SURFACE
 from tests.support.operation_records import RECORDS
@@ -43,6 +45,7 @@ def triggered_errors() -> set[tuple[str, str]]:
     return found
 
 
+@pytest.mark.costly
 def test_every_error_of_every_operation_is_triggered() -> None:
     """The tests trigger exactly the codes that `RECORDS` lists for each operation."""
     for operation in SURFACE:

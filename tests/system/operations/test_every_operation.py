@@ -51,6 +51,7 @@ def body(operation: str, **changes: Any) -> bytes:
     return json.dumps({**RECORDS[operation].example, **changes}).encode()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("operation", VERBS)
 def test_the_sample_requests_are_well_formed(populated: StoreHarness, operation: str) -> None:
     """Each sample request is valid, so the tests below fail only because of what they change."""
@@ -88,11 +89,13 @@ def test_a_key_is_valid_until_its_last_microsecond(harness: StoreHarness, grant:
     refused(harness, "unauthorized", key.queues)
 
 
+@pytest.mark.costly
 def test_malformed_bodies_are_rejected(populated: StoreHarness) -> None:
     """Every operation rejects a body that is not a UTF-8 JSON object, however long or nested it is."""
     all_refused(populated, "invalid_request", populated.raw, product(VERBS, MALFORMED_BODIES))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("operation", VERBS)
 def test_unknown_and_missing_fields_are_rejected(populated: StoreHarness, operation: str) -> None:
     """An unknown field is rejected, and so is a missing required field."""
@@ -109,6 +112,7 @@ def test_unknown_and_missing_fields_are_rejected(populated: StoreHarness, operat
             assert f"'{field.name}'" in error.detail
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("operation", VERBS)
 def test_fields_of_any_type(populated: StoreHarness, operation: str) -> None:
     """Any JSON value in any field gives a result or one of the operation's listed error codes."""

@@ -105,6 +105,7 @@ def test_limits_of_a_page(harness: StoreHarness, operation: str) -> None:
     assert len(getattr(getattr(harness.store, f"{operation}_page")(), operation)) == 100
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("operation", ["queues", "keys"])
 def test_list_methods_fetch_every_page(harness: StoreHarness, operation: str) -> None:
     """The library's list methods continue past the largest page, and list keys in creation order."""

@@ -62,6 +62,7 @@ def test_the_grant_then_the_lease(populated: StoreHarness, operation: str) -> No
     refused(populated, "scope_denied", call, other, operation, "t", 1)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("operation", LEASE_OPERATIONS)
 def test_the_lease_holder_then_expiry(populated: StoreHarness, operation: str) -> None:
     """The lease holder is checked before expiry, so a call with another key does not expire the lease."""

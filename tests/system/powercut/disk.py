@@ -6,8 +6,10 @@ written before the start of its last completed sync, plus a random subset of the
 
 from __future__ import annotations
 
+import fcntl
 import os
 import random
+import sys
 import threading
 from collections import defaultdict
 from dataclasses import dataclass, field
@@ -132,5 +134,11 @@ class RecordingVFS(apsw.VFS):
     def fdatasync(self, handle: int) -> None:
         """Sync and record the sync. Replaces Tessera's own `fdatasync` of the write-ahead log."""
         start = len(self.trace.entries)
-        os.fdatasync(handle)
-        self.trace.synced(os.readlink(f"/proc/self/fd/{handle}"), start)
+        os.fsync(handle)
+        self.trace.synced(_path_of(handle), start)
+
+
+def _path_of(handle: int) -> str:
+    if sys.platform == "darwin":
+        return os.fsdecode(fcntl.fcntl(handle, fcntl.F_GETPATH, bytes(1024)).rstrip(b"\0"))
+    return os.readlink(f"/proc/self/fd/{handle}")

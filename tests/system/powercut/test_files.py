@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import apsw
+import pytest
 
 import tessera
 from tests.support.long_runs import LONG
@@ -35,6 +36,7 @@ def check(path: str, acknowledged: list[Any]) -> None:
             assert hashlib.sha256(data).hexdigest() == meta.sha256
 
 
+@pytest.mark.costly
 def test_power_cut_during_upload(trace: DiskTrace, tmp_path: Path) -> None:
     """An acknowledged object version has all its bytes, wherever the power is cut.
 

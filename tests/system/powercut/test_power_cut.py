@@ -161,6 +161,7 @@ def buggy_operation(tx: Any, runtime: Any) -> None:
     raise ZeroDivisionError
 
 
+@pytest.mark.costly
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
 @cases(
     "pages, spot_sync_us",
@@ -186,6 +187,7 @@ def test_power_cut_with_event_loop(
     cut_everywhere(trace, tmp_path)
 
 
+@pytest.mark.costly
 def test_power_cut_on_a_workers_loop(
     trace: DiskTrace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

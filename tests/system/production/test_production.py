@@ -93,6 +93,7 @@ def test_pipelines_survive_on_other_stores(kind, tmp_path):
         survive(fleet)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("kind", ["http", "file"])
 def test_a_key_is_rotated_during_a_step(kind, tmp_path, monkeypatch):
     with Fleet(kind, tmp_path) as fleet:

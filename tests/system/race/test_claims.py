@@ -19,6 +19,7 @@ from tests.system.race.concurrency import events_of_type, fill, processes, round
 TASKS = 1_000 if LONG else 200
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("used", [[0], [1], [0, 1]], ids=["direct", "loop", "both"])
 def test_eight_threads_share_the_tasks(handles: list[tessera.Tessera], used: list[int]) -> None:
     """Eight threads claim and submit many tasks. Each task is leased once and completed once."""
@@ -42,6 +43,7 @@ def test_eight_threads_share_the_tasks(handles: list[tessera.Tessera], used: lis
     assert handles[1].counts().queues["q"].done == TASKS
 
 
+@pytest.mark.costly
 def test_eight_processes_share_the_tasks(path: str, tmp_path: Path) -> None:
     """Eight processes claim many tasks. Each task is leased once, to the process that recorded it."""
     with tessera.open(path) as store:
@@ -82,6 +84,7 @@ def test_one_task_has_one_winner(path: str, handles: list[tessera.Tessera], tmp_
             handles[1].submit(task_id, 1, {}, task_id)
 
 
+@pytest.mark.costly
 def test_a_released_task_has_one_winner_each_time(handles: list[tessera.Tessera]) -> None:
     """When 16 threads race for a task that is repeatedly released, each lease gets the next token."""
     task_id = handles[0].enqueue(queue="q", kind="k", brief={})
@@ -93,6 +96,7 @@ def test_a_released_task_has_one_winner_each_time(handles: list[tessera.Tessera]
     assert tokens == list(range(1, len(tokens) + 1))
 
 
+@pytest.mark.costly
 def test_one_key_claims_one_lease(handles: list[tessera.Tessera]) -> None:
     """Sixteen threads that claim with the same idempotency key get the same lease."""
 
@@ -107,6 +111,7 @@ def test_one_key_claims_one_lease(handles: list[tessera.Tessera]) -> None:
         race(number)
 
 
+@pytest.mark.costly
 def test_one_key_submits_one_result(handles: list[tessera.Tessera]) -> None:
     """Sixteen threads that submit with the same idempotency key get one receipt, 15 of them as a replay."""
 

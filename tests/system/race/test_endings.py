@@ -6,6 +6,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 import tessera
 from tessera.core.limits import SECOND_US
 from tessera.testing import World
@@ -18,6 +20,8 @@ from tests.system.race.concurrency import (
     run_concurrently,
     run_in_threads,
 )
+
+pytestmark = pytest.mark.costly
 
 
 def test_cancel_or_submit(handles: list[tessera.Tessera]) -> None:

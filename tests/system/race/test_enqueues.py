@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 import tessera
 from tests.system.race.concurrency import events_of_type, rounds, run_in_threads
+
+pytestmark = pytest.mark.costly
 
 
 def test_one_id_is_one_task(handles: list[tessera.Tessera]) -> None:

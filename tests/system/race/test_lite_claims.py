@@ -49,6 +49,7 @@ def path(tmp_path: Path) -> str:
     return path
 
 
+@pytest.mark.costly
 def test_two_services_race(path: str) -> None:
     """Every task has one winner, every proof matches its log row, and losers move on to other tasks."""
     won: list[Claimed] = []

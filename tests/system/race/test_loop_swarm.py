@@ -175,6 +175,7 @@ async def run_callers(path: str, receipts: dict[str, str]) -> None:
     engine.close()
 
 
+@pytest.mark.costly
 def test_many_callers_on_one_loop(tmp_path: Path) -> None:
     """No acknowledged result is lost or duplicated, and the store stays consistent."""
     path = str(tmp_path / "s.db")

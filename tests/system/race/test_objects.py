@@ -12,6 +12,9 @@ import pytest
 import tessera
 from tests.system.race.concurrency import events_of_type, processes, rounds, run_in_threads
 
+pytestmark = pytest.mark.costly
+
+
 MIB = 1 << 20
 
 

@@ -21,6 +21,9 @@ from tests.system.crash.invariants import assert_consistent
 from tests.system.race import closing
 from tests.system.race.concurrency import TIMEOUT_SECONDS, processes, rounds, run_in_threads
 
+pytestmark = pytest.mark.costly
+
+
 OPEN_AND_CLOSE = """
 import sys, tessera
 for n in range(int(sys.argv[3])):

@@ -13,6 +13,9 @@ import pytest
 from tessera.core.moved_modules import current_name
 from tests.support.last_release import released_source
 
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
+
 # Internal modules whose mechanisms were replaced.
 REMOVED = {
     "tessera.durable.inputs.dataflow",
@@ -94,6 +97,7 @@ def test_an_old_path_yields_the_current_module(old) -> None:
     assert module.__spec__.name == current_name(name) != name
 
 
+@pytest.mark.costly
 def test_a_history_with_moved_classes_is_replayed(source, tmp_path) -> None:
     (tmp_path / "program.py").write_text(PROGRAM)
     for version, environment in (("old", os.environ | {"PYTHONPATH": str(source)}), ("new", None)):

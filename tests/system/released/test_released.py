@@ -28,7 +28,7 @@ from tessera.wake.replay import replay
 from tests.system.released.fixtures import VERSIONS, load_dump, thorough
 from tests.wake.conftest import WakeHarness
 
-pytestmark = pytest.mark.empty_database
+pytestmark = [pytest.mark.empty_database, pytest.mark.costly]
 
 
 MINUTE_US = 60_000_000

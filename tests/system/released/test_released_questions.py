@@ -70,6 +70,7 @@ def check_meanings(store: Tessera) -> None:
     assert Approvals(store, "a").decision(scenario.OPEN) == "allow"
 
 
+@pytest.mark.costly
 def test_questions_and_approvals_keep_their_meaning(store: Tessera, tmp_path: Path) -> None:
     with tessera.open(str(tmp_path / "copy.db"), runtime=World().runtime()) as copy:
         copy.import_lines(store.export())

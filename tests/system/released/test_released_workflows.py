@@ -26,7 +26,7 @@ from tests.swarm.conftest import fork_python  # noqa: F401
 from tests.swarm.project import AGENT, IDENTITY
 from tests.system.released.fixtures import VERSIONS, load_dump, thorough
 
-pytestmark = pytest.mark.empty_database
+pytestmark = [pytest.mark.empty_database, pytest.mark.costly]
 
 
 BEFORE_0_3 = "a2634aa"

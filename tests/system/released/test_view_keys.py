@@ -10,6 +10,9 @@ from tessera.core.errors import Unauthorized
 from tests.service.running import HOST, serving
 from tests.support.last_release import released_source
 
+pytestmark = pytest.mark.usefixtures("new_interpreters")
+
+
 OLD_PROGRAM = """
 import sys
 source, path = sys.argv[1:]

@@ -15,6 +15,9 @@ import pytest
 
 from tests.support.long_runs import LONG
 
+pytestmark = pytest.mark.costly
+
+
 ROOT = Path(__file__).parents[3]
 OFFLINE_MODEL = ROOT / "examples" / "offline_model.py"
 BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", re.DOTALL | re.MULTILINE)

@@ -165,6 +165,7 @@ GUIDES = [ROOT / "README.md", *sorted(page for name in SECTIONS for page in ROOT
 ELSEWHERE = {ROOT / name for name, *_ in PASTED}  # test_doc_examples.py runs these pages
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "page",
     [page for page in GUIDES if page not in ELSEWHERE and "```python" in page.read_text()],
@@ -177,12 +178,14 @@ def test_python_examples_run(page: Path, tmp_path: Path) -> None:
         _run(page, tmp_path, {**os.environ, "TESSERA_STORE": service.url, "TESSERA_KEY": key})
 
 
+@pytest.mark.costly
 def test_mail_example_runs_again(tmp_path: Path) -> None:
     """The mail guide's Python runs twice in the same directory."""
     for _ in range(2):
         _run(ROOT / "docs" / "guides" / "message-ledger.md", tmp_path, dict(os.environ))
 
 
+@pytest.mark.costly
 def test_mail_shell_lines_run(tmp_path: Path) -> None:
     """The mail guide's first shell block runs, and the reply is delivered."""
     guide = (ROOT / "docs" / "guides" / "message-ledger.md").read_text(encoding="utf-8")

@@ -14,6 +14,7 @@ from benchmarks.peers.measure import Round, verify
 from benchmarks.peers.report import FILE, markdown
 
 
+@pytest.mark.costly
 def test_command_prints_a_row(tmp_path: Path) -> None:
     """A run with one product and one concurrency prints those figures and leaves no files behind."""
     options = ["--rounds=1", "--seconds=0.001", "--concurrency=8", f"--directory={tmp_path}"]
@@ -56,6 +57,7 @@ def test_durable_benchmark_measures_an_app(unit: str, style: str, tmp_path: Path
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.costly
 def test_streams_benchmark_receives_every_chunk(tmp_path: Path) -> None:
     """A measurement returns the delay of each chunk from a worker process."""
     result = streams.measure(str(tmp_path / "store.db"), streams.Plan(streams=3, rate=50, chunks=5))

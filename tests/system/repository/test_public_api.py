@@ -17,6 +17,9 @@ import pytest
 import tessera
 from tests.support.last_release import released_source
 
+pytestmark = pytest.mark.costly
+
+
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs/reference/compatibility.md").read_text(encoding="utf-8")
 MODULES = re.findall(r"^\| `(tessera[\w.]*)` \|[^|]*\|$", PAGE, re.MULTILINE)

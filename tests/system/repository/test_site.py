@@ -19,6 +19,9 @@ from playwright.sync_api import Page, expect
 from docs import website
 from tests.service.browser.conftest import chromium
 
+pytestmark = pytest.mark.external
+
+
 WAIT_MS = 180_000  # for Mermaid and the search index to load on a busy machine
 BLOCKS = ("table", "tr", "li", "ul", "ol", "pre", "h1", "h2", "h3", "blockquote")
 SEARCHES = {

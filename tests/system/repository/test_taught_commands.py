@@ -5,6 +5,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from tessera.cli.main import MAIN_COMMANDS, main
 
 ROOT = Path(__file__).parents[3]
@@ -74,6 +76,7 @@ def texts(path: Path) -> Iterator[str]:
                 yield " ".join(["tessera", *(str(getattr(word, "value", "X")) for word in words)])
 
 
+@pytest.mark.costly
 def test_hints_name_taught_commands():
     found = {
         path.relative_to(PACKAGE).as_posix(): names

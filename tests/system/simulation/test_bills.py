@@ -10,7 +10,7 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidState
 from tessera.durable import emit, record_cost
-from tests.support.long_runs import LONG, slow_after
+from tests.support.long_runs import LONG, costly_after, slow_after
 from tests.support.simulation.cluster import simulated, sleep
 from tests.support.simulation.scheduler import current_process
 from tests.system.simulation.fleet import Fleet
@@ -133,7 +133,7 @@ def play(url, seed):
         assert 0 < provider.peak <= AT_ONCE
 
 
-@pytest.mark.parametrize("seed", slow_after(12, range(500 if LONG else 25)))
+@pytest.mark.parametrize("seed", slow_after(12, costly_after(2, range(500 if LONG else 25))))
 def test_the_total_equals_the_bill(tmp_path, seed):
     play(f"{tmp_path}/store.db", seed)
 

@@ -8,6 +8,8 @@ import tessera
 from tests.support.simulation.cluster import sleep
 from tests.support.workers import named_line
 
+pytestmark = pytest.mark.costly
+
 
 def test_a_blocking_call_loses_no_lease_and_times_out_no_other_step(cluster, store, app, start_app, caplog):
     async def block():

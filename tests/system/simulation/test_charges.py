@@ -19,6 +19,7 @@ def response(number=0):
     }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("ending", ["timeout", "cancellation"])
 @pytest.mark.parametrize("is_async", [True, False])
 def test_an_abandoned_thread_stops_at_its_next_chunk(cluster, app, start_app, caplog, ending, is_async):
@@ -48,6 +49,7 @@ def test_an_abandoned_thread_stops_at_its_next_chunk(cluster, app, start_app, ca
     assert "interrupted before it reported any usage" in caplog.text
 
 
+@pytest.mark.costly
 def test_a_late_result_is_charged_and_keeps_its_permit(cluster, app, start_app):
     provider = app.limit("provider", at_once=1)
 
@@ -70,6 +72,7 @@ def test_a_late_result_is_charged_and_keeps_its_permit(cluster, app, start_app):
     assert first.cost().usd == 1
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_async", [True, False])
 def test_a_step_that_outlasts_the_grace_period_keeps_what_it_reported(
     cluster, node, app, start_app, is_async

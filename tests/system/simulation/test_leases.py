@@ -10,6 +10,8 @@ import tessera
 from tessera.core.errors import StaleLease
 from tests.support.workers import named_line
 
+pytestmark = pytest.mark.costly
+
 
 def test_heartbeats_keep_a_lease(cluster, store, start_handler):
     task_id = start_handler(lambda lease, context: context.wait(100))

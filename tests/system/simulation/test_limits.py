@@ -8,6 +8,8 @@ import pytest
 from tessera.durable import record_cost
 from tests.support.simulation.cluster import sleep
 
+pytestmark = pytest.mark.costly
+
 
 def ask(seconds):
     sleep(seconds)

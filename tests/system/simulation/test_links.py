@@ -8,6 +8,7 @@ from tessera.core.limits import SECOND_US
 from tessera.worker import Failed
 from tessera.worker.patient_store import wait_out_outages
 from tests.support.foreign_responses import FOREIGN
+from tests.support.long_runs import costly_after
 from tests.support.simulation.cluster import sleep
 
 
@@ -18,7 +19,7 @@ def assert_done_at_first_attempt(cluster, *task_ids):
         assert (task.state, task.attempts, task.failures) == ("done", 1, 0)
 
 
-@pytest.mark.parametrize("name", FOREIGN)
+@pytest.mark.parametrize("name", costly_after(2, FOREIGN))
 @pytest.mark.parametrize(("seconds", "only_uploads"), [(10, False), (100, True)])
 def test_a_result_outlasts_foreign_responses(
     cluster, store, node, start_handler, name, seconds, only_uploads
@@ -34,6 +35,7 @@ def test_a_result_outlasts_foreign_responses(
     assert node.is_alive
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", FOREIGN)
 def test_a_step_outlasts_foreign_responses(cluster, node, app, start_app, name):
     def draft():
@@ -49,6 +51,7 @@ def test_a_step_outlasts_foreign_responses(cluster, node, app, start_app, name):
     assert_done_at_first_attempt(cluster, flow.enqueue().task_id)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_program", [False, True])
 @pytest.mark.parametrize("lease_seconds", [30, 600])
 def test_uploads_outlast_their_leases(cluster, store, node, start_handler, is_program, lease_seconds):
@@ -65,6 +68,7 @@ def test_uploads_outlast_their_leases(cluster, store, node, start_handler, is_pr
     assert_done_at_first_attempt(cluster, start_handler(work, parallel=6), *others)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_step_that_is_uploading_does_not_time_out(cluster, store, node, is_async):
     store.define_queue("q", heartbeat_seconds=5, miss_limit=4, lease_seconds=30)
@@ -85,6 +89,7 @@ def test_a_step_that_is_uploading_does_not_time_out(cluster, store, node, is_asy
     assert store.task(task_id).fencing_token > 3
 
 
+@pytest.mark.costly
 def test_a_result_that_never_gets_through_frees_its_slot(
     cluster, store, node, start_handler, caplog, monkeypatch
 ):
@@ -99,6 +104,7 @@ def test_a_result_that_never_gets_through_frees_its_slot(
     assert caplog.text.count("client_max_body_size") == 1
 
 
+@pytest.mark.costly
 def test_a_renewal_for_a_result_allows_for_slow_heartbeats(cluster, store, node, start_handler):
     store.define_queue("q", heartbeat_seconds=1, miss_limit=5, lease_seconds=20)
     node.intercept(60, FOREIGN["no route"], only_uploads=True)

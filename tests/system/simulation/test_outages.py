@@ -11,6 +11,7 @@ from tests.support.simulation.cluster import sleep
 from tests.support.streams import events_of, shown
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_async", [True, False])
 @pytest.mark.parametrize("is_silent", [True, False])
 @pytest.mark.parametrize("step_seconds", [10, 100], ids=["ends meanwhile", "ends later"])
@@ -106,6 +107,7 @@ def let_the_claim_win(cluster, store, node, response="prompt", meanwhile=lambda:
     node.reconnect()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_async", [True, False])
 @pytest.mark.parametrize("response", ["prompt", "late", "lost"])
 def test_a_worker_that_claims_its_own_task_repeats_no_step(
@@ -124,6 +126,7 @@ def test_a_worker_that_claims_its_own_task_repeats_no_step(
     assert [report.word for report in node.reports] == ["done"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("change", ["edited", "claimed"])
 def test_a_worker_starts_its_own_task_again_if_it_has_changed(cluster, store, node, app, start_app, change):
     effects = []
@@ -195,6 +198,7 @@ def test_a_step_is_cancelled_once_a_rival_has_its_task(cluster, store, node, app
     assert effects == ["started", "cancelled"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("asks", [False, True])
 def test_a_plain_result_survives_an_outage_unless_the_handler_knew(cluster, store, node, start_handler, asks):
     runs = []

@@ -129,6 +129,7 @@ def test_a_worker_stops_if_another_has_taken_its_task(cluster, machine):
     assert (machine.task.worker, machine.task.failures) == (other.name, 0)
 
 
+@pytest.mark.costly
 def test_a_hung_task_runs_out_of_attempts(cluster, machine):
     cluster.store.define_queue("agents", lease_seconds=150)
     machine.is_active = False

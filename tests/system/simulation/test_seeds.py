@@ -14,10 +14,10 @@ from tessera.durable.history import entries
 from tessera.durable.history.journal import Journal
 from tessera.models import ClaimableTask
 from tessera.worker import Worker
-from tests.support.long_runs import LONG, slow_after
+from tests.support.long_runs import LONG, costly_after, slow_after
 from tests.system.simulation.seeds import simulate
 
-SEEDS = slow_after(60, range(5_000 if LONG else 150))
+SEEDS = slow_after(60, costly_after(12, range(5_000 if LONG else 150)))
 SEARCHED_SEEDS = range(1_000)  # a search ends at the first seed that finds the bug
 
 
@@ -33,6 +33,7 @@ def test_the_guarantees_hold_on_postgres(seed, dsn):
         pytest.fail("\n".join([*outcome.lines, outcome.failure]), pytrace=False)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(50) if LONG else (2, 3))
 def test_the_printed_command_repeats_a_history_exactly(seed):
     outcome = simulate(seed)
@@ -98,6 +99,7 @@ def wake_for_any_ready_task(patch):
     patch.setattr("tessera.Tessera.claimable", claimable)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("plant", "first_seed", "symptom"),
     [

@@ -22,6 +22,7 @@ async def wait_on_loop(lease, context):
     await asyncio.sleep(300)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("handler", "at_once", "seconds", "state"),
     [
@@ -72,6 +73,7 @@ def test_a_delayed_result_is_reported_and_submitted_after_the_grace_period(
     assert (delayed, store.result(task_id, 0)) == ([task_id], "an hour's work")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("outage_seconds", [50, 500])
 def test_an_app_waits_for_the_store_within_its_grace_period(
     cluster, store, node, app, start_app, outage_seconds

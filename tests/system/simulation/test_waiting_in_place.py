@@ -85,6 +85,7 @@ def test_temporary_files_outlast_the_wait(cluster, app, start_app, function):
     assert [each.result(60) for each in handles] == [2] * 4
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("function", [captured, blocking, pooled, gathered])
 def test_a_backlog_is_bounded_and_leaves_room_for_other_functions(cluster, app, start_app, function):
     task = app.task(function)
@@ -99,6 +100,7 @@ def test_a_backlog_is_bounded_and_leaves_room_for_other_functions(cluster, app, 
     finish(cluster, [other.enqueue()], 3)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("limit", [{"per_minute": 1}, {"at_once": 1}], ids=str)
 @pytest.mark.parametrize("has_lock", [False, True])
 def test_a_worker_with_one_slot_runs_one_task_at_a_time(cluster, app, start_app, limit, has_lock):
@@ -120,6 +122,7 @@ def test_a_worker_with_one_slot_runs_one_task_at_a_time(cluster, app, start_app,
     assert [each.result(400) for each in handles] == [[2, name] for name in "abc"]
 
 
+@pytest.mark.costly
 def test_a_task_in_the_only_slot_passes_suspended_tasks(cluster, app, start_app):
     @app.task
     async def flow(context):
@@ -133,6 +136,7 @@ def test_a_task_in_the_only_slot_passes_suspended_tasks(cluster, app, start_app)
     finish(cluster, handles, 5 * 60 + 20)
 
 
+@pytest.mark.costly
 def test_a_long_wait_in_the_only_slot_is_logged_once(cluster, app, start_app, caplog):
     task = app.task(prepared)
     app.limit("llm", at_once=1)
@@ -158,6 +162,7 @@ def test_slots_that_claim_separately_are_lent(cluster, node, app):
     finish(cluster, [other.enqueue()], 3)
 
 
+@pytest.mark.costly
 def test_the_waiting_tasks_of_all_functions_are_bounded(cluster, app, start_app):
     app.limit("llm", per_minute=10)
     handles = [app.task(prepared, name=f"kind{number}").enqueue(0) for number in range(46)]
@@ -169,6 +174,7 @@ def test_the_waiting_tasks_of_all_functions_are_bounded(cluster, app, start_app)
     finish(cluster, handles, 120)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("gives_up", [False, True])
 def test_no_more_tasks_run_steps_than_there_are_slots(cluster, app, start_app, gives_up):
     running = []
@@ -197,6 +203,7 @@ def test_no_more_tasks_run_steps_than_there_are_slots(cluster, app, start_app, g
     assert max(counts) == 2
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("options", [{}, {"at_once": 3}], ids=str)
 def test_tasks_that_cannot_be_claimed_do_not_stall_the_line(cluster, app, start_app, options):
     @app.task(**options)
@@ -211,6 +218,7 @@ def test_tasks_that_cannot_be_claimed_do_not_stall_the_line(cluster, app, start_
     finish(cluster, handles, 40 * 4 * 1.4)
 
 
+@pytest.mark.costly
 def test_a_long_line_keeps_the_limit_busy_with_few_requests(cluster, app, start_app):
     task = app.task(prepared)
     requests = []
@@ -223,6 +231,7 @@ def test_a_long_line_keeps_the_limit_busy_with_few_requests(cluster, app, start_
     assert requests.count("start_step") < 100 * 16
 
 
+@pytest.mark.costly
 def test_tenants_take_turns_at_the_bound(cluster, app, start_app):
     cluster.store.define_queue("default", turns_by="tenant")
     task = app.task(prepared)
@@ -235,6 +244,7 @@ def test_tenants_take_turns_at_the_bound(cluster, app, start_app):
     finish(cluster, [task.options(labels={"tenant": "small"}).enqueue()], 15)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("in_step", [False, True])
 def test_a_lock_that_the_borrower_needs_causes_no_deadlock(cluster, app, start_app, caplog, in_step):
     lock = asyncio.Lock()
@@ -258,6 +268,7 @@ def test_a_lock_that_the_borrower_needs_causes_no_deadlock(cluster, app, start_a
     assert caplog.text.count("gets an extra one") == 1
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("parallel", [1, 2])
 def test_a_wait_is_not_a_timeout(cluster, app, start_app, parallel):
     cluster.store.define_queue("default", heartbeat_seconds=2, lease_seconds=20)
@@ -270,6 +281,7 @@ def test_a_wait_is_not_a_timeout(cluster, app, start_app, parallel):
     assert {each.attempts for each in cluster.store.tasks().tasks} == {1}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("function", [captured, blocking])
 @pytest.mark.parametrize("event", ["cancel", "shutdown"])
 @pytest.mark.parametrize(("parallel", "waiting"), [(1, 1), (2, 4)])

@@ -54,6 +54,7 @@ class Trickle(io.RawIOBase):
         return self._file.read(min(size, next(self._sizes)))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize("given", [bytes, io.BytesIO, Trickle], ids=lambda given: given.__name__)
 def test_blob_round_trip(harness: StoreHarness, size: int, given: Callable[[bytes], Any]) -> None:
@@ -69,6 +70,7 @@ def test_blob_round_trip(harness: StoreHarness, size: int, given: Callable[[byte
     assert content.content_type == "application/octet-stream"
 
 
+@pytest.mark.costly
 def test_chunks_are_at_most_one_mib(harness: StoreHarness) -> None:
     """Content is stored in 1 MiB chunks, regardless of the sizes in which it is read."""
     for seed, given in enumerate((bytes, io.BytesIO, Trickle)):
@@ -101,6 +103,7 @@ def test_new_blob_records_one_event(harness: StoreHarness) -> None:
     assert line.queue is line.task_id is None
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("size", SIZES)
 def test_duplicate_bytes_write_nothing(harness: StoreHarness, size: int) -> None:
     """Storing existing content again writes nothing."""
@@ -123,6 +126,7 @@ def test_duplicate_file_upload_is_swept(harness: StoreHarness) -> None:
     assert harness.store.get_blob(name) == data
 
 
+@pytest.mark.costly
 def test_blob_size_limit(harness: StoreHarness) -> None:
     """16 MiB are a blob; one byte more is rejected, and the store holds nothing of it after the next reap."""
     data = bytes(16 * MIB)
@@ -163,6 +167,7 @@ SLICES = [
 ]  # fmt: skip
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("part", SLICES, ids=str)
 def test_slices_match_python_slices(harness: StoreHarness, part: tuple[int | None, int | None]) -> None:
     """A slice gives the bytes that the same slice of Python's gives, and says where they are."""
@@ -257,6 +262,7 @@ SPOILED = {
 }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("damage", SPOILED)
 def test_damaged_blob_is_never_returned(
     harness: StoreHarness, caplog: pytest.LogCaptureFixture, damage: str
@@ -275,6 +281,7 @@ def test_damaged_blob_is_never_returned(
     assert [name in record.getMessage() for record in caplog.records] == [True]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("given", [bytes, io.BytesIO], ids=lambda given: given.__name__)
 @pytest.mark.parametrize(
     "damage", [damage for damage in SPOILED if damage not in ("a wrong size", "no upload")]

@@ -91,6 +91,7 @@ def test_buckets_need_the_store_scope(harness: StoreHarness) -> None:
     assert [bucket.name for bucket in harness.key(scopes=["store"]).buckets()] == AT_THE_START
 
 
+@pytest.mark.costly
 def test_totals_equal_a_recount(harness: StoreHarness) -> None:
     """However many versions, conflicts and buckets, totals are those of the latest versions."""
     chance = random.Random(7)

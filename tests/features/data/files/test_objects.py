@@ -129,6 +129,7 @@ def test_versions_share_their_blobs(harness: StoreHarness) -> None:
     assert [line.type for line in harness.log()].count("blob_stored") == 1
 
 
+@pytest.mark.costly
 def test_object_size_limit(harness: StoreHarness) -> None:
     """16 MiB are an object, one byte more is rejected and leaves no version."""
     assert harness.store.put_object("nouns", "k", bytes(16 * MIB)).size == 16 * MIB

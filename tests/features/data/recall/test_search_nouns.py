@@ -257,6 +257,7 @@ SIGNS = [
 ]  # fmt: skip
 
 
+@pytest.mark.costly
 @given(query=st.text(max_size=60) | st.lists(st.sampled_from(SIGNS), max_size=12).map("".join))
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_any_text_is_a_query(indexed_store: Tessera, query: str) -> None:

@@ -180,6 +180,7 @@ def test_front_matter_may_use_crlf() -> None:
     assert of_bytes(page, key="page.md").title == "Signing keys"
 
 
+@pytest.mark.costly
 def test_invisible_characters_are_never_printable() -> None:
     """Printable lines skip the pattern for invisible characters, so it must never match in them."""
     unseen = [char for char in map(chr, range(0x110000)) if plain_text._INVISIBLE.match(char)]

@@ -160,6 +160,7 @@ def raced(path: str, number: int, made: Any) -> None:
         made.put(increments(store, number))
 
 
+@pytest.mark.costly
 def test_racing_processes_lose_no_write(tmp_path: Any) -> None:
     """With 4 processes on one file, exactly one write wins each version."""
     path = str(tmp_path / "store.db")

@@ -70,6 +70,7 @@ def test_history_pages(harness: StoreHarness) -> None:
     assert harness.store.record_history("s", "k", after=5).versions == []
 
 
+@pytest.mark.costly
 def test_pages_of_large_values_are_bounded(harness: StoreHarness) -> None:
     """A page holds about 4 MiB of values and at least one; following it misses none."""
     big = "x" * (MIB - 2)

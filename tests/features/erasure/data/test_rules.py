@@ -120,6 +120,7 @@ def test_versions_stay_used_in_copies(harness: StoreHarness, store: Tessera, tmp
             assert copy.verify().findings == []
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("small_pages")
 def test_a_rerun_finishes_after_a_crash_at_any_commit(
     harness: StoreHarness, store: Tessera, tmp_path: Path

@@ -19,7 +19,9 @@ _numbers = count(1)
 
 
 @pytest.fixture(scope="session")
-def shared_scene(postgres: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Scene]]:
+def shared_scene(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Callable[[str], Scene]]:
     """Open the store of an engine on first use. It must pass verification after the last test."""
     opened: list[tessera.Tessera] = []
     with ExitStack() as stack:
@@ -27,7 +29,7 @@ def shared_scene(postgres: str, tmp_path_factory: pytest.TempPathFactory) -> Ite
         @cache
         def on(engine: str) -> Scene:
             if engine == "postgres":
-                url = stack.enter_context(database(postgres))
+                url = stack.enter_context(database(request.getfixturevalue("postgres")))
             elif engine == "d1":
                 url = stack.enter_context(Databases()).urls[0]
             else:

@@ -308,6 +308,7 @@ class RandomRun:
         self.scene.store.pause_starts(self.scene.queue, 600 * (name in self.paused), resource=name)
 
 
+@pytest.mark.costly
 @on_every_engine
 def test_claims_follow_the_rules(scene: Scene) -> None:
     """Seeded random runs. Set TESSERA_LOCK_RUNS for more."""

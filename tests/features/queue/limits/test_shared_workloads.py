@@ -122,6 +122,7 @@ class Workload:
             self.ready[task_id] = self.leased.pop(task_id)[0]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(60 if LONG else 2))
 def test_random_workloads(tmp_path: Path, world: World, seed: int) -> None:
     """Limits hold, and no task waits in vain."""

@@ -113,6 +113,7 @@ def test_an_import_restores_the_turns(store):
         assert takes_turns(served(copy, "q"), "ab")
 
 
+@pytest.mark.costly
 def test_one_batch_serves_every_tenant_behind_10_000_tasks(store):
     store.define_queue("q", turns_by="tenant")
     for _ in range(10):

@@ -154,6 +154,7 @@ def test_totals_and_grants_survive_retention_and_an_export(family: Family) -> No
     assert (budget.usd, budget.spent_usd, budget.spent_tokens) == (11, 6, 10)
 
 
+@pytest.mark.costly
 def test_a_new_budget_counts_ten_thousand_earlier_calls(store, world) -> None:
     family = Family(store, world, "q")
     for page in range(100):

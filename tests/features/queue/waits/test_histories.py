@@ -88,6 +88,7 @@ class History:
                 del self.suspended[task_id]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(150 if LONG else 4))
 def test_a_random_history(store: Tessera, world: World, seed: int) -> None:
     store.define_queue("q", max_attempts=2)

@@ -87,6 +87,7 @@ def test_every_derived_task_inherits_labels_and_each_run_is_listed_once(family: 
         family.worker.budget(family.queue, "a")
 
 
+@pytest.mark.costly
 def test_the_rarest_label_drives_a_search_of_ten_thousand_children(family: Family) -> None:
     store = family.store
     lease = lease_for(family, "a")
@@ -193,6 +194,7 @@ def test_labels_and_budgets_survive_an_export(family: Family) -> None:
     assert_continues(moved, family.store)
 
 
+@pytest.mark.costly
 def test_labels_and_budgets_survive_a_restore(store: tessera.Tessera, world: World, tmp_path: Path) -> None:
     family = over_budget(store, world, "q")
     path = str(tmp_path / "restored.db")

@@ -22,6 +22,7 @@ if "TESSERA_SEED" in os.environ:
     SEEDS = [int(os.environ["TESSERA_SEED"])]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_program_behaves_as_under_plain_asyncio(seed: int) -> None:
     """Misleading names and a missing source file make no difference either."""

@@ -26,6 +26,7 @@ def store(request, tmp_path, world):
         yield upgraded if request.param == "upgraded" else copy
 
 
+@pytest.mark.costly
 def test_budgets_of_each_kind_continue(store, world):
     def budgets():
         return [

@@ -10,6 +10,9 @@ import tessera
 from tests.service.running import serving
 from tests.support.last_release import released_source
 
+pytestmark = pytest.mark.costly
+
+
 WORKER = """
 import os, sys, tessera
 

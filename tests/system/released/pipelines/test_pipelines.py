@@ -16,6 +16,7 @@ pytestmark = pytest.mark.empty_database
 ARCHIVES = {path.name.removesuffix(".tar.xz"): path for path in Path(__file__).parent.glob("*.tar.xz")}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "engine", ["sqlite", pytest.param("postgres", marks=[pytest.mark.external, pytest.mark.slow])]
 )

@@ -1,9 +1,12 @@
 """An app may declare `turns_by` while workers of version 0.5 are still running."""
 
+import pytest
+
 import tessera
 from tests.support.waiting import until
 
 
+@pytest.mark.costly
 def test_an_old_worker_serves_a_queue_with_turns(installations, tmp_path):
     path = str(tmp_path / "store.db")
     installations.run("old", path, "queues", "define", "research")

@@ -5,6 +5,8 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 import tessera
 from tessera.swarm.attestation.verification import verify
 from tessera.swarm.runners.launching.programs import TESSERA
@@ -14,6 +16,7 @@ from tests.system.released.fixtures import unpack
 HERE = Path(__file__).parent
 
 
+@pytest.mark.costly
 def test_a_half_finished_swarm_finishes(tmp_path):
     project, url = unpack(HERE / "ce57eb98.tar.xz", tmp_path) / "project", str(tmp_path / "tessera.db")
     env = os.environ | IDENTITY | {"XDG_STATE_HOME": str(tmp_path / "state")}

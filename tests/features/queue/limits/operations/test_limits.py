@@ -184,6 +184,7 @@ def test_exclusive_locks(harness: StoreHarness) -> None:
     assert claimed(harness) == ["src"]
 
 
+@pytest.mark.costly
 def test_one_account_of_many_repositories(harness: StoreHarness) -> None:
     """A resource shared by hundreds of groups blocks them all, and releases them one at a time."""
     store = harness.store
@@ -328,6 +329,7 @@ class Chance:
         self.pass_seconds(self.random.choice([0.5, 1, 4]))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(3))
 def test_limits_hold_and_nothing_waits_in_vain(harness: StoreHarness, seed: int) -> None:
     """Run many seeded random workloads."""

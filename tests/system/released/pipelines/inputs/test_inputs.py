@@ -13,6 +13,7 @@ from tests.system.released.fixtures import unpack
 ARCHIVES = {path.name.removesuffix(".tar.xz"): path for path in Path(__file__).parent.glob("*.tar.xz")}
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("version", sorted(ARCHIVES))
 def test_pipelines_finish_without_repeating_a_step(version: str, tmp_path: Path) -> None:
     from tests.system.released.pipelines.inputs.driver import finish  # Pydantic AI would slow down collection

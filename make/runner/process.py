@@ -21,7 +21,7 @@ RAM_DISK = "/dev/shm"
 RAM_DISK_BYTES_MIN = 4_000_000_000
 
 
-class Job:
+class GroupProcess:
     """A group that has been started."""
 
     def __init__(self, group: Group, logs: Path) -> None:
@@ -140,13 +140,16 @@ def command(group: Group, events: Path) -> list[str]:
     if not group.on_disk and _has_ram_disk():  # syncs and file creation take a fifth of the CPU time
         words.append(f"TMPDIR={RAM_DISK}")
     words += [*pytest_command(group), *group.paths, "-m", group.markers, *group.options]
-    words += ["-p", "make.runner.plugin", f"--events={events}"]
+    words += [f"--ignore={path}" for path in group.ignored]
+    if group.tier:
+        words.append(f"--tier={group.tier}")
+    words += ["-p", "make.runner.plugin", f"--events={events}", "--durations=10"]
     # Keeping every temporary directory would take 4 GB, and pytest lists them all to name the next one.
     words += ["-o", "tmp_path_retention_policy=failed"]
     if group.markers != "slow":  # only a slow test needs this plugin, which takes long to load
         words += ["-p", "no:schemathesis"]
     if group.processes > 1:
-        words += [f"--numprocesses={group.processes}", "--dist=loadfile", "--no-loadscope-reorder"]
+        words += [f"--numprocesses={group.processes}", "--dist=loadfile"]
     return words
 
 
