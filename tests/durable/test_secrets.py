@@ -13,9 +13,10 @@ import httpx
 import pytest
 
 from tessera import TaskFailed
+from tessera.core.failures.causes import cause_of
 from tessera.core.names import TOMBSTONES
 from tessera.durable.deploying import dry_run
-from tessera.worker import Failed
+from tessera.worker import Failed, Worker
 from tests.features.alerts.receiver import Receiver
 from tests.features.alerts.rules import poll_once
 
@@ -127,6 +128,23 @@ def test_a_parent_reads_the_message_of_failed(pipeline, monkeypatch, caplog, ret
 
     assert set(pipeline.effects) == {message.replace("known-4711", "[redacted]")}
     assert SECRET not in repr([task, pipeline.store.transcript(task.task_id), caplog.text])
+
+
+def test_messages_that_differ_only_in_a_secret_have_one_cause(store):
+    passwords = iter(["Tr0ub4dor!x", "correct-horse"])
+    worker = Worker("logins", store, name="worker")
+
+    @worker.handles("login")
+    def log_in(lease, context):
+        raise Failed(f"login refused: password={next(passwords)}", retry=False)
+
+    store.define_queue("logins")
+    for _ in range(2):
+        store.enqueue(queue="logins", kind="login", brief={})
+        worker.run_once()
+
+    (group,) = store.failures()
+    assert (group.count, group.cause) == (2, cause_of("login refused: password=[redacted]"))
 
 
 def test_the_report_of_failed_is_redacted(pipeline):

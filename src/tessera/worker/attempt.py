@@ -375,10 +375,12 @@ class Attempt:
             why += tracebacks.advice(text)
             await self._ending.store_traceback(text)
             cause = await error_causes.identify(traced, self.held.link.store, self.context._replayed_errors)
+        is_explicit = error_text.is_explicit(error)
+        if is_explicit and not cause:
+            cause = error_text.cause_without_secrets(why, self.held.lease.brief)
         output: Mapping[str, object] = {ERROR_CAUSE: cause} if cause else {}
         if children.caused(error, self.held.lease):
             output = children.blame(output, self.context._handled_children)
-        is_explicit = error_text.is_explicit(error)
         report = await self._submit_failure(why, retry=retry, output=output or None, is_explicit=is_explicit)
         return replace(report, traceback=text)
 

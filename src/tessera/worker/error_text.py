@@ -7,7 +7,7 @@ from contextlib import suppress
 import msgspec
 
 from tessera.core.credentials import redaction
-from tessera.core.failures.causes import ANALYZED_BYTES_MAX, truncate_error
+from tessera.core.failures.causes import ANALYZED_BYTES_MAX, cause_of, truncate_error
 from tessera.worker.outcomes import Failed
 
 
@@ -28,6 +28,13 @@ def storable(error: str, brief: object, *, is_explicit: bool = False) -> str:
         error = error[:ANALYZED_BYTES_MAX] + error[-ANALYZED_BYTES_MAX:]
     redactor = redactor_for(brief)
     return truncate_error(redactor.redact_certain(error) if is_explicit else redactor.redact(error))
+
+
+def cause_without_secrets(message: str, brief: object) -> str | None:
+    """Return the cause id of an explicit `Failed`, if a secret in its stored message would give another."""
+    cause = cause_of(storable(message, brief))
+    stored = storable(message, brief, is_explicit=True)
+    return None if cause == cause_of(stored) else cause
 
 
 def quoting(text: str, error: BaseException | None = None, *, retry: bool = True) -> Failed:
