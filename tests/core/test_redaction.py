@@ -66,6 +66,7 @@ def test_an_ordinary_name_stays_readable(name):
         "Invalid API key: token: %s",
         "Incorrect API key provided: %s",
         "mysql -h db -p%s shop",
+        "/usr/bin/mysql -p%s",
         "['mysqldump', '-p%s']",
         "redis-cli -h db -a '%s' ping",
         "unexpected token: '%s'",
@@ -94,6 +95,8 @@ def test_a_secret_is_recognised_by_its_context(form):
         "unexpected token: 'SELECT'",
         'auth=failed {"token": 12}',
         "['mysql', '-p', 'shop']",
+        "find /var/lib/mysql -print",
+        "mysql failed: mkdir -pv data",
     ],
 )
 def test_prose_and_code_stay_readable(text):
@@ -117,6 +120,14 @@ def test_every_cookie_is_hidden():
         "Authorization: Basic %s",
         "Uid=billing;Pwd={%s}",
         "ACME_KEY=%s",
+        "login('billing', '%s')",
+        "sqlcmd -U billing -P%s",
+        "smbclient -U bob%%%s",
+        "AUTH default %s",
+        "sqlplus billing/%s",
+        "postgres%%3A%%2F%%2Fbob%%3A%s%%40db",
+        "{'name': 'DB_PASSWORD', 'value': '%s'}",
+        "the password for bob is %s",
     ],
 )
 def test_a_plain_word_is_hidden_only_as_a_credential(monkeypatch, form):

@@ -14,9 +14,20 @@ _CONTEXT_CHARS: Final = 120
 _WORD: Final = r"[A-Za-z][a-z]{1,13}|[A-Z]{2,14}"
 _RANDOM_LETTERS: Final = r"(?i)[^aeiouy]{5}|q[^ul]|[jv][^aeiouy]|[^aeiouyn]x|[^aeiouyntz]z"
 _GAP: Final = r"""(?:b?["']|%[23][0-9A-F]|[\s:=,>`\\({\[\]])++"""
-_NAME: Final = rf"(?<![\w-])(?=([\w-]++)(?: (?:is|was|to|provided)| for [^:\n]++(?=:))?{_GAP}\Z)"
-_KEYWORD: Final = r"(?<![\w-])-[pPaw]|(?i:: basic|cookie: [\w-]+|identified (?:with \w+ )?by)"
-_SYNTAX: Final = rf"(?:\w:|(?<![\w-])-p|(?:{_KEYWORD}){_GAP})\Z"
+_PHRASE: Final = r"(?: for \S++)? (?:is|was|to|provided)| for [^:\n]++(?=:)"
+_NAME: Final = rf"(?<![\w-])(?=([\w-]++)(?:{_PHRASE})?{_GAP}\Z)"
+# What comes directly before a password that has no name.
+_LEADS: Final = (
+    r"\w(?::|%|%3A)",  # a user's name, as in a URL
+    r"""\(b?["'][\w.@]+["'], ?b?["']""",  # a user's name in a tuple or a call
+    r"\b(?:AUTH|LOGIN) \S+ ",
+    r"sqlplus \w+/",
+    r"(?<![\w-])-[pP]",
+    rf"(?<![\w-])-[pPaw]{_GAP}",
+    rf"(?i:: basic|cookie: [\w-]+|identified (?:with \w+ )?by){_GAP}",
+    rf"(?is:password.*value){_GAP}",  # a record that has the name in another field
+)
+_SYNTAX: Final = rf"(?:{'|'.join(_LEADS)})\Z"
 
 
 def is_word(secret: str) -> bool:

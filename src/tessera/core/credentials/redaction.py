@@ -51,6 +51,7 @@ _FORMATS: Final = (
     r"(?i)[?&](?:access_token|token|api_?key|password|secret|sig)=([\w.~%+/=-]{12,})",
 )
 _ARGUMENT: Final = r"""(?:'(?![,\]])([^'\n]+)|"(?![,\]])([^"\n]+)|([^\s"']+))"""
+_MYSQL_COMMAND: Final = r"(?:(?<!/)|(?<=bin/))(?:mysql|mariadb)(?:(?!: )[^\n;|&]){0,200}?"
 _COOKIE: Final = r"""[\w.-]++=(?:"[^\s",]++"|[^\s;"'\\]*+)"""
 _CONTEXTS: Final = (
     r"(?:tessera|approval|whsec)_(?=[\w+/=-]{32}|[\w+/=-]{0,31}[A-Z])([\w+/=-]{16,})",
@@ -58,7 +59,7 @@ _CONTEXTS: Final = (
     r"[?&](?i:key|[\w-]{0,30}signature)=([\w.~%+/=-]{12,})",
     r"(?:hooks\.slack\.com/services/|discord\.com/api/webhooks/|api\.telegram\.org/bot)([\w/:-]{20,})",
     r"""(?:-u|--user)(?: |', '|", ?")[\w.@-]{1,80}:(?!//|\d+\b)([^\s"']+)""",
-    rf"""(?:mysql|mariadb)[^\n;|&]{{0,200}}?[ "']-p(?!\d+:\d){_ARGUMENT}""",
+    rf"""{_MYSQL_COMMAND}[ "']-p(?!\d+:\d){_ARGUMENT}""",
     rf"""(?:(?:sshpass|docker login[^\n;|&]{{0,200}}?) -p|redis-cli[^\n;|&]{{0,200}}? -a) {_ARGUMENT}""",
     rf"(?i)(?<!set-)cookies?[:=] *({_COOKIE}(?:; ?{_COOKIE})*+)",
 )
