@@ -4,6 +4,7 @@ from copy import deepcopy
 from dataclasses import dataclass
 
 import pytest
+from pydantic_ai.usage import RequestUsage
 
 from tessera.durable import record_cost
 
@@ -71,6 +72,8 @@ CERTAIN = {
     "only choices": (lambda: [row(choices=[{"message": {"content": "Hi"}}])], 1),
     "declared free": (lambda: record_cost(0) or [row(), completion()], 0),
     "recorded": (lambda: record_cost([row(), row()]) or [row(), row()], 2),
+    "named model": (lambda: record_cost(model="gpt-4o") or [row()], 1),
+    "an SDK's usage": (lambda: [row(usage=RequestUsage(input_tokens=1_000, output_tokens=100))], 1),
     "summary": (lambda: record_cost(completion()) or [row()], 1),
     "wrapper": (wrapped, 1),
     "recorded wrapper": (lambda: record_cost(wrapped()) or wrapped(), 1),

@@ -62,14 +62,19 @@ _ENVELOPES: Final[tuple[Mapping[str, type | str], ...]] = (
 
 
 def has_envelope(value: object) -> bool:
-    """Return True if a value with usage is an SDK's object or error, or has the fields of a response."""
+    """Return True if a value or its usage is an SDK's object, or it is an error or a whole response."""
     return (
         isinstance(value, BaseException)
-        or any(f"{kind.__module__}.".startswith(_SDKS) for kind in type(value).__mro__)
+        or _is_from_sdk(value)
+        or _is_from_sdk(find(value, "usage", "usage_metadata"))
         or _has_tag(value)
         or _has_choices(value)
         or any(all(_has_field(value, *field) for field in envelope.items()) for envelope in _ENVELOPES)
     )
+
+
+def _is_from_sdk(value: object) -> bool:
+    return any(f"{kind.__module__}.".startswith(_SDKS) for kind in type(value).__mro__)
 
 
 def _has_tag(value: object) -> bool:

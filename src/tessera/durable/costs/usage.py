@@ -100,7 +100,8 @@ class Usage:
 
     def add_outcome(self, outcome: object) -> None:
         """Count the calls in the step's result or exception, except those that were paid for already."""
-        found = responses_in(outcome, self._given.model, self._provider)
+        names_only_a_model = self._given.model is not None and not _amounts(self._given)
+        found = responses_in(outcome, self._given.model, self._provider, is_paid=names_only_a_model)
         self._add_returned([each for each in found if not each.is_doubtful], outcome)
         doubtful = [each for each in found if each.is_doubtful]
         if doubtful and not _amounts(self._given):
