@@ -79,7 +79,7 @@ def test_only_a_line_feed_ends_a_line(cli) -> None:
         ("[{}", "invalid JSON: "),
         ("[{}] x", "invalid JSON: "),
         (b'{"a": "\xff"}', "not UTF-8"),
-        ("[" * 9_999, "invalid JSON: nested too deeply"),
+        ("[" * 500_000, "invalid JSON: nested too deeply"),
     ],
 )
 def test_invalid_json_is_a_usage_error(cli, command, text, why) -> None:

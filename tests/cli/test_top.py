@@ -259,6 +259,7 @@ def test_signal_exits_and_restores_the_terminal(
     top.until(without="Needs attention")
 
 
+@pytest.mark.external
 def test_tasks_with_the_same_cause_share_a_row(store: Tessera, enqueue, url: str, start_top) -> None:
     """Tasks with the same error share a row, `r` requeues them all, and the queue stops counting them."""
     store.define_queue("q", max_attempts=1)
@@ -334,6 +335,7 @@ def test_a_review_is_read_commented_on_and_decided(store: Tessera, url: str, sta
     assert terminal.end() == 0
 
 
+@pytest.mark.external
 def test_a_message_is_sent_to_the_selected_agent(swarm: Tessera, url: str, start_top) -> None:
     swarm.define_queue("code.landing")
     terminal = start_top(url)

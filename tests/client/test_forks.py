@@ -16,6 +16,10 @@ from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.testing import Service
 
+# These tests fork beside running threads on purpose, as pre-forking servers do.
+pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
+
+
 CHILDREN = 4
 CALLS = 25
 

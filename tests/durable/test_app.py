@@ -329,6 +329,7 @@ def test_a_failed_background_worker_does_not_hang_the_caller(tmp_path: Path) -> 
     app.close()
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 def test_threads_and_forks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Threads share one store, which they may all be first to use. A forked child opens the same file."""
     monkeypatch.chdir(tmp_path)

@@ -183,7 +183,7 @@ def test_unsupported_bodies_are_rejected(service: RunningService) -> None:
         for body in (b"", b"{", b'{"a": NaN}', b"[]", b"[{}]", b"{}", ANSWER)
     ]
     assert codes == [-32700, -32700, -32700, -32600, -32600, -32600, -32600]
-    deep = b'{"params": {"a": %s%s}}' % (b"[" * 9_000, b"]" * 9_000)
+    deep = b'{"params": {"a": ' + b"[" * 190_000
     surrogate_error = "a lone surrogate is not valid Unicode (byte 7)"
     for body, why in ((rb'{"a": "\ud800"}', surrogate_error), (deep, "the body is nested too deeply")):
         error = service.post("/mcp", body, headers=headers).json["error"]

@@ -26,7 +26,7 @@ from tessera.storage.sqlite.thread_engine import DirectEngine
 
 SPEC = TaskSpec(queue="q", kind="k", brief=Raw(b"{}"))
 # Signal handlers can run after these opcodes: function entry, call return and backward jump.
-INTERRUPTIBLE_OPCODES = frozenset({"RESUME", "CALL", "CALL_FUNCTION_EX", "JUMP_BACKWARD"})
+INTERRUPTIBLE_OPCODES = frozenset({"RESUME", "CALL", "CALL_KW", "CALL_FUNCTION_EX", "JUMP_BACKWARD"})
 TIMEOUT_SECONDS = 120
 
 
@@ -46,8 +46,10 @@ class Interrupt:
     def trace(self, frame: FrameType, event: str, arg: object) -> Any:
         """Count interruption points. This is the `sys.settrace` callback."""
         if event == "call":
-            frame.f_trace_opcodes = frame.f_code.co_filename in self._files
-            return self.trace if frame.f_trace_opcodes else None
+            if frame.f_code.co_filename not in self._files:
+                return None
+            frame.f_trace = self.trace  # since Python 3.13, this must be set first
+            frame.f_trace_opcodes = True
         if event == "opcode":
             last = self._before.get(id(frame))
             self._before[id(frame)] = dis.opname[frame.f_code.co_code[frame.f_lasti]]
@@ -64,6 +66,7 @@ class Interrupt:
 def traced(interrupt: Interrupt) -> Iterator[None]:
     """Trace this thread with `interrupt`. The interrupt ends the block."""
     before = sys.gettrace()
+    sys._getframe().f_trace_opcodes = True  # Python 3.12 traces opcodes only if a frame has asked before
     sys.settrace(interrupt.trace)
     try:
         yield

@@ -39,6 +39,7 @@ class WrappedTerminal(Agent):
         self.line.resolve(request["lease_id"], {"outcome": ended.outcome, "reason": ended.reason})
 
 
+@pytest.mark.external
 def test_typing_never_costs_an_attempt(wake_harness: WakeHarness) -> None:
     """A wake waits through 12 minutes of intermittent typing and arrives after the user submits."""
     terminal = WrappedTerminal(wake_harness)
@@ -77,6 +78,7 @@ def test_other_delays_cost_an_attempt_after_ten_minutes(wake_harness: WakeHarnes
     assert len(events) < 12
 
 
+@pytest.mark.external
 def test_dismissed_permission_prompt_expires(wake_harness: WakeHarness) -> None:
     """The `blocked` state expires after a few seconds and costs no attempt.
 
@@ -108,6 +110,7 @@ def test_typing_resets_the_ten_minute_timer(wake_harness: WakeHarness) -> None:
     assert wake_harness.message(sent["message_id"])["total_attempts"] == 0
 
 
+@pytest.mark.external
 def test_blocked_endpoint_does_not_delay_others(wake_harness: WakeHarness) -> None:
     """Wakes for other endpoints are delivered while one endpoint is not ready."""
     terminal = WrappedTerminal(wake_harness)
@@ -120,6 +123,7 @@ def test_blocked_endpoint_does_not_delay_others(wake_harness: WakeHarness) -> No
     assert wake_harness.message(stuck["message_id"])["state"] == "pending"
 
 
+@pytest.mark.external
 def test_disconnected_wrapper_becomes_stale_then_gone(wake_harness: WakeHarness) -> None:
     """An endpoint is stale on disconnect and gone after 45 seconds. Only then can its wakes move."""
     terminal = WrappedTerminal(wake_harness)

@@ -24,6 +24,9 @@ from tessera.wake.terminals.terminal_screen import Display
 from tests.wake.conftest import HERE, Agent, Daemon, Log, until
 from tests.wake.test_tmux import body_of, until_deferred
 
+pytestmark = pytest.mark.external  # pyavt has no wheels for the newest Python
+
+
 ID = "m_0123456789abcdef"
 
 
@@ -95,7 +98,6 @@ def terminal(daemon: Daemon) -> Iterator[Any]:
         terminal.close()
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("options", [(), ("--placeholder",), ("--chunks", "5")], ids=str)
 def test_wakes_arrive_intact(daemon: Daemon, terminal: Any, options: tuple[str, ...]) -> None:
     """A short wake and an 8 KiB wake are each submitted once, even with chunked reads or placeholders."""
@@ -127,7 +129,6 @@ def test_recent_keys_count_as_typing_and_then_as_a_draft() -> None:
     assert agent.keyboard.why_not(ID, 10_000_000) == states.DRAFT
 
 
-@pytest.mark.costly
 def test_draft_and_keys_keep_a_wake_waiting(daemon: Daemon, terminal: Any) -> None:
     """A wake is deferred without an attempt during typing or a draft, until the user submits."""
     daemon.start()
@@ -191,7 +192,6 @@ def test_line_mode_prompt_gets_no_input(daemon: Daemon) -> None:
         os.close(master)
 
 
-@pytest.mark.costly
 def test_wrapper_reconnects_after_a_service_restart(daemon: Daemon, terminal: Any) -> None:
     """The wrapper keeps its endpoint id and receives wakes again."""
     daemon.start()
@@ -248,7 +248,6 @@ def test_staged_wake_is_submitted_without_retyping() -> None:
     assert agent.keyboard.why_not("m_ffffffffffffffff", 20_000_000) is None
 
 
-@pytest.mark.costly
 def test_wake_is_not_retyped_after_a_lost_response() -> None:
     """The wrapper remembers recent wakes, in case the service crashed before recording the outcome.
 

@@ -241,7 +241,7 @@ def test_format_is_recognized_from_any_long_beginning() -> None:
         ('{"a": 1, "b": 2}\n{"a": 3}', "this is JSON.*fields are a, b"),
         ('["paint", "sand"]', "this is JSON"),
         ('{"tasks": [\n{"id": 1,}]}', "plan:2: invalid JSON"),
-        ('{"a":' * 5000, "nested too deeply"),
+        ('{"a":' * 200_000, "nested too deeply"),
         ("Name;Due date\nPaint;May\nSand;June\n", "this is CSV.*columns are Name, Due date"),
         ("Summary,Issue key\na,P-1\nb,c,P-2\n", "plan:3: the row has more cells"),
         ('Summary,Issue key\n"a,P-1\n', "plan:2: invalid CSV"),
