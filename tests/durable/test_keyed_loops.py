@@ -142,3 +142,17 @@ def test_a_new_item_is_not_compared_with_every_finished_one(pipeline, monkeypatc
 
     assert (pipeline.run(1).state, FINISHED) == ("done", ROWS)
     assert compared.call_count < 500
+
+
+def test_a_map_over_nothing_returns_without_waiting(pipeline):
+    def double(number):
+        return 2 * number
+
+    def flow(context):
+        return context.map(child, [])
+
+    child = pipeline.child(double)
+    task = pipeline.start(flow)
+
+    assert (task.state, task.attempts) == ("done", 1)
+    assert pipeline.handle.result() == []

@@ -241,6 +241,16 @@ def test_a_long_poll_waits_for_a_task_to_finish(service: RunningService) -> None
     assert service.get(f"/v1/tasks/none?wait={FOREVER_SECONDS}").code == "not_found"
 
 
+def test_a_shutdown_ends_a_long_poll_with_the_current_state(own_service: RunningService) -> None:
+    own_service.queue("q")
+    task_id = own_service.enqueue("q")
+    background_call = BackgroundCall(own_service.get, f"/v1/tasks/{task_id}?wait=30")
+    own_service.until_waiting(1)
+
+    assert own_service.stop() == 0
+    assert background_call.result().json["state"] == "ready"
+
+
 def test_a_long_poll_waits_for_feed_items(service: RunningService) -> None:
     """`?wait=` on a feed returns when there are items, or empty at the timeout. The feed may be new."""
     empty = service.get("/v1/feeds/news?wait=0.2")

@@ -119,6 +119,19 @@ def test_partly_swept_upload_cannot_be_published(harness: StoreHarness) -> None:
     assert left(harness) == (0, 0)
 
 
+def test_partly_swept_upload_takes_no_further_chunk(harness: StoreHarness) -> None:
+    """Otherwise it would count as complete again, with a gap in its content."""
+    put = staged(harness, 8)
+    while next(put) < 6:
+        pass
+    harness.world.pass_seconds(UPLOAD_SECONDS)
+    harness.store._transport._engine.submit(sweep).result()
+
+    with pytest.raises(TesseraError, match="send the content again"):
+        next(put)
+    assert left(harness) == (1, 2)
+
+
 def test_concurrent_identical_uploads_create_one_blob(harness: StoreHarness) -> None:
     """Two interleaved uploads of the same content create one blob, and the second upload is swept."""
     first = unpublished_upload(harness, 2)
