@@ -94,6 +94,7 @@ def fork_python() -> Iterator[None]:
 def new_interpreters(monkeypatch: pytest.MonkeyPatch) -> None:
     """Start Python processes as usual, for a test of their start, their exit or what `ps` shows."""
     monkeypatch.setattr(subprocess, "Popen", _PlainPopen)
+    monkeypatch.delenv("COVERAGE_PROCESS_START", raising=False)  # it would import further modules
 
 
 def _fork(streams: list[int], **request: Any) -> int:
