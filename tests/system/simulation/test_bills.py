@@ -133,7 +133,7 @@ def play(url, seed):
         assert 0 < provider.peak <= AT_ONCE
 
 
-@pytest.mark.parametrize("seed", slow_after(12, costly_after(2, range(500 if LONG else 25))))
+@pytest.mark.parametrize("seed", costly_after(2, range(12)) + slow_after(0, range(12, 500 if LONG else 25)))
 def test_the_total_equals_the_bill(tmp_path, seed):
     play(f"{tmp_path}/store.db", seed)
 

@@ -17,7 +17,7 @@ from tessera.worker import Worker
 from tests.support.long_runs import LONG, costly_after, slow_after
 from tests.system.simulation.seeds import simulate
 
-SEEDS = slow_after(60, costly_after(12, range(5_000 if LONG else 150)))
+SEEDS = costly_after(12, range(60)) + slow_after(0, range(60, 5_000 if LONG else 150))
 SEARCHED_SEEDS = range(1_000)  # a search ends at the first seed that finds the bug
 
 
