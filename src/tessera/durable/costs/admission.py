@@ -197,7 +197,7 @@ class _Turn:
             self._request.rest()
 
     def _warn_if_blocking(self) -> None:
-        """Log a long wait in the worker's only slot, which cannot be told from a deadlock."""
+        """Log a long wait in the worker's only slot, which looks the same as a deadlock."""
         if self._slot.is_lent or self._has_warned or self._clock() - self._idle_since < WARN_AFTER_SECONDS:
             return
         self._has_warned = True

@@ -1,4 +1,4 @@
-"""Tell a model's response from an application's own data that has token usage, such as a billing row.
+"""Distinguish a model's response from an application's own data with token usage, such as a billing row.
 
 A response's envelope is the set of fields that its provider puts around the usage.
 
