@@ -94,12 +94,15 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
         *args: Any,
         key_file: str | None,
         retrying: Callable[[Callable[[], Tessera]], Tessera] | None = None,
+        creates_file: bool = False,
         **options: Any,
     ) -> None:
         from tessera.cli.common.queue_names import suggesting_queues
+        from tessera.core.locations.store_urls import is_file
 
+        creates = makes or (creates_file and is_file(url))
         key = key_file and read_key(key_file)
-        connect = functools.partial(opened, url, key, makes=makes, retries=retries, of_agents=of_agents)
+        connect = functools.partial(opened, url, key, makes=creates, retries=retries, of_agents=of_agents)
         # A worker waits for its store, and so also for an upgrade that is blocked.
         store = retrying(lambda: connect(upgrades=True)) if retrying else connect()
         with store, suggesting_queues(store):
@@ -173,7 +176,9 @@ def _require_store(url: str, *, of_agents: bool) -> None:
         directory, name = os.path.split(path)
         is_beside_swarm = name == "tessera.db" and os.path.exists(os.path.join(directory, "swarm.toml"))
         if not (is_beside_swarm or of_agents):
-            raise
+            from tessera.cli.common.queue_names import naming_the_queue
+
+            raise naming_the_queue(error) from None
         how = "tessera up" if is_beside_swarm else "tessera init, then tessera up"
         raise NotFound(
             f"there is no store at {path}: check --store, or create the store by running {how}"

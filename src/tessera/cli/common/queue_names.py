@@ -1,4 +1,4 @@
-"""Suggest a queue name when a command names a queue that does not exist."""
+"""Handle a command that names a queue that does not exist: suggest another name, or create the queue."""
 
 from __future__ import annotations
 
@@ -7,25 +7,53 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
-from tessera.core.errors import NotFound, TesseraError
-from tessera.core.limits import PAGE_MAX
+import click
+
+from tessera.cli.common.command_lines import command
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
+EXAMPLE_QUEUE: Final = "jobs"
 _UNKNOWN: Final = re.compile(r"queue (\S+?)(?: does not exist)?(: define it first)")
 
 
 @contextmanager
 def suggesting_queues(store: Tessera) -> Iterator[None]:
-    """Add "did you mean ...?" to any error about an unknown queue that the `with` block raises."""
+    """Add the next step to any error about an unknown queue that the `with` block raises."""
     try:
         yield
     except NotFound as error:
         unknown = _UNKNOWN.search(error.detail)
-        if not unknown or not (hint := queue_hint(store, unknown[1])):
+        if not unknown:
             raise
-        raise NotFound(error.detail.replace(unknown[2], hint), **error.extra) from error
+        detail = error.detail.replace(unknown[2], queue_hint(store, unknown[1]) or unknown[2])
+        define = command("queues", "define", unknown[1])
+        raise NotFound(f"{detail}\nTo create the queue: {define}", **error.extra) from error
+
+
+def naming_the_queue(missing_store: NotFound) -> NotFound:
+    """Complete the advice in the error for a missing store with the queue that the command names."""
+    ctx = click.get_current_context(silent=True)
+    if ctx is None:
+        return missing_store
+    define = command("queues", "define", ctx.params.get("queue") or EXAMPLE_QUEUE)
+    return NotFound(missing_store.detail.replace("tessera queues define NAME", define))
+
+
+def create_if_missing(store: Tessera, name: str) -> None:
+    """Create a queue in a local store and report it, unless the queue or one with a similar name exists.
+
+    A shared store's queues are created deliberately, because a task in a mistyped queue would never run.
+    """
+    from tessera.core.locations.store_urls import is_file
+
+    params = click.get_current_context().params
+    if is_file(params["url"]) and not queue_hint(store, name):
+        with suppress(Forbidden, ScopeDenied):  # adding the task then reports the missing queue
+            store.define_queue(name)
+            click.echo(f"created a new queue: {name}", err=True)
 
 
 def queue_hint(store: Tessera, name: str) -> str:
@@ -36,6 +64,6 @@ def queue_hint(store: Tessera, name: str) -> str:
     from tessera.core.documents.decoding_errors import nearest
 
     with suppress(TesseraError):  # the original error is enough
-        if closest := nearest(name, [queue.name for queue in store.queues_page(limit=PAGE_MAX).queues]):
+        if closest := nearest(name, [queue.name for queue in store.queues()]):
             return f": did you mean {closest}?"
     return ""

@@ -29,6 +29,11 @@ def is_d1(url: str) -> bool:
     return url.startswith("d1://")
 
 
+def is_file(url: str) -> bool:
+    """Return True if the store URL points to a SQLite file."""
+    return not (is_service(url) or is_database(url) or is_d1(url) or url.startswith(TASK_SCHEME))
+
+
 def resolve_store_url(given: Where | None) -> str:
     """Return the given path or URL, falling back to TESSERA_STORE and then to the default store.
 
