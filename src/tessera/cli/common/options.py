@@ -282,9 +282,9 @@ def hint(text: str) -> None:
 
 
 def _emit_json(result: object, wire: object = None) -> None:
-    import msgspec
+    from tessera.cli.common import json_output
 
-    click.echo(msgspec.json.encode(result if wire is None else wire))
+    json_output.echo(result if wire is None else wire)
 
 
 def _emit(result: object, wire: object = None) -> None:

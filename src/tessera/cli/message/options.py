@@ -75,9 +75,9 @@ def takes_catalog(command: Body) -> Body:
 
 
 def _print_json(result: object, _text: str) -> None:
-    import msgspec
+    from tessera.cli.common import json_output
 
-    click.echo(msgspec.json.encode(result))
+    json_output.echo(result)
 
 
 def _print_text(_result: object, text: str) -> None:

@@ -51,9 +51,9 @@ def prints(body: Body) -> Body:
 
 
 def _print_json(result: Any, text: Callable[[], str] | str) -> None:
-    import msgspec
+    from tessera.cli.common import json_output
 
-    click.echo(msgspec.json.encode(result))
+    json_output.echo(result)
 
 
 def _print_text(result: Any, text: Callable[[], str] | str) -> None:
@@ -65,18 +65,11 @@ def table(columns: str, rows: Iterable[Iterable[object]], empty: str) -> str:
 
     If there are no rows, return the message `empty`.
     """
-    from tessera.core.text.safe_text import shortened
+    from tessera.cli.common import text_layout
+    from tessera.core.text.safe_text import one_line
 
-    headers = columns.split(", ")
-    cells = [["" if value is None else shortened(str(value), 60) for value in row] for row in rows]
-    if not cells:
-        return empty
-    widths = [max(map(len, column)) for column in zip(headers, *cells, strict=True)]
-    lines = (
-        "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True))
-        for row in [headers, *cells]
-    )
-    return "\n".join(line.rstrip() for line in lines)
+    cells = ([None if value is None else one_line(str(value)) for value in row] for row in rows)
+    return text_layout.table(columns, cells, empty).plain().removesuffix("\n")
 
 
 def moment(at_ms: int | None) -> str | None:

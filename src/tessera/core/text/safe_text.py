@@ -20,11 +20,13 @@ def json_value(text: str) -> Any:
 def visible(text: str) -> str:
     """Escape control, bidirectional and other unprintable characters, except newlines.
 
-    A zero-width joiner is kept inside an emoji.
+    A zero-width joiner is kept inside an emoji, and so are the joiners in Persian and Indic words.
     """
+    if text.isprintable():
+        return text
     return "".join(
         char
-        if char.isprintable() or char == "\n" or _joins_emoji(text, at)
+        if char.isprintable() or char == "\n" or _joins_emoji(text, at) or _shapes_word(text, at)
         else char.encode("unicode_escape").decode()
         for at, char in enumerate(text)
     )
@@ -38,9 +40,18 @@ def _joins_emoji(text: str, at: int) -> bool:
     )
 
 
+def _shapes_word(text: str, at: int) -> bool:
+    return text[at] in "\u200c\u200d" and "\u0620" <= text[at - 1 : at] <= "\u0dff"
+
+
+def one_line(text: str) -> str:
+    """Collapse text to one printable line."""
+    return visible(" ".join(text.split()))
+
+
 def shortened(text: str, width: int) -> str:
     """Collapse text to one printable line of at most `width` characters."""
-    line = visible(" ".join(text.split()))
+    line = one_line(text)
     return line if len(line) <= width else line[: width - 1] + "…"
 
 

@@ -25,5 +25,14 @@ def reveal_controls(text: str) -> str:
     Use this for text that a person must approve. `strip_escapes` is unsuitable there, because it would hide
     any text inside an escape sequence.
     """
-    plain = _STYLES.sub("", text).replace("\r\n", "\n")
-    return _CONTROLS.sub(lambda found: found[0].encode("unicode_escape").decode(), plain)
+    return escape_controls(_STYLES.sub("", text))
+
+
+def escape_controls(text: str) -> str:
+    """Replace control and text-direction characters with visible escapes. Keep tabs and line breaks."""
+    return _CONTROLS.sub(lambda found: found[0].encode("unicode_escape").decode(), text.replace("\r\n", "\n"))
+
+
+def escape_in_json(line: str) -> str:
+    """Escape the control and text-direction characters that JSON allows, without changing its value."""
+    return _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
