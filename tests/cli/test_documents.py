@@ -22,7 +22,7 @@ def test_invalid_json_is_a_usage_error(cli, text) -> None:
     """Invalid JSON is a usage error that names the argument, and nothing is stored."""
     rejected = cli("enqueue", "q", "k", text, code=2)
 
-    assert "Invalid value for 'BRIEF': invalid JSON" in rejected.stderr
+    assert "Error: invalid JSON" in rejected.stderr
     assert cli.json("tasks", "list")["tasks"] == []
 
 

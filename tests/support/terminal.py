@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 
-def run_on_terminal(command, stream, *, env=None, **options):
+def run_on_terminal(command, stream, *, env=None, check=True, **options):
     """Run `command` with `stream` ("stdout" or "stderr") on a terminal, and capture both as text."""
     screen, terminal = pty.openpty()
     streams = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, stream: terminal}
@@ -15,7 +15,7 @@ def run_on_terminal(command, stream, *, env=None, **options):
     with ThreadPoolExecutor() as pool, open(terminal, "wb"):
         # A terminal buffers little, and a progress bar draws more frames the longer it runs.
         shown = pool.submit(_read_until_closed, screen)
-        ran = subprocess.run(command, env=env, check=True, text=True, timeout=120, **streams, **options)
+        ran = subprocess.run(command, env=env, check=check, text=True, timeout=120, **streams, **options)
     setattr(ran, stream, shown.result())
     return ran
 

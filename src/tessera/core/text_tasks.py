@@ -15,6 +15,7 @@ DEFAULT_KIND: Final = "task"
 LABEL: Final = "tessera.format"
 TEXT: Final = "text"
 WORDS: Final = "do"  # the field of the input, as in plans
+PLAN_ITEM: Final = "plan_item"  # the field that says where in a plan the words came from
 
 
 def fields(words: str, labels: Mapping[str, str] | None = None) -> dict[str, Any]:
@@ -31,7 +32,7 @@ def is_text(labels: object) -> bool:
 
 def words_of(brief: object, labels: object) -> str | None:
     """Return the words of a task, or None if it is a JSON task or an edit has given it other fields."""
-    if not is_text(labels) or not isinstance(brief, dict) or brief.keys() != {WORDS}:
+    if not is_text(labels) or not isinstance(brief, dict) or brief.keys() - {PLAN_ITEM} != {WORDS}:
         return None
     words = brief[WORDS]
     return words if isinstance(words, str) else None

@@ -34,4 +34,4 @@ def how_to_reach(name: str, directory: Path) -> str | None:
         return f"{reason} To talk to it: tessera open {worktrees.name_of(name)}"
     if agent is None:
         return None
-    return f"""{reason} It takes only tasks: tessera enqueue {agent.all_queues[0]} code '{{"do": "..."}}'"""
+    return f'{reason} It takes only tasks: tessera enqueue {agent.all_queues[0]} "What to do"'

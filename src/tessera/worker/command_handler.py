@@ -9,11 +9,13 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
+from copy import copy
 from pathlib import Path
 from typing import IO, Any, Final
 
 import msgspec
 
+from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest, StaleLease, TesseraError
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.system.temporary_directories import sweep
@@ -25,7 +27,7 @@ from tessera.worker.agent_runs import AgentRun, record_job
 from tessera.worker.circuit_breaker import PAUSE_SECONDS, CircuitBreaker
 from tessera.worker.context import Context
 from tessera.worker.outcomes import Release, Unfit
-from tessera.worker.program import CANNOT_RUN, SCRATCH_PREFIX, Program, Start, Verdict, start_here
+from tessera.worker.program import CANNOT_RUN, NOT_JSON, SCRATCH_PREFIX, Program, Start, Verdict, start_here
 from tessera.worker.shutdown import Shutdown
 from tessera.worker.worker import Worker
 
@@ -51,6 +53,7 @@ class CommandHandler:
         breaker: CircuitBreaker | None = None,
         warn: Callable[[str], object] = reports.log.warning,
         redact: Callable[[str], str] = str,
+        text_advice: str | None = None,
     ) -> None:
         """Create the handler.
 
@@ -63,22 +66,28 @@ class CommandHandler:
                 None, every failure counts against the task.
             warn: Receives messages for the user.
             redact: Removes secrets from errors.
+            text_advice: If set, the worker stops with this advice as soon as the command prints text for a
+                JSON task, unless it has completed one before. Another run would repeat its side effects.
         """
         self._command = command
         self._env = env
         self._text = text
         self._truncate = truncate
-        self._breaker = breaker
+        # By whether stdout is text: a command that answers words may still be unable to print JSON.
+        self._breakers = {text: breaker, not text: copy(breaker)}
         self._warn = warn
         self.after_success: Callable[[int], None] | None = None  # gets the process group before it is killed
         self._redact = redact
+        self._text_advice = text_advice
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
         """Run the command with the task's input (`brief`) on stdin, and return the command's output.
 
-        Raise `Failed` if the command fails.
+        A task in words is text in and text out. Raise `Failed` if the command fails.
         """
-        return await self.run(lease, context, msgspec.json.encode(lease.brief) + b"\n")
+        words = text_tasks.words_of(lease.brief, lease.labels)
+        stdin = msgspec.json.encode(lease.brief) if words is None else words.encode()
+        return await self.run(lease, context, stdin.removesuffix(b"\n") + b"\n")
 
     async def run(
         self,
@@ -93,6 +102,7 @@ class CommandHandler:
         `start` creates the process. `watch` returns a context manager that is active while the process runs.
         """
         env = self._env | lease_environment(lease)
+        is_text = self._text or text_tasks.is_text(lease.labels)
         with Program(self._command, stdin, msgspec.json.encode(lease), env, start) as program:
             try:
                 process = program.start()
@@ -107,7 +117,7 @@ class CommandHandler:
                 if self.after_success is not None and process.exit_code() == 0:
                     await asyncio.to_thread(self.after_success, process.pid)
             verdict = await asyncio.to_thread(
-                program.verdict, self._text, truncate=self._truncate, redact=self._redact
+                program.verdict, is_text, truncate=self._truncate, redact=self._redact
             )
         if verdict.warning:
             self._warn(f"{lease.task_id}: {verdict.warning}")
@@ -116,11 +126,14 @@ class CommandHandler:
                 await asyncio.to_thread(
                     self._record_cost, context.store, context.lease, verdict.run, verdict.ok
                 )
+        breaker = self._breakers[is_text]
         if verdict.ok:
-            if self._breaker is not None:
-                self._breaker.succeeded()
+            if not is_text:
+                self._text_advice = None
+            if breaker is not None:
+                breaker.succeeded()
             return verdict.output
-        if self._breaker is not None and await self._is_spared(self._breaker, lease, context, verdict):
+        if breaker is not None and await self._is_spared(breaker, lease, context, verdict):
             return Release(PAUSE_SECONDS)
         raise error_text.quoting(verdict.error or "")
 
@@ -133,6 +146,12 @@ class CommandHandler:
         """
         if verdict.setup is not None and not await asyncio.to_thread(_is_live, context.store, context.lease):
             return False  # the command ended the lease itself, so its stdout is not an output
+        if verdict.setup == NOT_JSON and self._text_advice:
+            reason = (
+                f"the command succeeded for {lease.task_id}, but did not print JSON. "
+                f"The task is queued again.\n{self._text_advice}"
+            )
+            raise Unfit(reason) from InvalidRequest(reason)
         no_model = verdict.setup is not None and verdict.run is not None and verdict.run.reached_no_model
         breaker.failed(verdict.error if no_model else verdict.setup)  # `setup` is truncated
         if verdict.setup is None or not breaker.spares_tasks:

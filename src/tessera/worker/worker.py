@@ -32,6 +32,11 @@ YOUNG_OBJECTS_MAX: Final = 30_000
 AnyHandler = TypeVar("AnyHandler", bound=Callable[..., Any])
 
 
+def default_name() -> str:
+    """Return the name of a worker that was given none: `HOST:PID`."""
+    return f"{platform.node()}:{os.getpid()}"[:WORKER_CHARS_MAX]
+
+
 class Worker:
     """A worker that claims tasks from one or more queues and runs a handler for each.
 
@@ -115,7 +120,7 @@ class Worker:
         self._may_claim: MayClaim | None = None
         self._settings = Settings(
             queues=[queues] if isinstance(queues, str) else list(queues),
-            name=(name or f"{platform.node()}:{os.getpid()}")[:WORKER_CHARS_MAX],
+            name=(name or default_name())[:WORKER_CHARS_MAX],
             effect_classes=None if effect_classes is None else list(effect_classes),
             wait_seconds=wait_seconds,
             poll_seconds=poll_seconds,

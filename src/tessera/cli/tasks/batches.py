@@ -2,50 +2,24 @@
 
 from __future__ import annotations
 
-import codecs
-from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
-from itertools import chain, islice
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from tessera import models
 from tessera.cli.common import options
-from tessera.cli.common.byte_streams import size_of
-from tessera.cli.maintenance.commands import progress
-from tessera.cli.tasks import plan_files
-from tessera.cli.tasks.enqueue_files import Mark, Sender, describe, encode_all, store_all
-from tessera.cli.tasks.task_files import FileTask, TaskFile
+from tessera.cli.tasks.file_options import Reading, file_options
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.limits import HEARTBEATS_PER_BATCH_MAX, TASKS_PER_BATCH_MAX
+from tessera.core.limits import HEARTBEATS_PER_BATCH_MAX
 from tessera.core.operations.batch_outcomes import with_problems
-from tessera.core.runtime import Runtime, real_runtime
-from tessera.core.text.text_decoding import NotText
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-_RECORDS: Final = "records"  # the format of a file whose objects or rows are the tasks
-
-
-def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None) -> str | None:
-    try:
-        return name and codecs.lookup(name).name
-    except LookupError as error:
-        message = f"unknown encoding {name!r}: --encoding takes names such as utf-8, cp1252 or latin-1"
-        raise click.BadParameter(message) from error
-
 
 @click.command()
 @click.argument("name", metavar="FILE")
-@click.option(
-    "--encoding",
-    metavar="NAME",
-    callback=_known_encoding,
-    help="The file's encoding, such as cp1252. Default: UTF-8 or UTF-16.",
-)
 @click.option(
     "--queue", shell_complete=options.complete_queues, help="The queue for tasks that do not specify one."
 )
@@ -56,34 +30,13 @@ def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | No
     type=options.EFFECT,
     help="The effect class for tasks that do not specify one.",
 )
-@click.option(
-    "--format",
-    metavar="NAME",
-    help="A plan format such as checklist, lines or jira, or `records` for one task per object or row. "
-    "Default: detected.",
-)
-@click.option("--dry-run", is_flag=True, help="Print the tasks without storing them.")
-@click.option(
-    "--raw", is_flag=True, help="Read CSV that `tessera results --raw` wrote: keep every apostrophe."
-)
-@click.option(
-    "--continue",
-    "mark",
-    type=Mark(),
-    metavar="MARK",
-    help="Resume an interrupted run from the mark that it printed.",
-)
+@file_options
 @options.prints
 @options.takes_store
 def enqueue_batch(
     store: Tessera,
     emit: Any,
     name: str,
-    encoding: str | None,
-    mark: tuple[str, int] | None,
-    raw: bool,
-    format: str | None,
-    dry_run: bool,
     **fields: Any,
 ) -> None:
     """Add tasks from a JSON or CSV file or a plan, and print their ids in order.
@@ -119,65 +72,10 @@ def enqueue_batch(
       tessera enqueue-batch tasks.md --queue work --dry-run
       jq '{queue: "builds", kind: "compile", brief: .}' targets.json | tessera enqueue-batch -
     """
-    name = name.removeprefix("@")
-    defaults = options.given(**fields)
-    if "queue" in defaults and name != "-" and format != _RECORDS and Path(name).is_dir():
-        from tessera.swarm.plans import reading
+    from tessera.cli.tasks.file_import import FileImport
 
-        plan = reading.read(Path(name), format, encoding)
-        plan_files.enqueue(store, emit, plan, name, defaults, dry_run=dry_run)
-        return
-    with _opened(name) as file:
-        with _as_usage_error():
-            found = TaskFile(file, name, encoding, defaults, raw=raw)
-            is_plan = format != _RECORDS if format else mark is None and plan_files.is_plan(found, defaults)
-        if is_plan:
-            with _as_usage_error():
-                plan = plan_files.read(found, format, encoding)
-            plan_files.enqueue(store, emit, plan, name, defaults, dry_run=dry_run)
-            return
-        tasks = _read(found)
-        first = list(islice(tasks, TASKS_PER_BATCH_MAX + 1))
-        if not first:
-            rows = "" if found.table is None else ": add one row per task below the header"
-            raise InvalidRequest(f"the file contains no tasks{rows}")
-        if found.table is not None:
-            click.echo(f"Brief fields: {', '.join(found.table.brief_names) or 'none'}", err=True)
-        for warning in found.warnings:
-            click.echo(f"warning: {warning}", err=True)
-        sender = Sender(store)
-        if dry_run:
-            describe(chain(first, tasks), emit if options.wants_json() else None)
-        elif mark is None and len(first) <= TASKS_PER_BATCH_MAX:
-            emit(models.EnqueuedBatch(sender.send(encode_all(first))))
-        else:
-            _store_many(sender, chain(first, tasks), found, size_of(file), mark, real_runtime())
-
-
-def _store_many(
-    sender: Sender,
-    tasks: Iterator[FileTask],
-    file: TaskFile,
-    size: int | None,
-    mark: tuple[str, int] | None,
-    runtime: Runtime,
-) -> None:
-    """Store the tasks in batches with a progress bar, printing each batch's ids once it is stored."""
-    run, stored = mark or (runtime.new_id("t_"), 0)
-    if mark is None:
-        message = f"More than {TASKS_PER_BATCH_MAX:,} tasks are stored in batches."
-        click.echo(f"{message} If this run is interrupted, resume it with --continue {run}", err=True)
-    before, between, after = ('{"task_ids":[', ",", "]}\n") if options.wants_json() else ("", "\n", "\n")
-    with progress() as report, closing(store_all(sender, tasks, run, stored)) as batches:
-        click.echo(before, nl=False)
-        try:
-            for number, task_ids in enumerate(batches):
-                shown = [f'"{task_id}"' for task_id in task_ids] if before else task_ids
-                click.echo((between if number else "") + between.join(shown), nl=False)
-                stored += len(task_ids)
-                report(f"{stored:,} tasks", file.text.bytes_read, size or 0)
-        finally:
-            click.echo(after, nl=False)
+    reading = Reading.taken_from(fields)
+    FileImport(store, emit, name, options.given(**fields), reading).run()
 
 
 @click.command()
@@ -283,30 +181,6 @@ def _exit_if_rejected(results: Sequence[object]) -> None:
         named = ", ".join(sorted(set(codes)))
         click.echo(f"error: {len(codes)} of {len(results)} were rejected: {named}", err=True)
         raise click.exceptions.Exit(1)
-
-
-def _opened(name: str) -> BinaryIO:
-    try:
-        return cast(BinaryIO, click.open_file(name, "rb"))
-    except OSError as error:
-        raise click.BadParameter(f"cannot read {name}: {error.strerror}", param_hint="'FILE'") from error
-
-
-def _read(file: TaskFile) -> Iterator[FileTask]:
-    with _as_usage_error():
-        yield from file.tasks()
-
-
-@contextmanager
-def _as_usage_error() -> Iterator[None]:
-    """Turn a decoding or parsing error in the `with` block into a usage error about FILE."""
-    try:
-        yield
-    except NotText as error:
-        message = f"{error}, or specify its encoding, such as --encoding cp1252"
-        raise click.BadParameter(message, param_hint="'FILE'") from error
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="'FILE'") from error
 
 
 def _with_key(submit: Any) -> Any:

@@ -2,25 +2,100 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+import functools
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from tessera import models
-from tessera.cli.common import options
+from tessera.cli.common import command_lines, options, queue_names
 from tessera.cli.common.model_options import TASK_HELP
+from tessera.cli.tasks import enqueue_arguments
+from tessera.cli.tasks.file_options import Reading, file_options
 from tessera.cli.tasks.waiting_hints import hint_at_agents
+from tessera.core import text_tasks
+from tessera.core.errors import InvalidRequest, NotFound
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
+_ONLY_FOR_ONE_TASK: Final = ("brief", "task_id", "depends_on", "unique_key")
 
-@click.command()
+
+class Priority(click.ParamType[int]):
+    """A number, or a word that files of tasks accept too, such as `high`."""
+
+    name = "priority"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return the priority as a number."""
+        try:
+            return int(value)
+        except ValueError:
+            from tessera.swarm.plans.vocabulary import priority_of
+
+            number = priority_of(value)
+        if number is None:
+            self.fail(f"{value!r} is not a valid integer, or a word such as high or low", param, ctx)
+        return number
+
+
+def _reads_task(body: options.Body) -> options.Body:
+    """Read the task from the arguments before the store is opened, so that a mistake creates nothing."""
+
+    @functools.wraps(body)
+    def command(arguments: tuple[str, ...], **params: Any) -> None:
+        queue = params["queue"]
+        has_file = params["file"] is not None
+        has_input = params["brief"] is not None
+        if arguments and (has_file or has_input):
+            raise click.UsageError("give only one of WORDS, --file and --input. For a kind, use --kind")
+        if has_file:
+            _refuse(_ONLY_FOR_ONE_TASK, "cannot be used with --file")
+        else:
+            _refuse(Reading._fields, "can be used only with --file")
+        if not params["wait"]:
+            _refuse(["timeout"], "can be used only with --wait. To limit the task itself, use --cancel-after")
+
+        is_kind_and_json = len(arguments) == 2
+        if is_kind_and_json:
+            params |= enqueue_arguments.json_task(queue, *arguments)
+            _refuse(["kind"], "cannot be used with a KIND argument")
+        else:
+            enqueue_arguments.check_queue(queue, has_task=bool(arguments) or has_file or has_input)
+            if not (has_file or has_input):
+                params |= enqueue_arguments.text_task(queue, arguments, params["labels"])
+        body(creates_file=not is_kind_and_json, creates_queue=not is_kind_and_json, **params)
+
+    return command
+
+
+def _refuse(names: Collection[str], problem: str) -> None:
+    if flags := command_lines.flags_of(names):
+        raise click.UsageError(f"{flags} {problem}")
+
+
+@click.command(cls=command_lines.Repeatable)
 @options.queue
-@click.argument("kind")
-@click.argument("brief", type=options.DOCUMENT)
+@click.argument("arguments", metavar="[WORDS | KIND JSON]", nargs=-1)
+@click.option(
+    "--file",
+    "-f",
+    metavar="FILE",
+    type=click.Path(exists=True, allow_dash=True),
+    help="Add a task for each row, object, line or checklist item.",
+)
+@click.option("--wait", is_flag=True, help="Wait for the answer, and print it.")
+@click.option("--timeout", type=options.SECONDS, metavar="SECONDS", help="The longest time to --wait.")
+@click.option("--input", "brief", type=options.DOCUMENT, help="A JSON object or @FILE, instead of words.")
+@click.option(
+    "--kind", default=text_tasks.DEFAULT_KIND, show_default=True, help="A name that workers can filter by."
+)
 @click.option("--effect", "effect_class", type=options.EFFECT, help=TASK_HELP["effect_class"])
-@click.option("--priority", type=int, help=TASK_HELP["priority"])
+@click.option(
+    "--priority", type=Priority(), help="high, low, or -1000 to 1000. Higher runs first. Default: 0."
+)
 @click.option(
     "--depends-on",
     multiple=True,
@@ -58,24 +133,71 @@ if TYPE_CHECKING:
     "--budget-usd", type=options.Dollars(min=0, min_open=True), metavar="USD", help=TASK_HELP["budget_usd"]
 )
 @click.option("--budget-tokens", type=click.IntRange(min=1), metavar="N", help=TASK_HELP["budget_tokens"])
+@file_options
 @options.prints
+@_reads_task
 @options.takes_store
-def enqueue(store: Tessera, emit: Any, **spec: Any) -> None:
+def enqueue(
+    store: Tessera,
+    emit: Any,
+    file: str | None,
+    wait: bool,
+    timeout: float | None,
+    creates_queue: bool,
+    **spec: Any,
+) -> None:
     """Add a task to a queue and print its id.
 
-    KIND is a name of your choice that workers can filter by. BRIEF is the task's input: a JSON object,
-    @FILE, or - for standard input. Create the queue first with `tessera queues define`.
+    Describe the task in WORDS, or on standard input. In a local store, a missing queue is created. The form
+    KIND JSON is short for --kind and --input, and needs an existing queue.
+
+    With --wait, the exit code is 1 if a task fails or the time runs out. Ctrl-C leaves the task in its queue.
 
     \b
     Example:
-      tessera enqueue builds compile '{"target": "docs"}' --priority 5
-      tessera enqueue builds compile @brief.json --depends-on t_0198c2
-      tessera enqueue builds compile '{"target": "docs"}' --unique-key docs
+      tessera enqueue jobs "Summarise the Q3 report"
+      tessera enqueue jobs "What does this repository do?" --wait
+      tessera enqueue jobs --file tickets.csv
+      tessera enqueue builds --input '{"target": "docs"}' --priority high
     """
+    reading = Reading.taken_from(spec)
+    fields = options.given(**spec)
+    if file is None:
+        task_ids = [_add(store, fields, creates_queue=creates_queue)]
+        if not wait:
+            emit(models.Enqueued(task_ids[0]))
+    else:
+        from tessera.cli.tasks.queue_import import QueueImport
+
+        adding = QueueImport(store, emit, file, fields, reading, waits=wait)
+        adding.run()
+        task_ids = adding.task_ids
+    if reading.dry_run:
+        return
+    if wait:
+        from tessera.cli.tasks.awaited_answers import print_answers
+        from tessera.core.runtime import real_runtime
+
+        print_answers(store, emit, fields["queue"], task_ids, timeout, real_runtime())
+    else:
+        hint_at_agents(fields["queue"])
+
+
+def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:
+    """Store one task and return its id."""
     from tessera.core.canonical_json import strict_json
 
-    result = store.door.call("enqueue", strict_json(options.given(**spec)))
-    emit(models.Enqueued(result.task_id))
+    if isinstance(words := fields.get("brief"), str):
+        meant = command_lines.with_arguments(fields["queue"], words, "--kind", fields["kind"])
+        raise InvalidRequest(f"brief: JSON input must be an object.\nFor a task in words: {meant}")
+    request = strict_json(fields)
+    try:
+        result = store.door.call("enqueue", request)
+    except NotFound:
+        if not creates_queue:
+            raise
+        queue_names.create_if_missing(store, fields["queue"])
+        result = store.door.call("enqueue", request)
     if isinstance(result, models.EnqueuedElsewise):
         click.echo(f"warning: {result.task_id} already exists and keeps its original brief", err=True)
-    hint_at_agents(spec["queue"])
+    return str(result.task_id)

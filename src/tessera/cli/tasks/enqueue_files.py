@@ -22,26 +22,6 @@ if TYPE_CHECKING:
 
 WARNINGS_MAX: Final = 20
 _PLACE: Final = re.compile(r"\btasks\[(\d+)\]")
-_RUN: Final = re.compile("(t_[0-9a-f]{1,64})(?::([0-9]{1,15}))?", re.ASCII)
-
-
-class Mark(click.ParamType[tuple[str, int]]):
-    """The value of `--continue`, which says where to resume an interrupted `enqueue-batch`.
-
-    The format is `PREFIX:COUNT`. Generated task ids start with `PREFIX`, and `COUNT` tasks are already
-    stored.
-    """
-
-    name = "mark"
-
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> tuple[str, int]:
-        """Parse the value of `--continue` into a task id prefix and the number of tasks already stored."""
-        found = _RUN.fullmatch(str(value))
-        if found is None:
-            self.fail(f"{value!r} is not a mark printed by an interrupted run", param, ctx)
-        return found[1], int(found[2] or 0)
 
 
 class EncodedTask(NamedTuple):

@@ -1,4 +1,4 @@
-"""Plan support for `tessera enqueue-batch`: detect a plan file and enqueue its open items.
+"""Detect a plan file and enqueue its open items.
 
 A plan is a to-do list, such as a Markdown checklist or an issue tracker's export.
 """
@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tessera import models
 from tessera.cli.common import options
 from tessera.cli.tasks.task_files import TABLES, TaskFile
+from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
 from tessera.swarm.plans.formats import structured
@@ -58,6 +58,13 @@ def is_plan(file: TaskFile, defaults: Mapping[str, str]) -> bool:
     return bool(_LINE_LIST.match(head) or _CHECKLIST.match(head))
 
 
+def is_plain_list(plan: TaskFile) -> bool:
+    """Return True if a plan is only lines of words, without any of Markdown's structure."""
+    head = plan.text.beginning.lstrip()
+    is_markdown = plan.name.lower().endswith((".md", ".markdown")) or _MARKDOWN_START.match(head)
+    return bool(_LINE_LIST.match(head)) and not is_markdown and not _LIST_ITEM.search(head)
+
+
 def read(file: TaskFile, format: str | None, encoding: str | None) -> Plan:
     """Read a plan from an open file, which may be a pipe."""
     from tessera.swarm.plans import reading
@@ -74,9 +81,19 @@ def read(file: TaskFile, format: str | None, encoding: str | None) -> Plan:
 
 
 def enqueue(
-    store: Tessera, emit: Any, plan: Plan, name: str, defaults: Mapping[str, str], *, dry_run: bool
-) -> None:
-    """Store the open items of a plan and print their ids, or only describe them if `dry_run` is set."""
+    store: Tessera,
+    emit: Any,
+    plan: Plan,
+    name: str,
+    defaults: Mapping[str, str],
+    *,
+    dry_run: bool,
+    in_words: bool = False,
+) -> list[str]:
+    """Store the open items of a plan and return their ids, or only describe them if `dry_run` is set.
+
+    With `in_words`, items become tasks in words, unless they have the fields of a tracker's export.
+    """
     from tessera.cli.common import plan_readings
     from tessera.swarm.plans import matching, preview, storing, tasks
     from tessera.swarm.supervisor.advice import Advice
@@ -103,6 +120,8 @@ def enqueue(
         )
     for task in planned:  # workers may rely on an export's fields being in the brief
         task.request["brief"] = {**task.item.record, **task.request["brief"]}
+        if in_words and not task.item.record:
+            task.request["labels"] = {text_tasks.LABEL: text_tasks.TEXT}
     history = Reruns(store, plan, defaults["queue"], None, Advice(), ()).history
     if dry_run:
         counts = storing.compare(store, plan, planned, defaults["queue"], history)
@@ -115,9 +134,9 @@ def enqueue(
         for warning in preview.warnings(plan):
             click.echo(warning, err=True)
     click.echo(preview.summary(name, plan, planned, counts), err=True)
-    if not dry_run:
-        stored = (task for task in planned if counts.statuses[task.item] is not storing.Status.HELD)
-        emit(models.EnqueuedBatch([task.task_id for task in stored]))
+    if dry_run:
+        return []
+    return [task.task_id for task in planned if counts.statuses[task.item] is not storing.Status.HELD]
 
 
 def _has_task_fields(head: str) -> bool:

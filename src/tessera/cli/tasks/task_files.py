@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from tessera.cli.tasks.task_tables import FIELDS, Table, has_header
-from tessera.core.documents.json_documents import documents
+from tessera.core.documents.json_documents import DocumentTooLarge, documents
 from tessera.core.text.text_decoding import NotText, TextReader
 from tessera.swarm.plans.formats.structured import github
 from tessera.swarm.plans.formats.structured.unknown import largest_array
@@ -36,7 +36,7 @@ class TaskFile:
         file: BinaryIO,
         name: str,
         encoding: str | None = None,
-        defaults: Mapping[str, str] = {},
+        defaults: Mapping[str, Any] = {},
         *,
         raw: bool = False,
     ) -> None:
@@ -77,18 +77,23 @@ class TaskFile:
             )
         return found + (self.table.warnings if self.table else [])
 
+    def open_table(self) -> Table | None:
+        """Read the header if the file is CSV. Return None if it is JSON."""
+        if self.table is None and (self.name.lower().endswith(TABLES) or not _is_json(self.text.beginning)):
+            self.table = Table(self.text.lines(), self._defaults, raw=self._raw)
+        return self.table
+
     def tasks(self) -> Iterator[FileTask]:
         """Yield the tasks in order without loading the whole file."""
-        if self.name.lower().endswith(TABLES) or not _is_json(self.text.beginning):
-            self.table = Table(self.text.lines(), self._defaults, raw=self._raw)
-            for row, task in self.table.tasks():
+        if table := self.open_table():
+            for row, task in table.tasks():
                 yield FileTask(f"row {row}", task)
             return
         try:
             for number, (line, document) in enumerate(documents(self.text.read)):
                 self._examine(document, is_first=not number)
                 yield FileTask(f"line {line}", self._completed(_with_integer_priority(document)))
-        except NotText:
+        except (NotText, DocumentTooLarge):
             raise
         except RecursionError as error:
             raise ValueError("invalid JSON: nested too deeply") from error

@@ -18,6 +18,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.cli.common import csv_cells
+from tessera.cli.tasks import table_doubts
 from tessera.core.documents.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, first_row, read_rows
 from tessera.core.documents.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
@@ -58,7 +59,7 @@ class Column(Struct, frozen=True):
 class Table:
     """The tasks of a CSV file. An invalid or ambiguous cell raises `ValueError` with its row and column."""
 
-    def __init__(self, lines: Iterator[str], defaults: Mapping[str, str] = {}, *, raw: bool = False) -> None:
+    def __init__(self, lines: Iterator[str], defaults: Mapping[str, Any] = {}, *, raw: bool = False) -> None:
         """Start reading the CSV text in `lines`, and find its header row.
 
         `defaults` supplies values for empty cells and missing columns.
@@ -67,17 +68,28 @@ class Table:
         escaping is undone unless `raw` is set.
         """
         self._defaults = defaults
-        self.warnings: list[str] = []
+        self._warnings: dict[str, str] = {}  # the first of each type
         csv.field_size_limit(BRIEF_BYTES_MAX)
         beginning = list(islice(lines, 2 * TITLE_ROWS_MAX))
         if not "".join(beginning).strip():
             raise ValueError("the file is empty")
-        separator, self._header, names = _header(beginning, defaults.keys())
+        separator, self.header_row, names = _header(beginning, defaults.keys())
         self._rows = read_rows(chain(beginning, lines), separator)
         if csv_cells.RESULTS_COLUMN in names and not raw:
             names = [csv_cells.unescape(name) for name in names]
             self._rows = ((number, [*map(csv_cells.unescape, cells)]) for number, cells in self._rows)
-        self.columns = _columns(names, self._header)
+        self.columns = _columns(names, self.header_row)
+        self.odd_name = None if any(column.field for column in self.columns) else table_doubts.data_in(names)
+        if self.odd_name:
+            self._warnings["header"] = (
+                f"row {self.header_row} is read as the header, but {shortened(self.odd_name, 40)!r} looks"
+                " like data. If that row is a task, add a row of column names above it"
+            )
+
+    @property
+    def warnings(self) -> list[str]:
+        """Warnings about the rows that have been read so far."""
+        return list(self._warnings.values())
 
     @property
     def brief_names(self) -> list[str]:
@@ -86,9 +98,17 @@ class Table:
 
     def tasks(self) -> Iterator[tuple[int, dict[str, Any]]]:
         """Yield each task with its spreadsheet row number, skipping empty rows."""
-        for number, cells in islice(self._rows, self._header, None):
-            if any(cells):
-                yield number, self._task(number, cells)
+        rows = (row for row in islice(self._rows, self.header_row, None) if any(row[1]))
+        first = list(islice(rows, 2))
+        if len(first) == 2 and table_doubts.are_units(first[0][1], below=first[1][1]):
+            self._doubt(first[0][0], "units")
+        for number, cells in chain(first, rows):
+            if table_doubts.are_totals(cells):
+                self._doubt(number, "totals")
+            yield number, self._task(number, cells)
+
+    def _doubt(self, number: int, content: str) -> None:
+        self._warnings.setdefault(content, f"row {number} looks like a row of {content}, but becomes a task")
 
     def _task(self, number: int, cells: list[str]) -> dict[str, Any]:
         task: dict[str, Any] = dict(self._defaults)
@@ -97,7 +117,7 @@ class Table:
         for index, cell in enumerate(cells):
             if cell and index not in known:
                 raise ValueError(
-                    f"row {number}, column {_letters(index)}: the column has no name in row {self._header}"
+                    f"row {number}, column {_letters(index)}: the column has no name in row {self.header_row}"
                     " (the header). Name the column, or quote any cell that contains the separator"
                 )
         for column in self.columns:
@@ -117,10 +137,11 @@ class Table:
                         task["priority"] = priority
                     else:
                         brief[column.name] = cell
-                        self.warnings = self.warnings or [
+                        self._warnings.setdefault(
+                            "priority",
                             f"row {number}: unknown priority {shortened(cell, 40)!r}. "
-                            "Such words go into the brief and do not affect the order"
-                        ]
+                            "Such words go into the brief and do not affect the order",
+                        )
                 else:
                     task[column.field] = _READERS.get(column.field, str)(cell)
             except ValueError as error:

@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 import functools
+import os
 import shutil
 import signal
 import sys
 import threading
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tessera.cli.common import options
+from tessera.cli.common import command_lines, options
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import real_runtime
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
     from tessera.library import Tessera
+
+_INTERPRETERS: Final = {".py": "python3", ".sh": "bash", ".js": "node"}
 
 
 def _is_app(params: dict[str, Any]) -> bool:
@@ -34,12 +37,6 @@ def _is_app(params: dict[str, Any]) -> bool:
         and not params.get("command")
         and params.get("agent") is None
     )
-
-
-def _worker_name(ctx: click.Context, param: click.Parameter, name: str | None) -> str | None:
-    if name is None and not _is_app(ctx.params):
-        raise click.MissingParameter(ctx=ctx, param=param)
-    return name
 
 
 def _stop_starting(*_: object) -> None:
@@ -99,20 +96,28 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     if ctx.params.get("agent") is not None:
         raise click.UsageError("specify either a command or --agent, not both", ctx)
     if shutil.which(command[0]) is None:
-        raise click.BadParameter(
-            f"program {command[0]!r} was not found or is not executable", ctx, param, "COMMAND"
-        )
+        problem = f"program {command[0]!r} was not found or is not executable"
+        if meant := _runnable(*command):
+            problem += f"\nTry: {command_lines.with_arguments(ctx.params['queue'], '--', *meant)}"
+        raise click.BadParameter(problem, ctx, param, "COMMAND")
     return command
 
 
-@click.command()
+def _runnable(program: str, *arguments: str) -> list[str] | None:
+    """Return the command that was probably meant, if `program` is a local script or a quoted command line."""
+    if shutil.which(f"./{program}"):
+        return [f"./{program}", *arguments]
+    interpreter = _INTERPRETERS.get(Path(program).suffix)
+    if interpreter and os.path.isfile(program):
+        return [interpreter, program, *arguments]
+    if not arguments and shutil.which(program.partition(" ")[0]):
+        return ["sh", "-c", program]
+    return None
+
+
+@click.command(cls=command_lines.Repeatable)
 @click.argument("queue", metavar="QUEUE|MODULE:APP", shell_complete=options.complete_queues)
-@click.option(
-    "--worker",
-    metavar="NAME",
-    callback=_worker_name,
-    help="The worker's name. Optional only for an app.",
-)
+@click.option("--worker", metavar="NAME", help="The worker's name.  [default: HOST:PID]")
 @click.option(
     "--queue",
     "app_queues",
@@ -167,7 +172,7 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     metavar="SECONDS",
     help="Longest idle wait.",
 )
-@click.option("--text", is_flag=True, help="Submit stdout as text instead of JSON.")
+@click.option("--text", is_flag=True, help="Keep stdout as text for JSON tasks too.")
 @click.option("--keep-going", is_flag=True, help="Do not stop after repeated setup failures.")
 @click.option("--quiet", is_flag=True, help="Report only failed tasks and lost leases.")
 @click.option(
@@ -248,7 +253,7 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
 def work(
     store: Tessera,
     queue: str,
-    worker: str,
+    worker: str | None,
     kinds: tuple[str, ...],
     effect_classes: tuple[str, ...],
     also: tuple[str, ...],
@@ -265,12 +270,12 @@ def work(
 ) -> None:
     """Run a Python app, a command or an agent for each task in a queue.
 
-    MODULE:APP or FILE.py:APP runs a `tessera.App`, by default on its own store.
+    A command reads a task's words on stdin, and what it prints is the result. For a task with JSON input,
+    such as a row of a file, it reads and prints JSON. A non-zero exit code fails the attempt, with the end of
+    stderr as the error. The command also gets TESSERA_STORE, TESSERA_TASK_ID, TESSERA_FENCING_TOKEN,
+    TESSERA_QUEUE, TESSERA_KIND, TESSERA_WORKER, TESSERA_ATTEMPT and TESSERA_LEASE_FILE (the lease as JSON).
 
-    A command reads the task's brief (its input) as JSON on stdin and prints its output as JSON. A non-zero
-    exit code fails the attempt, with the end of stderr as the error. Heartbeats are automatic. The command
-    also gets TESSERA_STORE, TESSERA_TASK_ID, TESSERA_FENCING_TOKEN, TESSERA_QUEUE, TESSERA_KIND,
-    TESSERA_WORKER, TESSERA_ATTEMPT and TESSERA_LEASE_FILE (the lease as JSON).
+    MODULE:APP or FILE.py:APP runs a `tessera.App`, by default on its own store.
 
     SIGTERM or Ctrl-C releases running tasks after --grace; SIGUSR1 lets them finish. The exit code is 1 if a
     result could not be submitted, or after repeated setup failures such as a missing program. When an agent
@@ -278,10 +283,10 @@ def work(
 
     \b
     Example:
+      tessera work jobs -- claude -p
+      tessera work builds --parallel 4 -- ./compile.sh --fast
       tessera work pipeline:app --processes 4
-      tessera work builds --worker w1 --parallel 4 -- ./compile.sh --fast
-      tessera work review --worker w1 --text -- claude -p "Review this."
-      tessera work fixes --worker a1 --agent claude --parallel 4 --land
+      tessera work fixes --agent claude --parallel 4 --land
     """
     from tessera.cli.workers.reporter import TerminalReporter
     from tessera.worker import Worker
@@ -289,6 +294,7 @@ def work(
     from tessera.worker.command_handler import GRACE_SECONDS, CommandHandler, run_worker, store_environment
     from tessera.worker.reports import log
     from tessera.worker.shutdown import Shutdown
+    from tessera.worker.worker import default_name
 
     if agents["live"] and (agents["agent"] is None or parallel > 1):
         raise click.UsageError("--live needs --agent, and does not allow --parallel above 1")
@@ -313,7 +319,16 @@ def work(
             listener=reporter,
             effect_classes=effect_classes or None,
         )
-        runner.handles(*kinds)(CommandHandler(command, env, text=text, breaker=breaker, warn=log.warning))
+        advice = None
+        if sys.stderr.isatty():
+            advice = f"To keep what it prints: {command_lines.repeated('--text')}"
+            if not (quiet or drain or shutdown.is_supervised):
+                results = command_lines.command("results", queue)
+                click.echo(f"Taking tasks until you press Ctrl-C. For the answers: {results}", err=True)
+        handler = CommandHandler(
+            command, env, text=text, breaker=breaker, warn=log.warning, text_advice=advice
+        )
+        runner.handles(*kinds)(handler)
         run_worker(runner, shutdown, once=once, drain=drain)
     else:
         from tessera.cli.workers import worker_spec
@@ -321,7 +336,7 @@ def work(
 
         spec = worker_spec.for_agents(
             worker_spec.AgentFlags(**agents),
-            worker,
+            worker or default_name(),
             queues,
             command,
             parallel=parallel,

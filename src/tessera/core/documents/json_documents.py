@@ -11,7 +11,12 @@ from tessera.core.documents.exact_json import decoder
 from tessera.core.limits import DOCUMENT_FILE_BYTES_MAX
 
 _SPACE: Final = re.compile(r"[ \t\r\n]*")
+_TOKEN_CHARS_MAX: Final = 12  # the longest partial token that is an error: an escaped surrogate pair
 _CLOSERS: Final = '}]"'  # a number, unlike these, may continue in the next chunk
+
+
+class DocumentTooLarge(ValueError):
+    """A document that exceeds the size limit, and may be valid JSON."""
 
 
 def documents(read: Callable[[], str]) -> Iterator[tuple[int, Any]]:
@@ -70,6 +75,11 @@ class _Documents:
             except json.JSONDecodeError as error:
                 if len(self._buffer) - self._at <= DOCUMENT_FILE_BYTES_MAX and self._read():
                     continue
+                if self._is_cut_off(error):
+                    raise DocumentTooLarge(
+                        f"line {start_line}: the document is too large: over {DOCUMENT_FILE_BYTES_MAX >> 20}"
+                        " MiB. Put the items in a top-level array, or on a line each"
+                    ) from error
                 at = error.pos if error.pos < len(self._buffer.rstrip()) else self._at
                 line = start_line + self._buffer.count("\n", self._at, at)
                 raise ValueError(f"line {line}: {error.msg}") from error
@@ -78,6 +88,11 @@ class _Documents:
             if end < len(self._buffer) or self._buffer[end - 1] in _CLOSERS or not self._read():
                 self._advance(end)
                 return start_line, value
+
+    def _is_cut_off(self, error: json.JSONDecodeError) -> bool:
+        """Return True if parsing failed only because reading stopped at the size limit."""
+        is_at_end = error.pos >= len(self._buffer) - _TOKEN_CHARS_MAX or error.msg.startswith("Unterminated")
+        return is_at_end and len(self._buffer) - self._at > DOCUMENT_FILE_BYTES_MAX
 
     def _advance(self, end: int) -> None:
         self._line += self._buffer.count("\n", self._at, end)

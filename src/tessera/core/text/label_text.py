@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final
 
+from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import LABELS_PER_TASK_MAX
 
@@ -47,6 +48,7 @@ def decode(text: str | None) -> dict[str, str]:
 
 def extended(inherited: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
     """Add a task's own labels to those that it inherits. Raise `InvalidRequest` if one differs."""
+    inherited = text_tasks.without_mark(inherited)
     labels = {**inherited, **own}
     if changed := [key for key, value in inherited.items() if labels[key] != value]:
         raise InvalidRequest(f"labels: {changed[0]} is inherited and cannot change: use another key")

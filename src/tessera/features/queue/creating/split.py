@@ -164,7 +164,7 @@ def _child(
     if child.labels and queue.workspace_id is not None:  # its agents could charge other tenants' budgets
         raise InvalidRequest(f"children[{index}].labels: a task in a workspace cannot have labels: omit them")
     depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after))
-    labels = _labels(parent, child) if child.labels else parent.labels
+    labels = _labels(parent, child) if child.labels or parent.labels else None
     return NewTask(
         task_id=task_ids[index],
         queue=queue.queue,

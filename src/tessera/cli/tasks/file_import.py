@@ -1,0 +1,159 @@
+"""Add the tasks of a file: choose how to read it, report its doubts, store the tasks and print their ids."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import closing, contextmanager
+from itertools import chain, islice
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO, cast
+
+import click
+
+from tessera.cli.common import options
+from tessera.cli.common.byte_streams import size_of
+from tessera.cli.maintenance.commands import progress
+from tessera.cli.tasks import plan_files
+from tessera.cli.tasks.enqueue_files import Sender, describe, encode_all, store_all
+from tessera.cli.tasks.file_options import RECORDS, Reading
+from tessera.cli.tasks.task_files import FileTask, TaskFile
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import TASKS_PER_BATCH_MAX
+from tessera.core.runtime import real_runtime
+from tessera.core.text.safe_text import visible
+from tessera.core.text.text_decoding import NotText
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.swarm.plans.model import Plan
+
+
+class FileImport:
+    """One run of `enqueue-batch`. `defaults` has the values for the fields that a task omits."""
+
+    def __init__(
+        self, store: Tessera, emit: Any, name: str, defaults: dict[str, Any], reading: Reading
+    ) -> None:
+        self._store = store
+        self._emit = emit
+        self._name = name.removeprefix("@")
+        self._defaults = defaults
+        self._reading = reading
+        self._warned: set[str] = set()
+
+    def run(self) -> None:
+        """Add the tasks, or only describe them in a dry run."""
+        format = self._reading.format
+        encoding = self._reading.encoding
+        if (
+            "queue" in self._defaults
+            and self._name != "-"
+            and format != RECORDS
+            and Path(self._name).is_dir()
+        ):
+            from tessera.swarm.plans import reading
+
+            self._add_plan(reading.read(Path(self._name), format, encoding))
+            return
+        with _opened(self._name) as stream:
+            with _as_usage_error():
+                file = TaskFile(stream, self._name, encoding, self._defaults, raw=self._reading.raw)
+                plan = plan_files.read(file, format, encoding) if self._is_plan(file) else None
+            if plan is None:
+                self._add_records(file, size_of(stream))
+            else:
+                self._add_plan(plan)
+
+    def _is_plan(self, file: TaskFile) -> bool:
+        if self._reading.format:
+            return self._reading.format != RECORDS
+        return self._reading.mark is None and plan_files.is_plan(file, self._defaults)
+
+    def _add_plan(self, plan: Plan, *, in_words: bool = False) -> None:
+        dry_run = self._reading.dry_run
+        task_ids = plan_files.enqueue(
+            self._store, self._emit, plan, self._name, self._defaults, dry_run=dry_run, in_words=in_words
+        )
+        if not dry_run:
+            self._report([task_ids])
+
+    def _tasks(self, file: TaskFile) -> Iterator[FileTask]:
+        return file.tasks()
+
+    def _add_records(self, file: TaskFile, size: int | None) -> None:
+        tasks = _with_usage_errors(self._tasks(file))
+        first = list(islice(tasks, TASKS_PER_BATCH_MAX + 1))
+        self._prepare(file, first)
+        if self._reading.dry_run:
+            describe(chain(first, tasks), self._emit if options.wants_json() else None)
+        elif self._reading.mark is None and len(first) <= TASKS_PER_BATCH_MAX:
+            self._report([Sender(self._store).send(encode_all(first))])
+        else:
+            with closing(self._store_many(chain(first, tasks), file, size)) as batches:
+                self._report(batches)
+        self._warn(file)
+
+    def _prepare(self, file: TaskFile, first: list[FileTask]) -> None:
+        """Report how the beginning of the file was read, before anything is stored."""
+        if not first:
+            rows = "" if file.table is None else ": add one row per task below the header"
+            raise InvalidRequest(f"the file contains no tasks{rows}")
+        if file.table is not None:
+            names = visible(", ".join(file.table.brief_names)) or "none"
+            click.echo(f"Input fields, from the header in row {file.table.header_row}: {names}", err=True)
+        self._warn(file)
+
+    def _warn(self, file: TaskFile) -> None:
+        for warning in file.warnings:
+            if warning not in self._warned:
+                click.echo(f"warning: {warning}", err=True)
+                self._warned.add(warning)
+
+    def _store_many(
+        self, tasks: Iterator[FileTask], file: TaskFile, size: int | None
+    ) -> Generator[list[str]]:
+        """Store the tasks in batches with a progress bar, and yield each batch's ids once it is stored."""
+        run, stored = self._reading.mark or (real_runtime().new_id("t_"), 0)
+        if self._reading.mark is None:
+            message = f"More than {TASKS_PER_BATCH_MAX:,} tasks are stored in batches."
+            click.echo(f"{message} If this run is interrupted, resume it with --continue {run}", err=True)
+        with progress() as report, closing(store_all(Sender(self._store), tasks, run, stored)) as batches:
+            for task_ids in batches:
+                yield task_ids
+                stored += len(task_ids)
+                report(f"{stored:,} tasks", file.text.bytes_read, size or 0)
+
+    def _report(self, batches: Iterable[list[str]]) -> None:
+        """Print the ids as they are stored. The JSON document is complete even after an error."""
+        before, between, after = ('{"task_ids":[', ",", "]}\n") if options.wants_json() else ("", "\n", "\n")
+        click.echo(before, nl=False)
+        try:
+            for number, task_ids in enumerate(batches):
+                shown = [f'"{task_id}"' for task_id in task_ids] if before else task_ids
+                click.echo((between if number else "") + between.join(shown), nl=False)
+        finally:
+            click.echo(after, nl=False)
+
+
+def _opened(name: str) -> BinaryIO:
+    try:
+        return cast(BinaryIO, click.open_file(name, "rb"))
+    except OSError as error:
+        raise click.BadParameter(f"cannot read {name}: {error.strerror}", param_hint="'FILE'") from error
+
+
+def _with_usage_errors(tasks: Iterator[FileTask]) -> Iterator[FileTask]:
+    with _as_usage_error():
+        yield from tasks
+
+
+@contextmanager
+def _as_usage_error() -> Iterator[None]:
+    """Turn a decoding or parsing error in the `with` block into a usage error about FILE."""
+    try:
+        yield
+    except NotText as error:
+        message = f"{error}, or specify its encoding, such as --encoding cp1252"
+        raise click.BadParameter(message, param_hint="'FILE'") from error
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="'FILE'") from error

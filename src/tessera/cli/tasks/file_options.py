@@ -1,0 +1,84 @@
+"""The options that say how to read a file of tasks, for `enqueue --file` and `enqueue-batch`."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from typing import Any, Final, NamedTuple
+
+import click
+
+from tessera.cli.common import options
+
+RECORDS: Final = "records"  # the format of a file whose objects or rows are the tasks
+LINES: Final = "lines"
+_RUN: Final = re.compile("(t_[0-9a-f]{1,64})(?::([0-9]{1,15}))?", re.ASCII)
+
+
+class Reading(NamedTuple):
+    """The values of `file_options`."""
+
+    format: str | None
+    encoding: str | None
+    dry_run: bool
+    raw: bool
+    mark: tuple[str, int] | None
+
+    @classmethod
+    def taken_from(cls, params: dict[str, Any]) -> Reading:
+        """Remove these options from a command's parameters, and return them."""
+        return cls(*map(params.pop, cls._fields))
+
+
+class Mark(click.ParamType[tuple[str, int]]):
+    """The value of `--continue`, which says where to resume an interrupted run.
+
+    The format is `PREFIX:COUNT`. Generated task ids start with `PREFIX`, and `COUNT` tasks are already
+    stored.
+    """
+
+    name = "mark"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> tuple[str, int]:
+        """Parse the value of `--continue` into a task id prefix and the number of tasks already stored."""
+        found = _RUN.fullmatch(str(value))
+        if found is None:
+            self.fail(f"{value!r} is not a mark printed by an interrupted run", param, ctx)
+        return found[1], int(found[2] or 0)
+
+
+def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None) -> str | None:
+    try:
+        return name and codecs.lookup(name).name
+    except LookupError as error:
+        message = f"unknown encoding {name!r}: --encoding takes names such as utf-8, cp1252 or latin-1"
+        raise click.BadParameter(message) from error
+
+
+file_options = options.combined(
+    click.option(
+        "--format",
+        metavar="NAME",
+        help="`records` for a task per row or object, `lines` for a task per line, or a plan format such as "
+        "checklist or jira. Default: detected.",
+    ),
+    click.option(
+        "--encoding",
+        metavar="NAME",
+        callback=_known_encoding,
+        help="The file's encoding, such as cp1252. Default: UTF-8 or UTF-16.",
+    ),
+    click.option("--dry-run", is_flag=True, help="Print the file's tasks without storing them."),
+    click.option(
+        "--raw", is_flag=True, help="Read CSV that `tessera results --raw` wrote: keep every apostrophe."
+    ),
+    click.option(
+        "--continue",
+        "mark",
+        type=Mark(),
+        metavar="MARK",
+        help="Resume an interrupted run from the mark that it printed.",
+    ),
+)

@@ -1,0 +1,111 @@
+"""`tessera enqueue QUEUE --file FILE`: add the rows, objects, lines or plan items of a file to one queue."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from tessera.cli.common import command_lines, options, queue_names
+from tessera.cli.tasks import plan_files
+from tessera.cli.tasks.file_import import FileImport
+from tessera.cli.tasks.file_options import LINES, RECORDS, Reading
+from tessera.cli.tasks.task_files import TABLES, FileTask, TaskFile
+from tessera.core import text_tasks
+
+if TYPE_CHECKING:
+    from tessera.cli.tasks.task_tables import Table
+    from tessera.library import Tessera
+    from tessera.swarm.plans.model import Plan
+
+_PLAN_FIELDS: Final = frozenset({"queue", "kind", "effect_class"})
+
+
+class QueueImport(FileImport):
+    """An import that creates its queue, adds text as tasks in words, and asks if a header may be missing.
+
+    With `waits`, the ids are collected in `task_ids` instead of being printed.
+    """
+
+    def __init__(
+        self, store: Tessera, emit: Any, name: str, defaults: dict[str, Any], reading: Reading, *, waits: bool
+    ) -> None:
+        super().__init__(store, emit, name, defaults, reading)
+        self._queue = defaults["queue"]
+        self._waits = waits
+        self._count = reading.mark[1] if reading.mark else 0
+        self.task_ids: list[str] = []
+
+    def _is_lines(self, file: TaskFile) -> bool:
+        if self._reading.format:
+            return self._reading.format == LINES
+        return plan_files.is_plan(file, self._defaults) and plan_files.is_plain_list(file)
+
+    def _is_plan(self, file: TaskFile) -> bool:
+        return not self._is_lines(file) and super()._is_plan(file)
+
+    def _add_plan(self, plan: Plan, *, in_words: bool = True) -> None:
+        if flags := command_lines.flags_of(self._defaults.keys() - _PLAN_FIELDS):
+            raise click.UsageError(f"{self._name} is a plan ({plan.format}): omit {flags}")
+        self._create_queue()
+        super()._add_plan(plan, in_words=in_words)
+
+    def _tasks(self, file: TaskFile) -> Iterator[FileTask]:
+        for place, task in _lines(file) if self._is_lines(file) else self._records(file):
+            if isinstance(task, str) and task.strip():
+                yield FileTask(place, self._defaults | text_tasks.fields(task, self._defaults.get("labels")))
+            elif isinstance(task, dict) and task["queue"] != self._queue:
+                raise ValueError(
+                    f"{place} is for the queue {task['queue']!r}. If that field is an input, rename it."
+                    f"\nTo add each task to the queue that it names: {self._batch_command()}"
+                )
+            else:
+                yield FileTask(place, task)
+
+    def _batch_command(self) -> str:
+        kind = self._defaults["kind"]
+        return command_lines.command("enqueue-batch", self._name, "--queue", self._queue, "--kind", kind)
+
+    def _records(self, file: TaskFile) -> Iterator[FileTask]:
+        table = file.open_table()
+        if table is not None and not self._reading.format and self._may_lack_header(table):
+            raise click.UsageError(
+                f"cannot tell whether row {table.header_row} of the file is a header or a task.\n"
+                f"If each line is a task: {command_lines.repeated('--format', LINES)}\n"
+                f"If that row names the columns: {command_lines.repeated('--format', RECORDS)}"
+            )
+        return file.tasks()
+
+    def _may_lack_header(self, table: Table) -> bool:
+        name = self._name.lower()
+        may_be_text = name.endswith(".txt") or (len(table.columns) == 1 and not name.endswith(TABLES))
+        return may_be_text or table.odd_name is not None
+
+    def _prepare(self, file: TaskFile, first: list[FileTask]) -> None:
+        super()._prepare(file, first)
+        self._create_queue()
+
+    def _create_queue(self) -> None:
+        if not self._reading.dry_run:
+            queue_names.create_if_missing(self._store, self._queue)
+
+    def _report(self, batches: Iterable[list[str]]) -> None:
+        """Print the ids for a program, and only their number for a person."""
+        counted = map(self._counted, batches)
+        if self._waits or (sys.stdout.isatty() and not options.wants_json()):
+            self.task_ids = [task_id for batch in counted for task_id in batch]
+        else:
+            super()._report(counted)
+        options.hint(f"Stored {self._count:,} task{'s' * (self._count != 1)} in the queue {self._queue}.")
+
+    def _counted(self, task_ids: list[str]) -> list[str]:
+        self._count += len(task_ids)
+        return task_ids
+
+
+def _lines(file: TaskFile) -> Iterator[FileTask]:
+    for number, line in enumerate(file.text.lines(), 1):
+        if words := line.strip():
+            yield FileTask(f"line {number}", words)

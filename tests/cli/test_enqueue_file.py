@@ -1,0 +1,117 @@
+"""`tessera enqueue QUEUE --file FILE`, and the doubts about a file's rows."""
+
+import json
+import re
+import sys
+from pathlib import Path
+
+import pytest
+
+from tessera.core.documents import json_documents
+from tests.cli.hints import suggested
+from tests.support.terminal import run_on_terminal
+
+URLS = "https://example.com/1\nhttps://example.com/2\n"
+
+
+def add(cli, name, text, *flags, code=0):
+    Path(name).write_text(text)
+    return cli("enqueue", "jobs", "--file", name, *flags, code=code)
+
+
+def echoed(cli, store):
+    cli("work", "jobs", "--drain", "--", "cat")
+    return [result.output for result in store.queue_results("jobs").results]
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "expected"),
+    [
+        ("t.csv", "subject;2024\nPrinter;3\n", [{"subject": "Printer", "2024": "3"}]),
+        ("t.jsonl", '{"a": 1}\n{"a": 2}\n', [{"a": 1}, {"a": 2}]),
+        ("t.json", '["Say hello", "Say more"]', ["Say hello", "Say more"]),
+        ("t.txt", "Say hello twice\r\nSay it, please\r\n\r\n", ["Say hello twice", "Say it, please"]),
+    ],
+)
+def test_records_are_json_and_lines_are_words(cli, store, name, text, expected):
+    added = add(cli, name, text, "--priority", "3", "--label", "a=b")
+    tasks = store.tasks("jobs").tasks
+    assert added.stdout.split() == [task.task_id for task in tasks]
+    assert {(task.kind, task.priority, task.labels["a"]) for task in tasks} == {("task", 3, "b")}
+    assert "warning" not in added.stderr
+    assert echoed(cli, store) == expected
+
+
+def test_the_items_of_a_checklist_are_words_and_are_added_once(cli, store):
+    for _ in range(2):
+        add(cli, "t.md", "- [ ] Say hello\n- [x] Say nothing\n")
+    (words,) = echoed(cli, store)
+    assert words.startswith("Say hello\n")
+    assert "omit --delay" in add(cli, "t.md", "- [ ] Wait\n", "--delay", "5", code=2).stderr
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("t.csv", URLS),
+        ("t.csv", "17,Printer\n18,Login\n"),
+        ("t.txt", "Read a, b\nRead c, d\n"),
+        ("t", "a\nb\n"),
+    ],
+)
+def test_a_header_that_may_be_a_task_is_a_question(cli, store, name, text):
+    as_lines, as_records = suggested(add(cli, name, text, code=2).stderr)
+    assert [queue.name for queue in store.queues()] == ["q"]
+    cli(*as_lines)
+    assert echoed(cli, store) == text.splitlines()
+    assert len(cli(*as_records).stdout.split()) == 1
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        (URLS, "row 1 is read as the header"),
+        ("ada@example.com,Ada\nbob@example.com,Bob\n", "row 1 is read as the header"),
+        ("item,weight\n,kg\nsand,3\n", "row 2 looks like a row of units"),
+        ("item,weight\n" + "sand,1\n" * 1_200 + "Total,1200\n", "row 1202 looks like a row of totals"),
+    ],
+    ids=["urls", "addresses", "units", "totals"],
+)
+def test_enqueue_batch_warns_about_odd_rows_and_keeps_them(cli, text, warning):
+    added = cli("enqueue-batch", "-", "--queue", "q", "--kind", "k", "--dry-run", input=text)
+    assert added.stderr.count(f"warning: {warning}") == 1
+    assert len(added.stdout.splitlines()) == text.count("\n") - 1
+
+
+def test_a_row_does_not_silently_go_to_another_queue(cli, store):
+    refused = add(cli, "t.csv", "subject,queue\nPrinter,q\n", code=2)
+    assert store.tasks().tasks == []
+    cli(*suggested(refused.stderr)[0])
+    assert store.backlog("q").ready == 1
+
+
+def test_a_dry_run_creates_no_queue(cli, store):
+    assert "Printer" in add(cli, "t.csv", "subject\nPrinter\n", "--dry-run").stdout
+    assert [queue.name for queue in store.queues()] == ["q"]
+
+
+@pytest.mark.costly
+def test_a_long_list_shows_progress_and_resumes_without_duplicates(cli, store):
+    Path("t.txt").write_text("".join(f"Summarise report {number}\n" for number in range(2_500)))
+    arguments = ["enqueue", "jobs", "--file", "t.txt"]
+    ran = run_on_terminal([sys.executable, "-m", "tessera.cli.main", *arguments], "stderr", env=cli.env)
+    assert "100%" in ran.stderr
+    mark = re.search(r"--continue (\w+)", ran.stderr)[1]
+    assert cli(*arguments, "--continue", mark).stdout == ran.stdout
+    assert store.backlog("jobs").ready == 2_500
+
+
+@pytest.mark.parametrize("command", [["enqueue-batch"], ["records", "put-batch"]])
+@pytest.mark.parametrize("value", ["x" * 3_000_000, [True] * 500_000], ids=["string", "array"])
+def test_an_oversized_document_is_not_called_invalid(cli, monkeypatch, command, value):
+    monkeypatch.setattr(json_documents, "DOCUMENT_FILE_BYTES_MAX", 1_000)
+    text = json.dumps({"items": value})
+    refused = cli(*command, "-", input=text, code=2).stderr
+    assert "too large" in refused
+    assert "invalid JSON" not in refused
+    assert "invalid JSON" in cli(*command, "-", input="{oops" + text, code=2).stderr
