@@ -1,4 +1,4 @@
-"""Measure the time and memory of `tessera enqueue-batch` for files of increasing size.
+"""Measure the time and memory of `tessera enqueue --file` for files of increasing size.
 
 python -m benchmarks.enqueue_files [LINES ...]
 
@@ -24,7 +24,12 @@ from tessera.testing import serving
 
 TESSERA = str(Path(sys.executable).parent / "tessera")
 SIZES = (10_000, 100_000)
-RUNS = (("tasks.jsonl", "a store"), ("tasks.csv", "a store"), ("tasks.jsonl", "a service"))
+RUNS = (
+    ("tasks.jsonl", "a store"),
+    ("tasks.csv", "a store"),
+    ("tasks.txt", "a store"),
+    ("tasks.jsonl", "a service"),
+)
 UNIT = 1 << 20 if sys.platform == "darwin" else 1 << 10  # `ru_maxrss` units per MiB
 
 
@@ -37,7 +42,7 @@ class Measured(NamedTuple):
 
 
 def write(path: Path, lines: int) -> None:
-    """Write a CSV or JSON Lines file with `lines` tasks, depending on the path's suffix."""
+    """Write a CSV, text or JSON Lines file with `lines` tasks, depending on the path's suffix."""
     with path.open("w") as file:
         if path.suffix == ".csv":
             file.write("queue,kind,thread,subject\n")
@@ -45,6 +50,8 @@ def write(path: Path, lines: int) -> None:
             brief = {"thread": n, "subject": f"The subject of thread {n}"}
             if path.suffix == ".csv":
                 file.write(f"mail,read,{n},{brief['subject']}\n")
+            elif path.suffix == ".txt":
+                file.write(f"Summarise the thread {n}\n")
             else:
                 file.write(json.dumps({"queue": "mail", "kind": "read", "brief": brief}) + "\n")
 
@@ -63,7 +70,7 @@ def run(directory: Path, name: str, lines: int, target: str) -> Measured:
             env["TESSERA_KEY"] = key
         start = time.perf_counter()
         process = subprocess.Popen(
-            [TESSERA, "enqueue-batch", str(directory / name)],
+            [TESSERA, "enqueue", "mail", "--file", str(directory / name)],
             env=env,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,

@@ -100,7 +100,7 @@ def test_the_quick_starts_and_the_demo_work(installer: str, source: str, python:
 
     assert shell("tessera --version", home, env) == f"tessera, version {VERSION}\n"
 
-    assert '{"TEXT":"HELLO"}' in shell(plain, home / "plain", env)
+    assert "HELLO" in shell(plain, home / "plain", env)
 
     shell(f"{AGENT}\n{agents}", home / "repository", env)
     assert "Hello" in shell("git show HEAD:README.md", home / "repository", env)

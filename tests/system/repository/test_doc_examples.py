@@ -51,7 +51,7 @@ _, REVIEWS_SOURCE = BLOCK.findall((ROOT / "docs/tutorials/durable.md").read_text
 REVIEWS = f"cat > reviews.py <<'END'\n{REVIEWS_SOURCE}END"
 # Each page, its setup script, and the phrases expected from the first and the second run, if it has one.
 PASTED = [
-    ("README.md", AGENT, ['{"TEXT":"HELLO"}', "Explain in README.md"], ["Explain in README.md"]),
+    ("README.md", AGENT, ["HELLO", "Explain in README.md"], ["Explain in README.md"]),
     ("docs/tutorials/durable.md", "", ["Works well' refund=False", "Refund this customer?", "draft"], None),
     ("docs/guides/waits.md", REVIEWS, ["Reply to: Fast delivery"], []),
     ("docs/guides/failures.md", REVIEWS, [], []),

@@ -32,7 +32,7 @@ CRASHES_MAX: Final = 5  # with this setting, a sleeping laptop or a reboot costs
 _NEXT: Final = """\
 This repository is set up. Start or restart an agent in it, and add a task from another terminal:
   {start}
-  tessera enqueue {queue} question '{{"text": "What does this repository do?"}}'"""
+  tessera enqueue {queue} "What does this repository do?" --wait"""
 
 
 class _Step(NamedTuple):

@@ -101,7 +101,7 @@ def _why_unclaimed(store: Tessera, queue: str) -> str:
 
     backlog = store.backlog(queue)
     if backlog.held_back:
-        return f"a limit holds back tasks of its queue. See: {command('limits', 'show')}"
+        return f"a limit holds back tasks of its queue. See: {command('limits', 'show', queue)}"
     if backlog.leased:
         return "other tasks of its queue are running"
     if any(member.serves(queue) for member in Agents(_url()).members):

@@ -63,7 +63,7 @@ def land(
 
     \b
     Example:
-      tessera work fixes --worker a1 --agent claude --land &
+      tessera work fixes --agent claude --land &
       tessera land fixes --worker lander --check "make test"
     """
     from tessera.cli.workers import worker_spec
