@@ -106,8 +106,23 @@ def __getattr__(name: str) -> Any:
     if name in _MODULES or current_name(module) != module:
         return import_module(module)
     if name not in _MODULE_OF:
-        raise AttributeError(f"module 'tessera' has no attribute {name!r}")
+        raise AttributeError(f"module 'tessera' has no attribute {name!r}{_advice(name)}")
     return getattr(import_module(_MODULE_OF[name]), name)
+
+
+def _advice(name: str) -> str:
+    """Return the end of the error message for an unknown name, with the name to use."""
+    if name.startswith("_"):
+        return ""
+    from tessera.core.synonyms import meanings
+
+    known = [meaning.name for meaning in meanings(name) if meaning.name in __dir__()]
+    if known and known[0] != "open":
+        return f": use tessera.{known[0]}"
+    return (
+        '. To add a task: store = tessera.open("tessera.db"); store.define_queue("jobs"); '
+        'store.enqueue("jobs", "Summarise the Q3 report")'
+    )
 
 
 def __dir__() -> list[str]:

@@ -11,7 +11,7 @@ from msgspec.structs import asdict, replace
 from tessera import models
 from tessera.core import limits, old_markers
 from tessera.core.canonical_json import ordered_json, request_json, strict_json
-from tessera.core.errors import Forbidden, InvalidRequest, TesseraError
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraError
 from tessera.core.loggers import logger
 from tessera.core.names import DEFAULT_MAILBOX, OCTETS
 from tessera.core.operations.progress import ProgressCallback, ignore_progress
@@ -24,6 +24,7 @@ from tessera.library.lite import _without_unset
 from tessera.library.queue_results import QueueResults, result_of
 from tessera.library.recall import _split_ref
 from tessera.library.receipts_and_leases import ReceiptsAndLeases
+from tessera.library.task_arguments import CANCEL_REASON, brief_or_input, task_fields, with_brief, with_briefs
 from tessera.library.tessera import _encoded, _listed, _only_set, _output, _queue_field, _with_errors
 from tessera.library.triage import _batches, _listed_ids
 from tessera.library.typed_arguments import (
@@ -142,14 +143,23 @@ class AsyncVerbs:
         """
         return await self._call("backlog", name=name, **{"outlook": True} if outlook else {})
 
-    async def enqueue(self, spec: Mapping[str, Any] | None = None, /, **fields: Unpack[TaskFields]) -> str:
+    async def enqueue(
+        self,
+        spec: Mapping[str, Any] | str | None = None,
+        /,
+        *values: Any,
+        input: Any = None,
+        **fields: Unpack[TaskFields],
+    ) -> str:
         """Add a task to a queue.
 
-        `queue`, `kind` and `brief` (the input) are required. To make the call idempotent, pass a `task_id` or
-        a `unique_key`.
+        Pass the queue's name and the task's input: words, or a JSON object. Or pass `queue`, `kind` and
+        `brief` (the input) by name. To make the call idempotent, pass a `task_id` or a `unique_key`.
 
         Args:
-            spec: The same fields as a dict. Keyword arguments take precedence.
+            spec: The queue's name, or the fields below as a dict. Keyword arguments override the dict.
+            *values: After the queue's name: the input, or the kind and the input. The default kind is "task".
+            input: The input by name. Words are stored as `{"do": words}`, and a command reads them as text.
             **fields: Any of the following.
                 queue: The name of an existing queue.
                 kind: The type of work. Workers choose tasks and handlers by kind.
@@ -188,10 +198,12 @@ class AsyncVerbs:
             IdempotencyConflict: The `task_id` is already used in another queue.
 
         Example:
+            await store.enqueue("docs", "Summarise the Q3 report")
             fetch = await store.enqueue(queue="docs", kind="fetch", brief={"page": 7})
             await store.enqueue(queue="docs", kind="index", brief={}, depends_on=[fetch])
         """
-        return (await self._call("enqueue", **{**(spec or {}), **fields})).task_id
+        keywords = fields if input is None else {**fields, "input": input}
+        return (await self._call("enqueue", **task_fields(spec, values, keywords))).task_id
 
     async def enqueue_batch(self, tasks: Iterable[Mapping[str, Any]]) -> list[str]:
         """Add up to 1,000 tasks atomically: either all are added or none.
@@ -208,7 +220,7 @@ class AsyncVerbs:
             IdempotencyConflict: A `task_id` is already used in another queue.
             InvalidRequest: The batch has the same `task_id` twice with different inputs.
         """
-        return (await self._call("enqueue_batch", tasks=_listed(tasks))).task_ids
+        return (await self._call("enqueue_batch", tasks=with_briefs(tasks))).task_ids
 
     async def task(
         self, task_id: str, *, wait_seconds: float = 0, follow: bool = False, original: bool = False
@@ -302,7 +314,8 @@ class AsyncVerbs:
 
         Args:
             queue: Only tasks in this queue.
-            state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
+            state: Only tasks in this state: "queued", "running", "waiting", "done", "failed" or "cancelled".
+                The names in responses ("ready", "leased" and "dead") work too.
             kind: Only tasks of this kind.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
@@ -319,7 +332,7 @@ class AsyncVerbs:
         )
 
     async def results(self, task_id: str) -> list[models.Result]:
-        """List every result submitted for a task, including failures.
+        """List every result submitted for a task, including failures. For a queue, use `queue_results`.
 
         Args:
             task_id: The task's id.
@@ -330,7 +343,11 @@ class AsyncVerbs:
         Raises:
             NotFound: The task does not exist.
         """
-        return (await self._call("results", task_id=task_id)).results
+        try:
+            return (await self._call("results", task_id=task_id)).results
+        except NotFound as error:
+            error.add_note(f"For the results of a queue, use queue_results({task_id!r}).")
+            raise
 
     async def queue_results(
         self,
@@ -366,7 +383,7 @@ class AsyncVerbs:
         ]
         return QueueResults(results, page.next)
 
-    async def cancel(self, task_id: str, reason: str) -> models.TaskView:
+    async def cancel(self, task_id: str, reason: str = CANCEL_REASON) -> models.TaskView:
         """Cancel a task and all of its unfinished descendants.
 
         A worker that holds one of these tasks gets `StaleLease` on its next heartbeat or submit.
@@ -383,6 +400,32 @@ class AsyncVerbs:
             InvalidState: The task has already ended.
         """
         return await self._call("cancel", task_id=task_id, reason=reason)
+
+    async def retry(
+        self,
+        task_id: str,
+        *,
+        downstream: bool = False,
+        from_scratch: bool = False,
+        from_failure: bool = False,
+    ) -> str:
+        """Run a failed task again. This is another name for `requeue`, which has the details.
+
+        Args:
+            task_id: The failed task's id.
+            downstream: Also retry the parent and dependent tasks that failed because of this task.
+            from_scratch: Discard all saved progress.
+            from_failure: Discard the steps that a durable task ran after the failure.
+
+        Returns:
+            The id of the new task, which takes the failed one's place.
+
+        Raises:
+            NotFound: The task does not exist.
+            InvalidState: The task has not failed, or cannot run again.
+        """
+        options = _only_set(downstream=downstream, from_scratch=from_scratch, from_failure=from_failure)
+        return await self.requeue(task_id, **options)
 
     async def requeue(
         self,
@@ -859,7 +902,7 @@ class AsyncVerbs:
         """
         return (
             await self._call(
-                "split", task_id=task_id, fencing_token=fencing_token, children=_listed(children)
+                "split", task_id=task_id, fencing_token=fencing_token, children=with_briefs(children)
             )
         ).children
 
@@ -890,7 +933,7 @@ class AsyncVerbs:
         """
         return (
             await self._call(
-                "fan_out", task_id=task_id, fencing_token=fencing_token, children=_listed(children)
+                "fan_out", task_id=task_id, fencing_token=fencing_token, children=with_briefs(children)
             )
         ).children
 
@@ -1200,6 +1243,8 @@ class AsyncVerbs:
             task = {"queue": "reports", "kind": "weekly", "brief": {}}
             await store.define_schedule("weekly-report", task=task, cron="0 3 * * 1")
         """
+        if "task" in settings:
+            settings["task"] = with_brief(settings["task"])
         return await self._call("define_schedule", name=name, **settings)
 
     async def pause_schedule(self, name: str) -> models.Schedule:
@@ -1510,7 +1555,8 @@ class AsyncVerbs:
 
         Args:
             queue: Only tasks in this queue.
-            state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
+            state: Only tasks in this state: "queued", "running", "waiting", "done", "failed" or "cancelled".
+                The names in responses ("ready", "leased" and "dead") work too.
             kind: Only tasks of this kind.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
@@ -3478,7 +3524,7 @@ class AsyncVerbs:
             NotFound: The queue does not exist.
 
         Example:
-            page = await store.find_tasks(queue="mail", state="dead", error="timeout", unresolved=True)
+            page = await store.find_tasks(queue="mail", state="failed", error="timeout", unresolved=True)
             await store.requeue_tasks((task.task_id for task in page.tasks))
         """
         return await self._call("find_tasks", sort=sort, limit=limit, after=after, outputs=outputs, **which)
@@ -3591,7 +3637,12 @@ class AsyncVerbs:
         return list(found.values())
 
     async def cancel_tasks(
-        self, task_ids: Iterable[str], reason: str, *, change_id: str | None = None, unstarted: bool = False
+        self,
+        task_ids: Iterable[str],
+        reason: str = CANCEL_REASON,
+        *,
+        change_id: str | None = None,
+        unstarted: bool = False,
     ) -> models.CancelledTasks:
         """Cancel any number of tasks and their unfinished descendants, 200 per transaction.
 
@@ -3656,6 +3707,7 @@ class AsyncVerbs:
         task_ids: Iterable[str],
         *,
         brief: Mapping[str, Any] | None = None,
+        input: Mapping[str, Any] | None = None,
         title: str | None = None,
         priority: int | None = None,
         queue: str | None = None,
@@ -3671,6 +3723,7 @@ class AsyncVerbs:
         Args:
             task_ids: The tasks' ids.
             brief: The new input.
+            input: Another name for `brief`.
             title: The new title.
             priority: The new priority.
             queue: The queue to move the tasks to.
@@ -3693,7 +3746,7 @@ class AsyncVerbs:
             response = await self._call(
                 "edit_tasks",
                 task_ids=batch,
-                brief=brief,
+                brief=brief_or_input(brief, input),
                 title=title,
                 priority=priority,
                 queue=queue,

@@ -20,6 +20,7 @@ from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.names import LEASE_KEEPERS, OMIT_BRIEF
 from tessera.core.network.proxies import proxy_for
 from tessera.core.runtime import Runtime, real_runtime
+from tessera.library.method_hints import MethodHints
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -41,7 +42,7 @@ class AsyncTransport(Protocol):
         """Close the transport."""
 
 
-class AsyncTessera(AsyncVerbs):
+class AsyncTessera(AsyncVerbs, MethodHints):
     """An open store for asyncio, with the operations of `Tessera` as coroutines. See `AsyncClient`."""
 
     def __init__(self, door: AsyncTransport) -> None:

@@ -72,3 +72,12 @@ PUBLICATION: Final[dict[tuple[str | None, str], str]] = {
 def state_word(state: str) -> str:
     """Return the word for people for a stored state, such as "failed" for `dead`. Keep any other name."""
     return STATE_WORDS[STATE_NUMBER[state]] if state in STATE_NUMBER else state
+
+
+def stored_state(word: str | None) -> str | None:
+    """Return the stored state for a word, such as `dead` for "failed". Keep any other value."""
+    if not isinstance(word, str) or word in STATE_NUMBER:
+        return word
+    from tessera.core.synonyms import meanings
+
+    return next((meaning.name for meaning in meanings(word) if meaning.name in STATE_NUMBER), word)

@@ -33,7 +33,8 @@ class HandoverMethods:
 
         Args:
             queue: Only tasks in this queue.
-            state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
+            state: Only tasks in this state: "queued", "running", "waiting", "done", "failed" or "cancelled".
+                The names in responses ("ready", "leased" and "dead") work too.
             kind: Only tasks of this kind.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.

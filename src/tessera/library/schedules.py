@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any, Unpack
 
 from tessera import models
+from tessera.library.task_arguments import with_brief
 from tessera.library.typed_arguments import ScheduleSettings
 
 
@@ -48,6 +49,8 @@ class ScheduleMethods:
             task = {"queue": "reports", "kind": "weekly", "brief": {}}
             store.define_schedule("weekly-report", task=task, cron="0 3 * * 1")
         """
+        if "task" in settings:
+            settings["task"] = with_brief(settings["task"])
         return self._call("define_schedule", name=name, **settings)
 
     def pause_schedule(self, name: str) -> models.Schedule:

@@ -16,11 +16,11 @@ from tessera import models
 from tessera.core import limits, old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.documents.model_documents import encode_with_models
-from tessera.core.errors import TaskFailed, TesseraError, from_problem
+from tessera.core.errors import NotFound, TaskFailed, TesseraError, from_problem
 from tessera.core.loggers import logger
 from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import runtime_of
-from tessera.core.states import ENDED_STATES, state_word
+from tessera.core.states import ENDED_STATES, state_word, stored_state
 from tessera.features.queue.state import stored_results
 from tessera.library.applications import ApplicationMethods
 from tessera.library.blobs import BlobMethods
@@ -31,6 +31,7 @@ from tessera.library.json_to_python import with_values
 from tessera.library.keys import KeyMethods
 from tessera.library.limits import LimitMethods
 from tessera.library.lite import LiteMethods
+from tessera.library.method_hints import MethodHints
 from tessera.library.queue_results import QueueResults, result_of
 from tessera.library.recall import RecallMethods
 from tessera.library.receipts_and_leases import ReceiptsAndLeases
@@ -39,6 +40,7 @@ from tessera.library.retention import RetentionMethods
 from tessera.library.schedules import ScheduleMethods
 from tessera.library.statistics import StatisticsMethods
 from tessera.library.steps import StepMethods
+from tessera.library.task_arguments import CANCEL_REASON, task_fields, with_briefs
 from tessera.library.task_erasure import TaskErasureMethods
 from tessera.library.transcripts import TranscriptMethods
 from tessera.library.triage import TriageMethods
@@ -97,6 +99,7 @@ class Tessera(
     TaskErasureMethods,
     ExportMethods,
     MaintenanceMethods,
+    MethodHints,
 ):
     """An open store, with one method per operation. Create one with `tessera.open`.
 
@@ -265,14 +268,23 @@ class Tessera(
 
     # Tasks
 
-    def enqueue(self, spec: Mapping[str, Any] | None = None, /, **fields: Unpack[TaskFields]) -> str:
+    def enqueue(
+        self,
+        spec: Mapping[str, Any] | str | None = None,
+        /,
+        *values: Any,
+        input: Any = None,
+        **fields: Unpack[TaskFields],
+    ) -> str:
         """Add a task to a queue.
 
-        `queue`, `kind` and `brief` (the input) are required. To make the call idempotent, pass a `task_id` or
-        a `unique_key`.
+        Pass the queue's name and the task's input: words, or a JSON object. Or pass `queue`, `kind` and
+        `brief` (the input) by name. To make the call idempotent, pass a `task_id` or a `unique_key`.
 
         Args:
-            spec: The same fields as a dict. Keyword arguments take precedence.
+            spec: The queue's name, or the fields below as a dict. Keyword arguments override the dict.
+            *values: After the queue's name: the input, or the kind and the input. The default kind is "task".
+            input: The input by name. Words are stored as `{"do": words}`, and a command reads them as text.
             **fields: Any of the following.
                 queue: The name of an existing queue.
                 kind: The type of work. Workers choose tasks and handlers by kind.
@@ -311,10 +323,12 @@ class Tessera(
             IdempotencyConflict: The `task_id` is already used in another queue.
 
         Example:
+            store.enqueue("docs", "Summarise the Q3 report")
             fetch = store.enqueue(queue="docs", kind="fetch", brief={"page": 7})
             store.enqueue(queue="docs", kind="index", brief={}, depends_on=[fetch])
         """
-        return self._call("enqueue", **{**(spec or {}), **fields}).task_id
+        keywords = fields if input is None else {**fields, "input": input}
+        return self._call("enqueue", **task_fields(spec, values, keywords)).task_id
 
     def enqueue_batch(self, tasks: Iterable[Mapping[str, Any]]) -> list[str]:
         """Add up to 1,000 tasks atomically: either all are added or none.
@@ -331,7 +345,7 @@ class Tessera(
             IdempotencyConflict: A `task_id` is already used in another queue.
             InvalidRequest: The batch has the same `task_id` twice with different inputs.
         """
-        return self._call("enqueue_batch", tasks=_listed(tasks)).task_ids
+        return self._call("enqueue_batch", tasks=with_briefs(tasks)).task_ids
 
     def task(
         self, task_id: str, *, wait_seconds: float = 0, follow: bool = False, original: bool = False
@@ -422,7 +436,8 @@ class Tessera(
 
         Args:
             queue: Only tasks in this queue.
-            state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
+            state: Only tasks in this state: "queued", "running", "waiting", "done", "failed" or "cancelled".
+                The names in responses ("ready", "leased" and "dead") work too.
             kind: Only tasks of this kind.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
@@ -439,7 +454,7 @@ class Tessera(
         )
 
     def results(self, task_id: str) -> list[models.Result]:
-        """List every result submitted for a task, including failures.
+        """List every result submitted for a task, including failures. For a queue, use `queue_results`.
 
         Args:
             task_id: The task's id.
@@ -450,7 +465,11 @@ class Tessera(
         Raises:
             NotFound: The task does not exist.
         """
-        return self._call("results", task_id=task_id).results
+        try:
+            return self._call("results", task_id=task_id).results
+        except NotFound as error:
+            error.add_note(f"For the results of a queue, use queue_results({task_id!r}).")
+            raise
 
     def queue_results(
         self,
@@ -486,7 +505,7 @@ class Tessera(
         ]
         return QueueResults(results, page.next)
 
-    def cancel(self, task_id: str, reason: str) -> models.TaskView:
+    def cancel(self, task_id: str, reason: str = CANCEL_REASON) -> models.TaskView:
         """Cancel a task and all of its unfinished descendants.
 
         A worker that holds one of these tasks gets `StaleLease` on its next heartbeat or submit.
@@ -503,6 +522,32 @@ class Tessera(
             InvalidState: The task has already ended.
         """
         return self._call("cancel", task_id=task_id, reason=reason)
+
+    def retry(
+        self,
+        task_id: str,
+        *,
+        downstream: bool = False,
+        from_scratch: bool = False,
+        from_failure: bool = False,
+    ) -> str:
+        """Run a failed task again. This is another name for `requeue`, which has the details.
+
+        Args:
+            task_id: The failed task's id.
+            downstream: Also retry the parent and dependent tasks that failed because of this task.
+            from_scratch: Discard all saved progress.
+            from_failure: Discard the steps that a durable task ran after the failure.
+
+        Returns:
+            The id of the new task, which takes the failed one's place.
+
+        Raises:
+            NotFound: The task does not exist.
+            InvalidState: The task has not failed, or cannot run again.
+        """
+        options = _only_set(downstream=downstream, from_scratch=from_scratch, from_failure=from_failure)
+        return self.requeue(task_id, **options)
 
     def requeue(
         self,
@@ -972,7 +1017,7 @@ class Tessera(
             ScopeDenied: A child's `effect_class` allows more side effects than its parent's.
         """
         return self._call(
-            "split", task_id=task_id, fencing_token=fencing_token, children=_listed(children)
+            "split", task_id=task_id, fencing_token=fencing_token, children=with_briefs(children)
         ).children
 
     def fan_out(self, task_id: str, fencing_token: int, children: Iterable[Mapping[str, Any]]) -> list[str]:
@@ -999,7 +1044,7 @@ class Tessera(
             ScopeDenied: A child's `effect_class` allows more side effects than its parent's.
         """
         return self._call(
-            "fan_out", task_id=task_id, fencing_token=fencing_token, children=_listed(children)
+            "fan_out", task_id=task_id, fencing_token=fencing_token, children=with_briefs(children)
         ).children
 
     def park(
@@ -1284,6 +1329,8 @@ class Tessera(
 def _encoded(operation: str, fields: dict[str, Any]) -> bytes:
     """Encode a request as JSON. Task inputs and outputs may contain dataclasses, models and dates."""
     fields = old_markers.declared(operation, fields)
+    if "state" in fields and operation in ("tasks", "overview", "find_tasks", "count_tasks"):
+        fields = {**fields, "state": stored_state(fields["state"])}
     takes_models = operation.startswith(("enqueue", "submit", "split", "fan_out"))
     return encode_with_models(fields) if takes_models else request_json(operation, fields)
 

@@ -8,6 +8,7 @@ from typing import Any, Unpack
 from tessera import models
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
+from tessera.library.task_arguments import CANCEL_REASON, brief_or_input
 from tessera.library.typed_arguments import TaskFilterFields
 
 
@@ -66,7 +67,7 @@ class TriageMethods:
             NotFound: The queue does not exist.
 
         Example:
-            page = store.find_tasks(queue="mail", state="dead", error="timeout", unresolved=True)
+            page = store.find_tasks(queue="mail", state="failed", error="timeout", unresolved=True)
             store.requeue_tasks(task.task_id for task in page.tasks)
         """
         return self._call("find_tasks", sort=sort, limit=limit, after=after, outputs=outputs, **which)
@@ -179,7 +180,12 @@ class TriageMethods:
         return list(found.values())
 
     def cancel_tasks(
-        self, task_ids: Iterable[str], reason: str, *, change_id: str | None = None, unstarted: bool = False
+        self,
+        task_ids: Iterable[str],
+        reason: str = CANCEL_REASON,
+        *,
+        change_id: str | None = None,
+        unstarted: bool = False,
     ) -> models.CancelledTasks:
         """Cancel any number of tasks and their unfinished descendants, 200 per transaction.
 
@@ -242,6 +248,7 @@ class TriageMethods:
         task_ids: Iterable[str],
         *,
         brief: Mapping[str, Any] | None = None,
+        input: Mapping[str, Any] | None = None,
         title: str | None = None,
         priority: int | None = None,
         queue: str | None = None,
@@ -257,6 +264,7 @@ class TriageMethods:
         Args:
             task_ids: The tasks' ids.
             brief: The new input.
+            input: Another name for `brief`.
             title: The new title.
             priority: The new priority.
             queue: The queue to move the tasks to.
@@ -279,7 +287,7 @@ class TriageMethods:
             response = self._call(
                 "edit_tasks",
                 task_ids=batch,
-                brief=brief,
+                brief=brief_or_input(brief, input),
                 title=title,
                 priority=priority,
                 queue=queue,

@@ -1,0 +1,63 @@
+"""Convert the short ways to describe a task into the fields of a request."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from tessera.core import text_tasks
+from tessera.core.errors import InvalidRequest
+
+CANCEL_REASON: Final = "cancelled by its caller"
+_FORMS: Final = 'use enqueue("jobs", "words"), enqueue("jobs", {...}) or enqueue("jobs", "kind", {...})'
+
+
+def task_fields(
+    spec: Mapping[str, Any] | str | None, values: Sequence[Any], keywords: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return the request for the arguments of `Tessera.enqueue`."""
+    if isinstance(spec, str):
+        fields = _with_positional(spec, values, with_brief(keywords))
+    elif values:
+        raise TypeError(f"the first argument is not the name of a queue: {_FORMS}")
+    else:
+        fields = {**(spec or {}), **keywords}
+        if "input" not in fields:
+            return fields  # the protocol's own fields have no defaults
+        fields = with_brief(fields)
+    if isinstance(fields["brief"], str):
+        fields |= text_tasks.fields(fields["brief"], fields.get("labels"))
+    return {"kind": text_tasks.DEFAULT_KIND, **fields}
+
+
+def _with_positional(queue: str, values: Sequence[Any], keywords: Mapping[str, Any]) -> dict[str, Any]:
+    names = ("kind", "brief") if len(values) > 1 or "brief" in keywords else ("brief",)
+    positional = {"queue": queue, **dict(zip(names, values, strict=False))}
+    if len(values) > len(names) or positional.keys() & keywords.keys():
+        raise TypeError(f"too many arguments: {_FORMS}")
+    if not values and "brief" not in keywords:
+        raise TypeError(f"the task's input is missing: {_FORMS}")
+    return {**positional, **keywords}
+
+
+def with_brief(task: Any) -> Any:
+    """Rename a task's `input` to `brief`. Leave anything invalid for request validation to reject."""
+    if not isinstance(task, Mapping) or "input" not in task:
+        return task
+    fields = dict(task)
+    fields["brief"] = brief_or_input(fields.get("brief"), fields.pop("input"))
+    return fields
+
+
+def with_briefs(tasks: Any) -> Any:
+    """List tasks with each `input` renamed to `brief`. Leave anything invalid for validation to reject."""
+    if isinstance(tasks, str) or not isinstance(tasks, Iterable):
+        return tasks
+    return [with_brief(task) for task in tasks]
+
+
+def brief_or_input(brief: Any, input: Any) -> Any:
+    """Return whichever is not None. Raise `InvalidRequest` if both are given."""
+    if brief is not None and input is not None:
+        raise InvalidRequest("`input` is another name for `brief`: pass only one of them")
+    return input if brief is None else brief
