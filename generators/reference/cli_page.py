@@ -8,6 +8,7 @@ import click
 
 from generators.writing import NOTE, table
 from tessera.cli.main import COMMANDS, REFERENCE, main
+from tessera.cli.usage.help_pages import help_page
 
 _WIDTH = 78  # as in a terminal of 80 columns
 
@@ -41,7 +42,7 @@ def _entries(parent: click.Context, name: str, level: int) -> Iterator[str]:
     if command is None or command.hidden:
         return
     context = click.Context(command, parent, name, **command.context_settings)
-    yield from (f"{'#' * level} `{context.command_path}`", "", "```text", context.get_help(), "```", "")
+    yield from (f"{'#' * level} `{context.command_path}`", "", "```text", help_page(context), "```", "")
     if isinstance(command, click.Group):
         for child in command.list_commands(context):
             yield from _entries(context, child, level + 1)

@@ -207,7 +207,9 @@ def test_a_requeued_task_still_shows_its_error(cli: Cli, failed: Tessera) -> Non
 
 def test_a_mistyped_command_gets_one_suggestion(cli: Cli) -> None:
     """Only the closest command is suggested."""
-    assert "Did you mean 'status'?" in cli("stauts", code=2).stderr
+    error = cli("stauts", code=2).stderr
+    assert "  tessera status" in error
+    assert "tessera stats" not in error
 
 
 def test_a_timed_pause_is_not_hidden(any_cli: Cli, store: Tessera) -> None:

@@ -13,7 +13,8 @@ import click
 import pytest
 
 from tessera.cli.command_table import Table
-from tessera.cli.main import COMMANDS, MAIN_COMMANDS, SYNONYMS, main
+from tessera.cli.main import COMMANDS, MAIN_COMMANDS, SHOWN_AS, main
+from tessera.cli.usage.help_pages import AGENT_OPTIONS, COMMON_OPTIONS
 from tessera.core.limits import PAGE_DEFAULT
 from tessera.surface import SURFACE
 
@@ -212,8 +213,7 @@ def test_help_all_lists_every_command(cli) -> None:
 @pytest.mark.parametrize(("alias", "name"), [("nouns", "documents"), ("approvals", "key-approvals")])
 def test_a_released_name_is_an_alias(cli, alias: str, name: str) -> None:
     """The released name runs the same command, whose help mentions it. The list shows one name only."""
-    root = click.Context(main)
-    assert main.get_command(root, alias) is main.get_command(root, name) is not None
+    assert cli(alias, "--help").stdout == cli(name, "--help").stdout
     assert f"`tessera {alias}` is an alias." in cli("help", name).stdout
     assert f"\n  {alias} " not in cli("help", "--all").stdout
 
@@ -225,7 +225,7 @@ def test_version(cli) -> None:
 
 def test_unknown_command_is_a_usage_error(cli) -> None:
     """An unknown command is a usage error that suggests a similar one."""
-    assert "Did you mean 'claim'?" in cli("claimx", code=2).stderr
+    assert "tessera claim q" in cli("claimx", "q", code=2).stderr
 
 
 def test_missing_argument_is_a_usage_error(cli) -> None:
@@ -234,7 +234,7 @@ def test_missing_argument_is_a_usage_error(cli) -> None:
 
 
 def test_the_front_page_lists_the_main_commands() -> None:
-    """`python -m tessera --help` fits 80 columns, lists the main commands and points to the rest."""
+    """`python -m tessera --help` fits one screen, lists the main commands and points to the rest."""
     command = [sys.executable, "-m", "tessera", "--help"]
     env = {**os.environ, "COLUMNS": "80"}
     text = subprocess.run(command, check=True, capture_output=True, text=True, env=env).stdout
@@ -242,8 +242,8 @@ def test_the_front_page_lists_the_main_commands() -> None:
     assert text.startswith("Usage: tessera ")
     assert max(map(len, text.splitlines())) <= 80
     listed = re.findall(r"^  ([a-z-]+)  ", text.partition("Options:")[0], re.MULTILINE)
-    assert listed == [name for names in MAIN_COMMANDS.values() for name in names]
-    assert len(listed) <= 29
+    assert listed == [SHOWN_AS.get(name, name) for name in MAIN_COMMANDS]
+    assert len(text.splitlines()) < 24
     assert "tessera help --all" in text
 
 
@@ -253,24 +253,24 @@ def test_the_help_command_equals_the_flag(cli, words: str) -> None:
     assert cli("help", *words.split()).stdout == cli(*words.split(), "--help").stdout
 
 
-@pytest.mark.parametrize(
-    ("words", "hint"),
-    [
-        ("show x", "'tasks show'"),
-        ("undo x", "'tasks undo'"),
-        ("help backlog", "'queues backlog'"),
-        ("dlq", "'tasks failures'"),
-        ("queue list", "'queues'"),
-        ("resume q", "tessera queues resume QUEUE"),
-    ],
-)
-def test_hints_reach_subcommands(cli, words: str, hint: str) -> None:
-    """A subcommand, or a word from another tool, gets the command that was meant."""
-    assert hint in cli(*words.split(), code=2).stderr
+@pytest.mark.parametrize("name", COMMON_OPTIONS)
+def test_common_options_come_first(cli, name: str) -> None:
+    """The first section has exactly the table's options, and the agents' section has its own."""
+    text = cli(*name.split(), "--help").stdout
+    common, _, rest = text.partition("\nOptions:")[2].partition("\nMore options:")
+    flag = re.compile(r"^  (?:-\w, )?(--[\w-]+)", re.MULTILINE)
+
+    assert flag.findall(common) == COMMON_OPTIONS[name].split()
+    assert flag.findall(rest.partition("for coding agents:")[2]) == AGENT_OPTIONS.get(name, "").split()
 
 
-def test_every_synonym_names_a_command() -> None:
-    """Suggestions exist, and no synonym is itself a command."""
-    known = {path.removeprefix("tessera ") for path, _ in commands()}
-    assert set("|".join(SYNONYMS.values()).split("|")) <= known
-    assert not SYNONYMS.keys() & known
+def test_every_command_with_many_options_names_the_common_ones() -> None:
+    crowded = {path.removeprefix("tessera ") for path, command in commands() if len(command.params) > 13}
+    assert crowded <= COMMON_OPTIONS.keys()
+
+
+@pytest.mark.costly
+def test_every_help_page_fits_80_columns(cli) -> None:
+    for path, _ in commands():
+        text = cli(*path.split()[1:], "--help").stdout
+        assert max(map(len, text.splitlines())) <= 80, path

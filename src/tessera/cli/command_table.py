@@ -23,7 +23,6 @@ class Table(click.Group):
         super().__init__(**attributes)
         self.headings = headings
         self.rows = {name: row for rows in headings.values() for name, row in rows.items()}
-        self.commands = dict.fromkeys(self.rows, click.Command(None))  # "Did you mean" reads only the names
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the command names in table order."""

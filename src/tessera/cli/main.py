@@ -35,8 +35,8 @@ COMMANDS: Final[Headings] = {
         "alerts": ("monitoring.alerts", "Get notified of questions, failures and stalled queues."),
     },
     "Tasks": {
-        "enqueue": ("tasks.enqueue", "Add a task, given its kind and JSON input."),
-        "enqueue-batch": ("tasks.batches", "Add many tasks from a JSON, CSV or Markdown file."),
+        "enqueue": ("tasks.enqueue", "Add a task in words, or many tasks from a file."),
+        "enqueue-batch": ("tasks.batches", "Like `enqueue --file`, for files that name their queues."),
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
         "tell": ("tasks.tell", "Send text to a task or its agent."),
@@ -64,9 +64,9 @@ COMMANDS: Final[Headings] = {
     },
     "Coding agents": {
         "demo": ("workers.demo", "Watch simulated agents work on a sample repository."),
-        "init": ("workers.init", "Create `swarm.toml` to configure this repository's agents."),
+        "init": ("workers.init", "Set up coding agents for this git repository."),
         "plan": ("workers.plan", "Have an agent break a goal down into a list of tasks."),
-        "up": ("workers.swarm", "Start and supervise the agents in `swarm.toml`."),
+        "up": ("workers.swarm", "Start and supervise the coding agents in `swarm.toml`."),
         "down": ("workers.swarm", "Stop this repository's agents."),
         "open": ("workers.swarm", "Attach to a running agent, or reopen a task's conversation."),
         "redo": ("workers.steering", "Have an agent do a finished task again, with your comment."),
@@ -116,7 +116,7 @@ COMMANDS: Final[Headings] = {
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
         "verify": ("maintenance.commands", "Verify the integrity of stored data or signed git commits."),
-        "backup": ("maintenance.commands", "Back up the store while it is in use."),
+        "backup": ("maintenance.commands", "Back up the store (but not mail) while it is in use."),
         "restore": ("maintenance.commands", "Restore a store from a backup."),
         "export": ("maintenance.export_store", "Export the store or some of its queues as JSON Lines."),
         "import": ("maintenance.export_store", "Import a file written by `export`."),
@@ -131,55 +131,37 @@ COMMANDS: Final[Headings] = {
         "new-epoch": ("maintenance.commands", "Invalidate all leases. Run this after pg_restore or similar."),
     },
 }
-# Other names that run a command. Help does not list them.
-ALIASES: Final = {"approvals": "key-approvals", "nouns": "documents"}
-# The commands that `tessera --help` lists, the guides teach and hints suggest.
-MAIN_COMMANDS: Final = {
-    "Tasks": (
-        "queues",
-        "enqueue",
-        "work",
-        "tasks",
-        "results",
-        "tell",
-        "answer",
-        "retry",
-        "schedules",
-        "limits",
-    ),
-    "Monitoring": ("status", "top", "logs", "steps", "costs", "alerts", "doctor"),
-    "Agent coordination": ("mcp", "records", "message", "wake"),
-    "Coding agents": ("demo", "init", "plan", "up", "down", "open"),
-    "Server and access": ("serve", "keys"),
-}
-# Words from other tools, and the commands to suggest for each.
-SYNONYMS: Final = {
-    "add": "enqueue", "create": "queues define", "dead": "tasks failures", "delete": "tasks cancel",
-    "dlq": "tasks failures", "errors": "tasks failures", "failed": "tasks failures", "history": "logs",
-    "info": "status", "kill": "tasks cancel", "ls": "tasks list", "ps": "status", "run": "work",
-    "start": "up", "statistics": "stats", "stop": "down", "tail": "logs", "ui": "serve", "usage": "costs",
-    "watch": "top", "login": "sign-in", "revert": "retry", "steer": "tell", "undo": "retry|tasks undo",
-    "approve": "answer",
-}  # fmt: skip
+# The commands that `tessera --help` lists. It must fit a terminal of 80 by 24.
+MAIN_COMMANDS: Final = (
+    "enqueue", "work", "status", "tasks", "logs", "results", "retry", "answer", "mcp", "records", "message",
+    "serve", "demo", "init", "up",
+)  # fmt: skip
+SHOWN_AS: Final = {"message": "mail"}
+EPILOG: Final = """\
+Example:  tessera enqueue jobs "Summarise the Q3 report"
+          tessera work jobs --drain -- claude -p
+          tessera results jobs
+More:     tessera help COMMAND, tessera help --all, tessera --version
+"""
 # The next step for errors whose messages only describe the fault.
 ADVICE: Final = {
     "ledger_damaged": "If a file is missing or damaged, restore only that file from a backup. Restoring its "
     "whole directory would lose newer messages.",
 }
 REFERENCE: Final = """\
-All data is kept in the store, which is ./tessera.db or the one that the repository was set up with,
+Tasks and records are kept in the store, which is ./tessera.db or the one that the repository was set up with,
 unless you set --store or TESSERA_STORE. You can shorten a task id to any unique prefix.
 
 Exit codes: 0 on success; 1 on failure, with "error: CODE: DETAIL" on stderr; 2 on incorrect usage."""
+_WORDS: Final = "tessera.words"  # the key in `Context.meta` of the command line that hints refer to
 
 
 class CommandError(click.ClickException):
     """A `TesseraError` as the command line reports it: code and detail on stderr, exit code 1."""
 
-    def __init__(self, error: TesseraError) -> None:
-        advice = ADVICE.get(error.code)
-        advice = f"\n{advice}" if advice else ""
-        super().__init__(f"{error.code}: {error}{advice}")
+    def __init__(self, error: TesseraError, *hints: str) -> None:
+        lines = [f"{error.code}: {error}", ADVICE.get(error.code), *hints]
+        super().__init__("\n".join(filter(None, lines)))
 
     def show(self, file: Any = None) -> None:
         click.echo(f"error: {self.message}", file=file, err=True)
@@ -200,18 +182,30 @@ class Commands(Table):
         return super().main(*args, **options)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Return the command called `cmd_name`, which may also be `help` or an alias."""
-        return help_ if cmd_name == "help" else super().get_command(ctx, ALIASES.get(cmd_name, cmd_name))
+        """Return the command called `cmd_name`, which may also be `help`."""
+        return help_ if cmd_name == "help" else super().get_command(ctx, cmd_name)
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the short help that `tessera --help` shows."""
         self.format_usage(ctx, formatter)
-        self.format_help_text(ctx, formatter)
-        for heading, names in MAIN_COMMANDS.items():
-            with formatter.section(heading):
-                formatter.write_dl([(f"{name:9}", self.rows[name][1]) for name in names])
-        click.Command.format_options(self, ctx, formatter)
-        self.format_epilog(ctx, formatter)
+        formatter.write_text(self.help or "")
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_dl([(SHOWN_AS.get(name, name), self.rows[name][1]) for name in MAIN_COMMANDS])
+        formatter.write_paragraph()
+        formatter.write(EPILOG)
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the options before the command, accepting their synonyms."""
+        try:
+            return super().parse_args(ctx, list(args))
+        except click.NoSuchOption as error:
+            from tessera.cli.usage import hints, parsing
+
+            first = parsing.CommandLine(ctx, args[:1]).words
+            if first[0].partition("=")[0] == args[0].partition("=")[0]:
+                raise hints.explained(error, ctx, args) from error
+            return self.parse_args(ctx, [*first, *args[1:]])
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -221,42 +215,42 @@ class Commands(Table):
         if args[:2] != ["wake", "hook"]:  # an agent shows its user whatever a hook prints
             for name, intended in environment.misspelt(os.environ):
                 click.echo(f"warning: {name} is not a setting: did you mean {intended}?", err=True)
+        ctx.meta[_WORDS] = args
+        if not self._runs_as_typed(ctx, args):
+            from tessera.cli.usage.command_names import rewritten
+
+            args = rewritten(ctx, args)
+        return super().resolve_command(ctx, args)
+
+    def _runs_as_typed(self, ctx: click.Context, args: list[str]) -> bool:
+        """Return True if `args` name a command that knows every word, and do not ask for its help."""
+        command: click.Command | None = self
+        rest = list(args)
+        while isinstance(command, click.Group):
+            command = command.get_command(ctx, rest.pop(0)) if rest else None
+        if command is None:
+            return False
+        trial = click.Context(command, ctx, **command.context_settings)
         try:
-            return super().resolve_command(ctx, args)
-        except click.NoSuchCommand as error:
-            if suggestions := " or ".join(f"'{command}'" for command in self._suggestions(ctx, args[0])):
-                raise click.UsageError(f"{error.message} Did you mean {suggestions}?", ctx) from error
-            raise
-
-    def _suggestions(self, ctx: click.Context, word: str) -> list[str]:
-        """Return the commands to suggest when `word` is not a command.
-
-        Try a synonym first (`stop` suggests `down`), then the plural, then subcommands named `word`, then
-        the closest spelling.
-        """
-        from difflib import get_close_matches
-
-        if word in SYNONYMS:
-            return SYNONYMS[word].split("|")
-        if f"{word}s" in self.rows:
-            return [f"{word}s"]
-        groups = ((name, self.get_command(ctx, name)) for name in self.rows)
-        found = [name for name, group in groups if isinstance(group, click.Group) and word in group.commands]
-        subcommands = [f"{name} {word}" for name in sorted(found, key=lambda name: name != "tasks")[:3]]
-        transposed = [name for name in self.rows if sorted(name) == sorted(word)][:1]
-        return subcommands or transposed or get_close_matches(word, self.rows, n=1)
+            values, surplus, given = command.make_parser(trial).parse_args(rest)
+        except click.UsageError:
+            return False
+        if isinstance(values.get("app_queues"), list) and ":" not in str(values["queue"]):
+            return False  # `work --queue NAME` without an app
+        return not surplus and command.get_help_option(trial) not in given
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command. This is the only place that turns store and OS errors into messages."""
         try:
             return super().invoke(ctx)
-        except click.MissingParameter as error:
-            if ctx.invoked_subcommand == "resume":
-                hint = "To resume a queue instead, run `tessera queues resume QUEUE`."
-                raise click.UsageError(f"{error.format_message()} {hint}", error.ctx) from error
-            raise
+        except click.UsageError as error:
+            from tessera.cli.usage import hints
+
+            raise hints.explained(error, ctx, ctx.meta.get(_WORDS, [])) from None
         except TesseraError as error:
-            raise CommandError(error) from error
+            from tessera.cli.usage import hints
+
+            raise CommandError(error, *hints.after_failure(error, ctx, ctx.meta[_WORDS])) from error
         except OSError as error:
             if error.errno == errno.EPIPE:
                 raise  # the reader closed the pipe, and click exits silently
@@ -269,8 +263,7 @@ class Commands(Table):
     cls=Commands,
     headings=COMMANDS,
     context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
-    epilog="\b\nThere are more commands for backups, files and lite claims.\n"
-    "To list them all: tessera help --all",
+    options_metavar="[--store URL]",
 )
 @click.option("--store", metavar="URL", help="Where data is kept: a path or URL. Default: ./tessera.db.")
 @click.version_option(VERSION, prog_name="tessera")
@@ -286,21 +279,27 @@ def main(store: str | None) -> None:
 @click.pass_context
 def help_(ctx: click.Context, words: tuple[str, ...], list_all: bool) -> None:
     """Show help for a command, or list all commands."""
+    from tessera.cli.usage.command_names import translated
+    from tessera.cli.usage.help_pages import help_page
+
     ctx = ctx.find_root()
     if list_all and not words:
         formatter = ctx.make_formatter()
         main.format_usage(ctx, formatter)
-        main.format_commands(ctx, formatter)
+        main.format_options(ctx, formatter)
         formatter.write_paragraph()
         formatter.write_text(REFERENCE)
         click.echo(formatter.getvalue(), nl=False)
         return
-    for word in words:
+    ctx.meta[_WORDS] = words
+    line = translated(ctx, words)
+    for word in (*line.path, *line.rest):
         if isinstance(ctx.command, click.Group):
-            _, command, _ = ctx.command.resolve_command(ctx, [word])
-            assert command is not None
+            command = ctx.command.get_command(ctx, word)
+            if command is None:
+                raise click.NoSuchCommand(word, ctx=ctx)
             ctx = click.Context(command, ctx, info_name=word, **command.context_settings)
-    click.echo(ctx.get_help())
+    click.echo(help_page(ctx))
 
 
 if __name__ == "__main__":

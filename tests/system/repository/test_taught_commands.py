@@ -16,10 +16,11 @@ PACKAGE = ROOT / "src/tessera"
 TOPIC_COMMANDS = {
     "backup", "restore", "export", "import", "migrate-store", "retention", "verify", "signing-key",
     "new-epoch", "reap", "sign-in", "key-approvals", "replay", "take-over", "enqueue-batch", "review list",
-    "review show", "questions always", "questions revoke", "instructions", "message", "wake", "lite",
-    "records", "upgrade-store", "purge",
+    "review show", "questions always", "questions revoke", "instructions", "wake", "lite",
+    "upgrade-store", "purge", "queues", "tell", "schedules", "limits", "top", "steps", "costs", "alerts",
+    "doctor", "plan", "down", "open", "keys",
 }  # fmt: skip
-TAUGHT = TOPIC_COMMANDS.union(*MAIN_COMMANDS.values())
+TAUGHT = TOPIC_COMMANDS.union(MAIN_COMMANDS)
 REPLACED = {"tasks send", "tasks requeue"}  # subcommands of a taught group
 SOURCE_EXCEPTIONS = {
     # Text for agents, and the API reference.

@@ -22,7 +22,7 @@ from tessera.core.limits import (
     SUBMITS_PER_BATCH_MAX,
 )
 from tessera.core.names import EFFECT_CLASSES, SCOPES
-from tessera.core.states import STATE_WORDS, STATES, state_word
+from tessera.core.states import STATE_WORDS, STATES, state_word, stored_state
 from tessera.core.text import label_text
 from tessera.core.text.text_decoding import NotText, TextReader, read
 
@@ -114,9 +114,9 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
                 expanded = expand_params(store, options, TASK_ID)
                 if not expanded:
                     if error.detail == "the task does not exist":
-                        raise NotFound(
-                            f"{error.detail}: find its id with `tessera tasks find WORD`"
-                        ) from error
+                        from tessera.cli.usage.unknown_tasks import for_unknown_task
+
+                        raise NotFound(f"{error.detail}: {for_unknown_task(store, options)}") from error
                     raise
                 body(store, *args, **options | expanded)
 
@@ -297,6 +297,16 @@ def _emit(result: object, wire: object = None) -> None:
 prints = json_option(_emit_json, _emit)
 
 
+# The parameters that cannot be a JSON string, and what they take.
+JSON_SHAPES: Final = {
+    "brief": """an object, as in '{"do": "Summarise the report"}'""",
+    "usage": """an object, as in '{"output_tokens": 812}'""",
+    "answer_schema": """an object, as in '{"type": "string"}'""",
+    "input_schema": """an object, as in '{"type": "string"}'""",
+    "children": """an array, as in '[{"brief": {"part": 1}}]'""",
+}
+
+
 class Document(click.ParamType[Any]):
     """A JSON document, given inline, as `@file`, or as `-` for standard input."""
 
@@ -313,7 +323,9 @@ class Document(click.ParamType[Any]):
         except RecursionError:
             self.fail("invalid JSON: nested too deeply", param, ctx)
         except ValueError as error:
-            hint = """; a string needs its own quotes, as in '"yes"'""" if value[:1].isalpha() else ""
+            shape = JSON_SHAPES.get(param.name or "") if param else None
+            advice = f"expected {shape}" if shape else """a string needs its own quotes, as in '"yes"'"""
+            hint = f"; {advice}" if value[:1].isalpha() else ""
             self.fail(f"invalid JSON: {error}{hint}", param, ctx)
 
     def _read(self, value: str) -> Any:
@@ -465,11 +477,9 @@ class TaskId(click.types.StringParamType):
 class State(click.Choice[str]):
     """A task state, given as its word for people, its stored name, or its name in another queue system."""
 
-    _ALIASES: Final = {"pending": "queued", "succeeded": "done", "completed": "done", "canceled": "cancelled"}
-
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """Validate a task state, and return its stored name."""
-        word = super().convert(self._ALIASES.get(value, state_word(value)), param, ctx)
+        word = super().convert(state_word(stored_state(value) or value), param, ctx)
         return STATES[STATE_WORDS.index(word)]
 
 

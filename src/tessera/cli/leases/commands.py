@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -11,6 +12,7 @@ import click
 from tessera import models
 from tessera.cli.common import answers, options
 from tessera.core.errors import InvalidState, TesseraError
+from tessera.core.limits import WORKER_CHARS_MAX
 from tessera.core.states import state_word
 
 if TYPE_CHECKING:
@@ -23,7 +25,9 @@ PARTS: Final = (
 
 @click.command()
 @options.queues
-@options.worker
+@click.option(
+    "--worker", metavar="NAME", help="The worker's name, as shown in the event log. Default: HOST:PID."
+)
 @options.kinds
 @click.option(
     "--effect",
@@ -50,7 +54,7 @@ PARTS: Final = (
 @options.prints
 @options.takes_store
 def claim(
-    store: Tessera, emit: Any, queues: tuple[str, ...], worker: str, limit: int | None, **request: Any
+    store: Tessera, emit: Any, queues: tuple[str, ...], worker: str | None, limit: int | None, **request: Any
 ) -> None:
     """Lease the next task from one or more queues.
 
@@ -63,9 +67,13 @@ def claim(
 
     \b
     Example:
+      tessera claim jobs
       tessera claim builds --worker w1 --kind compile --wait 20 --json
       tessera claim builds tests --worker w1 --limit 10
     """
+    if worker is None:
+        # The lease outlives this command, so it is named after the calling shell or script.
+        worker = f"{os.uname().nodename}:{os.getppid()}"[:WORKER_CHARS_MAX]
     request = options.given(**request)
     response: models.Lease | models.Leases | models.Empty
     if limit is None:

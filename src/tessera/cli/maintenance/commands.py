@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -132,6 +134,9 @@ def backup(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     The backup is a consistent snapshot, so workers can keep running. It is written to a temporary file and
     verified first: if the backup fails, FILE is unchanged.
 
+    Mail is not included. To back it up, copy its directory while no agent is sending: TESSERA_CATALOG, or by
+    default ~/.local/state/tessera/catalog.
+
     \b
     Example:
       tessera backup nightly.db
@@ -139,6 +144,19 @@ def backup(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     with _existing(url) as store, progress() as on_progress:
         result = store.backup(file, force=force, unsound=unsound, tell=on_progress)
     emit(result)
+    if not options.wants_json():
+        click.echo(_mail_notice(file))  # not on stderr, which schedulers such as cron treat as a problem
+
+
+def _mail_notice(file: str) -> str:
+    """Return a note that a backup lacks mail, with the command that copies it if there is any."""
+    from tessera.messages.default_catalog import default_catalog
+
+    catalog = default_catalog()
+    if not os.path.isdir(catalog):
+        return "Mail is not included: it has its own directory."
+    command = shlex.join(["tar", "-cf", os.path.abspath(f"{file}.mail.tar"), "-C", catalog, "."])
+    return f"Mail is not included. To back it up, run this while no agent is sending:\n  {command}"
 
 
 @click.command()

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 import click
 import msgspec
 
-from tessera.cli.common import byte_streams, options
+from tessera.cli.common import byte_streams, command_lines, options
+from tessera.cli.common.queue_names import EXAMPLE_QUEUE
 from tessera.cli.maintenance.commands import progress
 from tessera.core.canonical_json import strict_json
 from tessera.core.text.safe_text import visible
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 _RESUME: Final = "Earlier lines may have been imported. To resume, import an intact copy of the file."
-_NOT_AN_EXPORT: Final = "If the file is a backup, use `tessera restore`."
+_TASK_FILES: Final = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".md", ".txt")
 
 
 @click.command("export")
@@ -89,6 +90,15 @@ def import_(store: Tessera, emit: Any, file: BinaryIO) -> None:
         raise click.exceptions.Exit(1)
 
 
+def _other_command(file: BinaryIO) -> str:
+    """Return advice for a file that is not an export."""
+    name = str(getattr(file, "name", ""))
+    if not name.lower().endswith(_TASK_FILES):
+        return "If the file is a backup, use `tessera restore`."
+    enqueue = command_lines.command("enqueue", EXAMPLE_QUEUE, "--file", name)
+    return f"\n`import` reads only exports. To add the tasks in this file:\n  {enqueue}"
+
+
 def _lines(file: BinaryIO, on_progress: ProgressCallback) -> Iterator[dict[str, Any]]:
     """Parse each line of the file as JSON.
 
@@ -105,9 +115,9 @@ def _lines(file: BinaryIO, on_progress: ProgressCallback) -> Iterator[dict[str, 
             except RecursionError as error:
                 raise click.ClickException(f"line {number}: nested too deeply") from error
             except msgspec.MsgspecError as error:
-                advice = _RESUME if number > 1 else _NOT_AN_EXPORT
+                advice = _RESUME if number > 1 else _other_command(file)
                 raise click.ClickException(
                     f"line {number} is not a JSON object: {error}. {advice}"
                 ) from error
     except ValueError as error:
-        raise click.ClickException(f"cannot read the export: {error}. {_NOT_AN_EXPORT}") from error
+        raise click.ClickException(f"cannot read the export: {error}. {_other_command(file)}") from error

@@ -34,12 +34,12 @@ def message() -> None:
     """Send, read and verify mail between agents.
 
     Messages are stored as files in a directory called the catalog. Each sender keeps a verifiable ledger of
-    the messages it has sent.
+    the messages it has sent. `tessera mail` is an alias.
 
     \b
     Example:
       tessera message agents add dev3.builder
       tessera message agents add dev4.reviewer
-      tessera message send dev4.reviewer --as dev3.builder --subject 'pull 7' -m 'please look'
+      tessera message send dev4.reviewer --as dev3.builder -m 'please look'
       tessera message ls dev4.reviewer
     """

@@ -47,17 +47,31 @@ def send(
       tessera message send dev4.reviewer --as dev3.builder -m 'please look at pull 7'
       git diff | tessera message send dev4.reviewer --subject 'the diff' --idempotency-key diff-7
     """
-    if (to is None) == (to_id is None):
-        raise click.UsageError("pass exactly one of TO and --to-id", click.get_current_context())
-    recipient = to if to is not None else options.agent_id(str(to_id))
+    if to is not None and to_id is not None:
+        raise click.UsageError("pass exactly one of TO and --to-id")
+    recipient = to if to_id is None else options.agent_id(to_id)
+    sender = options.optional_actor(as_)
+    if recipient is None or sender is None:
+        problem = "pass exactly one of TO and --to-id" if recipient is None else options.NO_ACTOR
+        raise click.UsageError(problem + _setup_advice(mail, sender, recipient))
     tag_list = [tag.strip() for tag in (tags or "").split(",") if tag.strip()]
-    actor = options.actor(as_)
-    filename = mail.send(actor, recipient, options.body_text(message), tags=tag_list, **draft)
+    try:
+        filename = mail.send(sender, recipient, options.body_text(message), tags=tag_list, **draft)
+    except NotFound as error:
+        if not error.detail.startswith(("no agent", "no catalog")):
+            raise
+        raise NotFound(error.detail + _setup_advice(mail, sender, recipient)) from error
     emit({"filename": filename}, filename)
     if wake:
         from tessera.cli.message.wake import announce
 
         announce(mail, recipient, filename)
+
+
+def _setup_advice(mail: Mail, sender: str | None, recipient: str | None) -> str:
+    from tessera.cli.message.first_send import advice
+
+    return advice(mail, sender, recipient)
 
 
 @click.command()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
-from typing import TYPE_CHECKING, Any, BinaryIO, cast
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 from click.core import ParameterSource
@@ -18,6 +18,7 @@ from tessera.core.text.text_decoding import NotText, TooLong, read
 if TYPE_CHECKING:
     from tessera.messages import AgentId
 
+NO_ACTOR: Final = "no agent specified: give its address (such as dev3.builder) with --as or in TESSERA_AGENT"
 
 since = click.option(
     "--since",
@@ -96,14 +97,16 @@ def actor(as_: str | None) -> str:
     `as_` is the value of `--as` or TESSERA_AGENT, such as `dev3.builder`. If it is empty, fall back to the
     agent id in ST_AGENT. Raise `UsageError` if no agent is specified.
     """
-    if as_:
-        return as_
-    if exact := os.environ.get("ST_AGENT"):
-        return agent_id(exact)
-    ctx = click.get_current_context()
-    raise click.UsageError(
-        "no agent specified: give its address (such as dev3.builder) with --as or in TESSERA_AGENT", ctx
-    )
+    agent = optional_actor(as_)
+    if agent is None:
+        raise click.UsageError(NO_ACTOR, click.get_current_context())
+    return agent
+
+
+def optional_actor(as_: str | None) -> str | None:
+    """Return the agent that `--as`, TESSERA_AGENT or ST_AGENT names, or None."""
+    exact = os.environ.get("ST_AGENT")
+    return as_ or (agent_id(exact) if exact else None)
 
 
 def subject(address: str | None, id_: str | None, as_: str | None) -> str:

@@ -26,8 +26,8 @@ def schedules() -> None:
 
     \b
     Example:
-      tessera schedules define nightly --cron "0 3 * * *" --timezone Europe/Berlin \\
-        --queue builds --kind test --brief '{"target": "all"}'
+      tessera schedules define nightly --cron "0 3 * * *" --queue builds \\
+        --timezone Europe/Berlin --kind test --brief '{"target": "all"}'
     """
 
 
@@ -73,8 +73,8 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
 
     \b
     Example:
-      tessera schedules define nightly --cron "0 3 * * *" --timezone Europe/Berlin \\
-        --queue builds --kind test --brief '{"target": "all"}'
+      tessera schedules define nightly --cron "0 3 * * *" --queue builds \\
+        --timezone Europe/Berlin --kind test --brief '{"target": "all"}'
       tessera schedules define nightly --cron "30 4 * * *"
       tessera schedules define news --every 15m --queue feeds --kind poll --brief '{}'
     """

@@ -1,0 +1,137 @@
+"""Add the next step to an error: the command that the user probably meant, or else examples."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import click
+
+from tessera.cli.common.queue_names import EXAMPLE_QUEUE
+from tessera.cli.usage import command_names, suggestions
+from tessera.cli.usage.parsing import CommandLine
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import InvalidRequest, NotFound, TesseraError, VersionConflict
+
+SUGGESTIONS_MAX: Final = 3
+_ALL_COMMANDS: Final = "List all commands:\n  tessera help --all"
+_API_KEY: Final = "To use an API key, set TESSERA_KEY or pass --key-file FILE."
+_LEASE_LENGTH: Final = (
+    "A lease's length is set on its queue:\n  tessera queues define jobs --lease-seconds 60"
+)
+_ATTEMPTS: Final = "Attempts are set on the queue:\n  tessera queues define jobs --max-attempts 5"
+# Advice for words that no command or option stands for.
+_ADVICE: Final = {
+    **dict.fromkeys(("version", "-v"), "Show the version:\n  tessera --version"),
+    "uninstall": "Stop any agents with `tessera down`, and undo any `tessera mcp install` with --remove.\n"
+    "Then run `uv tool uninstall tessera-swarm` or `pip uninstall tessera-swarm`.\n"
+    "Your data stays in the store, which is ./tessera.db by default.",
+    **dict.fromkeys(("--key", "--api-key", "--token"), _API_KEY),
+    **dict.fromkeys(("--lease", "--lease-seconds", "--ttl"), _LEASE_LENGTH),
+    **dict.fromkeys(("--retries", "--max-retries", "--attempts", "--max-attempts"), _ATTEMPTS),
+}
+
+
+def explained(error: click.UsageError, root: click.Context, words: Sequence[str]) -> click.UsageError:
+    """Return a usage error that ends with a complete command. `words` are those after `tessera`."""
+    line = command_names.translated(root, words)
+    if isinstance(error, click.exceptions.NoArgsIsHelpError):
+        return error  # the group's help, which has examples
+    if isinstance(error, click.NoSuchOption | click.NoSuchCommand):
+        message = error.message  # without click's suggestions, which include distant spellings
+    else:
+        message = error.format_message()
+    lacks_queue = line.name == "work" and not line.arguments  # so it took the program for the queue
+    if "tessera " in message and not lacks_queue:
+        return error  # the command gave its own advice
+    if lacks_queue and line.tail:
+        message = "Missing argument 'QUEUE'."
+    if not isinstance(error, click.BadParameter):
+        message = redact(message)  # it may quote a surplus URL or key
+    is_group = isinstance(line.command, click.Group)
+    paragraphs = _for_group(line) if is_group else _for_command(line, error)
+    return click.UsageError("\n\n".join([message, *paragraphs]), error.ctx)
+
+
+def after_failure(error: TesseraError, root: click.Context, words: Sequence[str]) -> list[str]:
+    """Return advice for a well-formed command that failed, if the user probably wanted something else."""
+    if not isinstance(error, NotFound | InvalidRequest | VersionConflict):
+        return []
+    line = command_names.translated(root, words)
+    version = error.extra.get("current_version")
+    if version and "--expected-version" in line.flags and not line.has("--expected-version"):
+        line.options += ["--expected-version", str(version)]
+        return [_section("To replace it", [suggestions.shown(*line.words)])]
+    if line.name == "init" and "not in a git repository" in error.detail:
+        enqueue = suggestions.shown("enqueue", EXAMPLE_QUEUE, "Summarise the Q3 report")
+        return [_section("`init` is for coding agents. A queue needs no setup", [enqueue])]
+    if line.name == "schedules define" and "brief" in error.detail:
+        return [_examples(line)]
+    if line.name == "verify" and suggestions.has_task_id(line):
+        return _offers([line])
+    if line.name == "import" and "not an export" in error.detail and line.arguments:
+        enqueue = suggestions.shown("enqueue", EXAMPLE_QUEUE, "--file", *line.arguments, *line.options)
+        return [_section("To add the tasks in this file", [enqueue])]
+    return []
+
+
+def _for_group(line: CommandLine) -> list[str]:
+    """Return advice for a line that names no command."""
+    if not line.path and line.rest and line.rest[0] in _ADVICE:
+        return [_ADVICE[line.rest[0]]]
+    if guesses := command_names.guesses(line):
+        plausible = list(filter(suggestions.is_plausible, guesses))
+        return _offers(plausible if plausible and len(line.rest) > 1 else guesses)
+    if not line.path:
+        return _with_options_last(line) or [_ALL_COMMANDS]
+    usual = filter(suggestions.is_plausible, command_names.usual_subcommands(line))
+    complete = list(filter(suggestions.completed, usual))
+    return [*_offers(complete[:1]), _examples(line)]
+
+
+def _with_options_last(line: CommandLine) -> list[str]:
+    """Return advice for a command's option that was typed before the command."""
+    for start in range(1, len(line.rest)) if line.unknown else ():
+        moved = command_names.translated(line.root, [*line.rest[start:], *line.rest[:start]])
+        if not moved.tail and suggestions.completed(moved):
+            return _offers([moved])
+    return []
+
+
+def _for_command(line: CommandLine, error: click.UsageError) -> list[str]:
+    """Return advice for a command whose options or arguments are wrong."""
+    corrected = suggestions.completed(CommandLine(line.root, [*line.path, *line.rest], guessing=True))
+    if corrected and corrected != line.words:
+        return [_section("Did you mean", [suggestions.shown(*corrected)])]
+    paragraphs = [_ADVICE[flag] for flag in line.unknown[:1] if flag in _ADVICE]
+    if corrected is None:
+        paragraphs += _offers(other for other in command_names.mistaken_for(line) if _is_better(other, line))
+    if isinstance(error, click.BadParameter) and error.param and error.param.name == "fencing_token":
+        paragraphs = paragraphs or ["TOKEN is the fencing token: the number that `claim` printed."]
+    return [*paragraphs, _examples(line)]
+
+
+def _is_better(other: CommandLine, line: CommandLine) -> bool:
+    """Return True if another command has the options that the user typed, or takes the arguments."""
+    if line.unknown:
+        return not other.unknown
+    return suggestions.is_plausible(other) and suggestions.completed(other) is not None
+
+
+def _offers(lines: Iterable[CommandLine]) -> list[str]:
+    """Describe each command, and show it with the user's arguments if they suffice, or else its examples."""
+    offers: dict[click.Command, str] = {}
+    for line in lines:
+        words = suggestions.completed(line)
+        commands = [suggestions.shown(*words)] if words else suggestions.examples(line.command)
+        summary = line.command.get_short_help_str(limit=78).removesuffix(".")
+        offers.setdefault(line.command, _section(summary, commands))
+    return list(offers.values())[:SUGGESTIONS_MAX]
+
+
+def _examples(line: CommandLine) -> str:
+    return _section("Example", suggestions.examples(line.command))
+
+
+def _section(heading: str, commands: Iterable[str]) -> str:
+    return "\n  ".join([f"{heading}:", *commands])

@@ -1,0 +1,108 @@
+"""Turn a guessed command line into a complete command that is safe to print."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import os
+import re
+import shlex
+from collections.abc import Sequence
+from typing import Final
+
+import click
+
+from tessera.cli.common import options
+from tessera.cli.common.queue_names import EXAMPLE_QUEUE
+from tessera.cli.usage.parsing import CommandLine
+from tessera.core.credentials.redaction import redact
+from tessera.core.text.safe_text import visible
+
+EXAMPLE_RECORD_STORE: Final = "notes"
+EXAMPLES_SHOWN_MAX: Final = 3
+_TASK_ID: Final = re.compile(r"(t_|do-)[0-9a-f]+")
+_URL: Final = re.compile(r"\bpostgres(ql)?://.*")
+
+
+def shown(*words: str) -> str:
+    """Return a `tessera` command for the shell, with the user's top-level `--store`, but without secrets."""
+    store = click.get_current_context().find_root().params.get("store")
+    prefix = ["tessera", "--store", store] if store else ["tessera"]
+    public = [_URL.sub(lambda url: options.without_password(url[0]), word) for word in (*prefix, *words)]
+    return visible(redact(shlex.join(map(redact, public))))
+
+
+def examples(command: click.Command) -> list[str]:
+    """Return the first examples in a command's help."""
+    block = inspect.cleandoc(command.help or "").partition("Example:\n")[2].partition("\n\n")[0]
+    return [example.strip() for example in re.split(r"(?<!\\)\n", block)][:EXAMPLES_SHOWN_MAX]
+
+
+def fits(line: CommandLine) -> bool:
+    """Return True if the command has a place for each of the user's options and arguments."""
+    return not (line.unknown or line.surplus or isinstance(line.command, click.Group))
+
+
+def has_task_id(line: CommandLine) -> bool:
+    """Return True if one of the user's words looks like a generated task id."""
+    return any(_TASK_ID.fullmatch(word) for word in line.rest)
+
+
+def takes_task(line: CommandLine) -> bool:
+    """Return True if the command's first argument is a task."""
+    return bool(line.slots) and line.label(line.slots[0]) == "TASK"
+
+
+def is_plausible(line: CommandLine) -> bool:
+    """Return True if the user's words fit, and have a task id exactly if the command takes one."""
+    return fits(line) and has_task_id(line) == takes_task(line)
+
+
+def completed(line: CommandLine) -> list[str] | None:
+    """Return the words of a complete command with the user's arguments, or None if too much is missing."""
+    if not fits(line):
+        return None
+    if line.name == "up" and not all(map(os.path.exists, line.arguments)):
+        return None
+    if line.name == "verify" and has_task_id(line):  # receipts are verified for all tasks at once
+        return ["verify", *line.options]
+    arguments = [*_missing_name(line), *line.arguments]
+    needed = [param for param in line.flags.values() if param.required]
+    if any(set(option.opts).isdisjoint(line.options) for option in needed):
+        return None
+    if len(arguments) < sum(slot.required for slot in line.slots):
+        return None
+    if line.path[-1] == "erase" and not line.rest:
+        return None
+    if line.name == "work" and not (line.tail or "--agent" in line.options or ":" in "".join(arguments)):
+        is_module = len(arguments) == 1 and arguments[0].endswith(".py")
+        return [*line.path, f"{arguments[0]}:app", *line.options] if is_module else None
+    for index, (slot, value) in enumerate(zip(line.slots, arguments, strict=False)):
+        if slot.type is click.INT and not value.isdigit():
+            return None
+        if type(slot.type) is options.Document and slot.name not in options.JSON_SHAPES:
+            arguments[index] = _as_json(value)
+    return [*line.path, *arguments, *line.options, *line.tail]
+
+
+def _missing_name(line: CommandLine) -> Sequence[str]:
+    """Return a name for the queue or record store, if that is the one argument that the user left out."""
+    count = len(line.arguments)
+    if line.name == "enqueue" and count == (0 if {"--file", "--input"} & {*line.options} else 1):
+        return [EXAMPLE_QUEUE]
+    if line.name == "work" and count == 0 and (line.tail or line.has("--agent")):
+        return [EXAMPLE_QUEUE]
+    if line.name in ("records put", "records get", "records history") and count == len(line.slots) - 1:
+        return [EXAMPLE_RECORD_STORE]
+    return []
+
+
+def _as_json(value: str) -> str:
+    """Quote plain words as a JSON string. Leave JSON, attempts at it and file names as they are."""
+    if value.lstrip().startswith(("{", "[", '"', "@", "-")):
+        return value
+    try:
+        json.loads(value)
+    except ValueError:
+        return json.dumps(value, ensure_ascii=False)
+    return value
