@@ -83,6 +83,8 @@ RUNTIME: Final = "agent:runtime"  # the scope that lets a workspace's agents cla
 
 TOMBSTONES: Final = "negative.knowledge"  # the record store in which dead tasks leave a tombstone
 REFLEXES: Final = "tessera.reflexes"  # the only reserved record store that users can write to
+APP_SIGNATURES: Final = "app-signatures"  # the record store for the signatures of durable tasks
+APP_DECLARATIONS: Final = "app-declarations"  # the record store for the limits and schedules of apps
 RESERVED_STORE_PREFIX: Final = "tessera."  # record store names with this prefix are reserved
 
 REMOVED_QUEUE_PREFIX: Final = "tessera.removed-queue."  # starts the name of what remains of a removed queue

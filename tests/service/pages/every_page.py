@@ -28,7 +28,7 @@ QUERIES: Values = {
     "/admin/charts": ("by=queue", "by=worker&within=1h", "by=model&within=30d", "queue=secret"),
     "/admin/store/search": ("text=error",),
     "/admin/swarm": ("stage=landed", "queue=secret"),
-    "/admin/tasks": ("text=title", "state=dead", "queue=secret"),
+    "/admin/tasks": ("text=title", "state=dead", "history=1", "queue=secret"),
     "/work": ("queue=secret",),
 }
 WORKFLOW_QUERIES = ("state=done", "under=own-parent")

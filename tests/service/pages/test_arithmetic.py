@@ -7,9 +7,10 @@ from typing import Any
 from tessera.core.limits import SAMPLES_MAX
 from tessera.features.triage.queue_stats import RecentThroughput
 from tessera.features.triage.rows import DoneInMinute
+from tessera.service.pages.documents import document, text
 from tessera.service.pages.drawing.charts import CHART_HEIGHT, CHART_WIDTH, bars
 from tessera.service.pages.monitoring.activity import MINUTE_US, Activity
-from tessera.service.pages.templates_rendering import document, duration, text
+from tessera.service.pages.templates_rendering import duration
 
 
 def throughput(minute: int, *done: tuple[str, int, int], since: int | None = None) -> RecentThroughput:

@@ -77,7 +77,7 @@ def test_charts_cover_the_last_hour(tmp_path: Path) -> None:
             ui.close()
 
     row = [re.sub(r"<.*?>", "", cell) for cell in cells(page, "busy")]
-    assert (row[3:6], row[7]) == (["4", "✕ 1", "1"], "4")
+    assert (row[3:6], row[7]) == (["4", "✕ 1", "0"], "4")  # a cancelled retry leaves its task failed
     charts = [given["aria-label"] for given in later.named("svg") if "aria-label" in given]
     assert [re.sub(r"peak of \d", "peak of n", chart or "") for chart in charts] == [
         "busy: 5 done in the last hour, peak of n per minute"

@@ -114,6 +114,7 @@ def test_every_form_needs_its_token_and_permission(
                 admin.post(path, {"input": "yes"}, 403)
                 guest.post(path, {"form": token}, 403 if route.open else 401)
                 if "/sign-" not in path:
-                    refused = reader.http.post(path, data={"form": token, "input": "yes"})
+                    fields = {"form": token, "input": "yes", "text": "yes", "queue": "secret"}
+                    refused = reader.http.post(path, data=fields)
                     assert refused.status_code in (403, 404), path
         assert len(list(store.events())) == before

@@ -86,8 +86,8 @@ def test_a_new_task_has_no_empty_sections(
     reader = ui_client(service.key(queues=[queue]), "/admin")
     admin = ui_client(service.key(queues=[queue], scopes=["admin"]), "/admin")
 
-    assert re.findall(r"<h2>(.*?)</h2>", reader.http.get(path).text) == ["Brief"]
-    assert re.findall(r"<h2>(.*?)</h2>", admin.http.get(path).text) == ["Brief"]
+    assert re.findall(r"<h2>(.*?)</h2>", reader.http.get(path).text) == ["Input"]
+    assert re.findall(r"<h2>(.*?)</h2>", admin.http.get(path).text) == ["Input"]
     assert "<h2>" not in reader.http.get(f"/admin/queues/{queue}").text
     assert "<h2>" not in reader.http.get(f"/admin/queues/{queue}/limits").text
     text = text_of(admin.get(path))

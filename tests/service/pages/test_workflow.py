@@ -83,9 +83,9 @@ def test_a_task_begins_with_its_outcome(service: RunningService, ui_client: UiCl
         store.submit(again, store.claim(queue, "w").fencing_token, work, again)
     done = ui.get(f"/admin/tasks/{again}")
 
-    assert re.findall(r"<h2>(.*?)</h2>", html) == ["Error", "Brief", "Timeline"]
+    assert re.findall(r"<h2>(.*?)</h2>", html) == ["Error", "Input", "Timeline"]
     assert (html.count(error), html.count("press.py")) == (1, 1)
-    assert re.search(r"I fixed it\..*a\.py.*\+<b>new</b>.*Brief.*draft inherited", done.text, re.DOTALL)
+    assert re.search(r"I fixed it\..*a\.py.*\+<b>new</b>.*Input.*draft inherited", done.text, re.DOTALL)
     assert {"class": "added"} in done.named("tr")
     step = f"/admin/tasks/{again}/steps/1"
     assert step in links(done)

@@ -10,7 +10,8 @@ import tessera
 from tessera.features.workflows import details
 from tessera.testing import World
 from tests.features.workflows.test_workflows import read, workflow
-from tests.service.pages.every_page import check_lifetime
+from tests.service.pages.every_page import check_lifetime, signed_in
+from tests.service.pages.retried_tasks import check_counts
 from tests.support.harness import StoreHarness
 from tests.system.cloudflare.databases import SECRET, Databases
 
@@ -34,6 +35,16 @@ def test_a_workflow_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
             ["dependencies", "queued"],
         ]
         assert read(harness, details.history, details.AskHistory(first)).steps == []
+
+
+def test_pages_count_a_retried_task_once(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("TESSERA_D1_SECRET", SECRET)
+    with (
+        Databases(1) as started,
+        signed_in(started.urls[0], tmp_path) as ui,
+        tessera.open(started.urls[0]) as store,
+    ):
+        check_counts(store, ui)
 
 
 def test_every_page_renders(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

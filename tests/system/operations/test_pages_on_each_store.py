@@ -9,6 +9,7 @@ import pytest
 import tessera
 from tessera.service.pages.templates_rendering import path_of
 from tests.service.pages.every_page import check_lifetime, read_all, signed_in, unrendered
+from tests.service.pages.retried_tasks import check_counts
 from tests.system.released import conftest as released_fixtures
 
 pytestmark = pytest.mark.slow
@@ -23,6 +24,11 @@ def test_sqlite(tmp_path: Path) -> None:
 
 def test_postgres(dsn: str, tmp_path: Path) -> None:
     check_lifetime(dsn, tmp_path)
+
+
+def test_counts_on_postgres(dsn: str, tmp_path: Path) -> None:
+    with signed_in(dsn, tmp_path) as ui, tessera.open(dsn) as store:
+        check_counts(store, ui)
 
 
 def test_released_stores(released: Path) -> None:

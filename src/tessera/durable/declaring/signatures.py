@@ -19,6 +19,7 @@ from tessera.core.documents.plain_json import InvalidValue, plain_json
 from tessera.core.errors import Forbidden, ScopeDenied, TesseraError, VersionConflict
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
+from tessera.core.names import APP_SIGNATURES
 from tessera.core.runtime import Runtime
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.deploying.targets import read_list
@@ -26,7 +27,6 @@ from tessera.durable.inputs import Inputs
 from tessera.library import Tessera
 from tessera.worker import Release
 
-RECORD_STORE: Final = "app-signatures"
 DEPLOYMENT_US_MAX: Final = 24 * 3_600 * SECOND_US  # after this, the newer version counts as rolled back
 VERSIONS_MAX: Final = 10
 DELAY_SECONDS_MAX: Final = 60
@@ -80,7 +80,7 @@ class Signature:
                 versions = [*others, Version(self._digest, self._names, self._runtime.now_us())]
                 with suppress(VersionConflict):  # another process is starting too
                     value = msgspec.to_builtins(versions[-VERSIONS_MAX:])
-                    self.store.put_record(RECORD_STORE, self._task.schedule_name, value, revision)
+                    self.store.put_record(APP_SIGNATURES, self._task.schedule_name, value, revision)
                     return
 
     def ignored(self, brief: Any, arguments: dict[str, Any]) -> set[str]:
@@ -122,7 +122,7 @@ class Signature:
         ]
 
     def _read(self) -> tuple[list[Version], int | None]:
-        return read_list(self.store, RECORD_STORE, self._task.schedule_name, Version)
+        return read_list(self.store, APP_SIGNATURES, self._task.schedule_name, Version)
 
 
 def _parts(schema: Any, path: str = "") -> Iterator[tuple[str, str, str]]:

@@ -17,6 +17,7 @@ import msgspec
 
 from tessera import models
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, VersionConflict
+from tessera.core.names import APP_DECLARATIONS
 from tessera.durable.costs.pauses import Limit
 from tessera.library import Tessera
 
@@ -25,7 +26,7 @@ SHARED_LIMIT = "shared limit"
 SCHEDULE = "schedule"
 BUDGET = "budget"
 RETRIES: Final = "retries"  # a queue's `max_attempts`, raised for a task's retries
-RECORD: Final = ("app-declarations", "limits-and-schedules")
+RECORD: Final = (APP_DECLARATIONS, "limits-and-schedules")
 _FLAGS: Final = {"effect_class": "effect", "cancel_after_seconds": "cancel-after", "every_seconds": "every"}
 
 Settings = dict[str, Any]

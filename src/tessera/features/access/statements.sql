@@ -64,8 +64,8 @@ order by key_sha256 limit 1;
 
 -- name: key_lifetime
 -- row: KeyLifetime
--- Read when an API key was issued, and when it expires.
-select key_id, name, created_at, expires_at from keys where key_id = :key_id;
+-- Read when an API key was issued, and when it expires. Omit the keys of sign-in links, which renew themselves.
+select key_id, name, created_at, expires_at from keys where key_id = :key_id and key_sha256 < 'link';
 
 -- name: keys_expiring
 -- row: KeyUsage

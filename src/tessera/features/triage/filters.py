@@ -22,6 +22,7 @@ from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import label_index, tasks
 from tessera.features.queue.state.lineages import Lineages, successors
 from tessera.features.queue.waits.reasons import wait_reasons
+from tessera.features.triage import earlier_tries
 from tessera.features.triage.models import TaskFilter
 from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
@@ -47,15 +48,23 @@ def parse_time(stamp: str | None, field: str) -> int | None:
 class TaskScan:
     """A search for tasks that match a filter and that the caller can read.
 
-    It scans a limited number of tasks, newest first by default.
+    It scans a limited number of tasks, newest first by default. With `once`, only one try of a retried task
+    can match.
     """
 
     def __init__(
-        self, tx: Transaction, caller: Caller, request: TaskFilter, *, oldest_first: bool = False
+        self,
+        tx: Transaction,
+        caller: Caller,
+        request: TaskFilter,
+        *,
+        oldest_first: bool = False,
+        once: bool = False,
     ) -> None:
         self._tx = tx
         self._request = request
         self._oldest_first = oldest_first
+        self._once = once
         self._queues = tasks.covered(tx, caller, request.queue)
         self._states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
         # Whether suspended tasks, which are stored as ready, are added to the stored state or taken from it.
@@ -107,6 +116,9 @@ class TaskScan:
             count += self._tx.one("count_suspended", **lanes).value
         elif self._omits_suspended:
             count -= self._tx.one("count_suspended", **lanes).value
+        if self._once:
+            handled = earlier_tries.count_handled(self._tx, **lanes)
+            count -= handled.dead.total() + handled.cancelled.total()
         return count
 
     def after(self, last: int | None) -> Iterator[TaskRow]:
@@ -184,6 +196,11 @@ class TaskScan:
         if self._adds_suspended or self._omits_suspended:
             waiting = wait_reasons(self._tx, remaining)
             remaining = [row for row in remaining if (row.serial in waiting) == self._adds_suspended]
+        if self._once:
+            hidden = earlier_tries.replaced(
+                self._tx, [row.serial for row in remaining if row.state in FAILED]
+            )
+            remaining = [row for row in remaining if row.serial not in hidden]
         if self._request.runs:
             remaining = _runs(self._tx, [row for row in remaining if row.parent is None])
         if remaining and self._request.cause is not None:

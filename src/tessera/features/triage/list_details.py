@@ -36,6 +36,7 @@ class Details(Struct, frozen=True):
     children: int = 0
     source: str = ""
     excerpt: str = ""
+    has_reason: bool = False  # it was cancelled or, if it is dead, dismissed
 
 
 def list_details(
@@ -58,6 +59,7 @@ def list_details(
             row.parent_id is not None or row.children > 0,
             row.children,
             *_excerpt(texts.get(row.serial, []), words_by_task[row.task_id]),
+            has_reason=row.cancel_reason is not None,
         )
         for row in rows
     }
@@ -87,7 +89,7 @@ def _texts(
             texts[entry.serial].append((source, (entry.text or b"").decode(errors="replace")))
     if caller.workspace_id is None:  # a workspace's API keys may read a brief only under a lease
         for entry in tx.all("briefs_of", serials=serials):
-            texts[entry.serial].append(("brief", (entry.brief or b"").decode(errors="replace")))
+            texts[entry.serial].append(("input", (entry.brief or b"").decode(errors="replace")))
     return texts
 
 
@@ -99,7 +101,7 @@ def _excerpt(texts: list[tuple[str, str | None]], words: list[str]) -> tuple[str
         start = 0 if source == "error" else max(0, first.start() - _REDACTED_CHARS)
         stop = first.end() + _REDACTED_CHARS
         shown = whole[:start] + redact(whole[start:stop])
-        for text in _readable(shown) if source in ("output", "brief") else [shown]:
+        for text in _readable(shown) if source in ("output", "input") else [shown]:
             match = pattern.search(text)
             if match is None:
                 continue

@@ -1,19 +1,17 @@
-"""Queue statistics for the web UI: recent throughput, and dead tasks that need no more attention."""
+"""The recent throughput of queues, for the web UI."""
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.limits import EVENTS_SEARCHED_MAX, FAILURES_SCANNED_MAX, SECOND_US
+from tessera.core.limits import EVENTS_SEARCHED_MAX, SECOND_US
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
 from tessera.features.queue.state.event_search import first_event_at
-from tessera.features.queue.state.lineages import Lineages
-from tessera.features.triage.rows import DoneInMinute, HandledDead
+from tessera.features.triage.rows import DoneInMinute
 from tessera.storage.port import Transaction
 
 HOUR_US: Final = 3_600 * SECOND_US
@@ -56,15 +54,3 @@ def recent_throughput(
         succeeded='%"ok":true%',
     )
     return RecentThroughput(done, last, since, tx.now)
-
-
-def resolved_dead(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> dict[str, int]:
-    """Count each queue's dead tasks that were requeued or marked as needing no attention.
-
-    Only recent dead tasks are checked: the newest 5,000 for each combination of queue, task kind and allowed
-    side effects.
-    """
-    rows: list[HandledDead] = tx.all("resolved_dead", limit=FAILURES_SCANNED_MAX)
-    lineages = Lineages(tx, (row.serial for row in rows if row.cancel_reason is None))
-    resolved = (row for row in rows if row.cancel_reason is not None or lineages.successor(row.serial))
-    return dict(Counter(row.name for row in resolved))

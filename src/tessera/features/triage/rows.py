@@ -43,17 +43,20 @@ class DeadTask(Row, frozen=True):
     related: int | None
 
 
-class HandledDead(Row, frozen=True):
-    """A dead task that was dismissed, was requeued, or is itself the replacement of a requeued task.
+class HandledTasks(Row, frozen=True):
+    """A number of dead or cancelled tasks that were dismissed, were requeued, or replace a requeued task.
 
     Attributes:
-        name: The name of the task's queue.
-        cancel_reason: Set if a user has dismissed the task.
+        name: The name of their queue.
+        undecided: The serial of a single task, if only its whole lineage shows whether it was replaced.
     """
 
     name: str
-    serial: int
-    cancel_reason: str | None
+    state: int
+    is_replaced: int
+    is_dismissed: int
+    undecided: int | None
+    number: int
 
 
 class EditRow(Row, frozen=True):

@@ -58,7 +58,16 @@ def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindT
     Sorting by `changed` or `priority` considers only the newest tasks, up to that limit. Older tasks are
     never returned.
     """
-    scan = TaskScan(tx, caller, request, oldest_first=request.sort == "oldest")
+    return _find(tx, caller, request, once=False)
+
+
+def find_once(tx: Transaction, runtime: Runtime, caller: Caller, request: FindTasks) -> FoundTasks:
+    """Search for tasks, and list a retried task once."""
+    return _find(tx, caller, request, once=True)
+
+
+def _find(tx: Transaction, caller: Caller, request: FindTasks, *, once: bool) -> FoundTasks:
+    scan = TaskScan(tx, caller, request, oldest_first=request.sort == "oldest", once=once)
     sort_key = _SORT_KEYS.get(request.sort)
     if sort_key is not None:
         begin = None if not request.after else sort_key(tasks.get_task(tx, caller, request.after))
@@ -86,12 +95,12 @@ def _with_outputs(tx: Transaction, caller: Caller, page: FoundTasks, rows: Seque
 def find_top_level(
     tx: Transaction, runtime: Runtime, caller: Caller, request: FindTasks
 ) -> tuple[FoundTasks, bool]:
-    """List the newest tasks, leaving out child tasks.
+    """List the newest tasks, leaving out child tasks and the earlier tries of retried tasks.
 
     Return the page of tasks, and True if any children were left out. A child whose parent is outside the
     searched queues is still listed. The request may filter only by queue.
     """
-    scan = TaskScan(tx, caller, request)
+    scan = TaskScan(tx, caller, request, once=True)
     parents: set[int] = set()
 
     def top_level(rows: Iterator[TaskRow]) -> Iterator[TaskRow]:
@@ -137,7 +146,16 @@ def count_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Coun
     10,000 tasks, so the count may be partial. Continue from the response's `next` cursor and add up the
     counts.
     """
-    scan = TaskScan(tx, caller, request)
+    return _count(tx, caller, request, once=False)
+
+
+def count_once(tx: Transaction, runtime: Runtime, caller: Caller, request: CountTasks) -> TaskCount:
+    """Count the tasks that match a filter, and a retried task once."""
+    return _count(tx, caller, request, once=True)
+
+
+def _count(tx: Transaction, caller: Caller, request: CountTasks, *, once: bool) -> TaskCount:
+    scan = TaskScan(tx, caller, request, once=once)
     if scan.by_index:
         count = scan.count()
         return TaskCount(count=count, looked=count, next=None)

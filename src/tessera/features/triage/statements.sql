@@ -196,16 +196,29 @@ from tasks t where t.serial in (
   where :queues is null or a.queue in (select value from json_each(:queues)))
 order by t.serial desc limit :limit;
 
--- name: resolved_dead
--- row: HandledDead
--- The dead tasks that were dismissed or belong to a lineage, among the newest of each lane.
-select q.name, t.serial, t.cancel_reason
-from lanes a cross join queues q on q.queue = a.queue cross join json_each((
-    select json_group_array(y.serial) from (
-      select serial from tasks where lane = a.lane and state = 4 order by serial desc limit :limit) y)) i
-  cross join tasks t on t.serial = i.value
-where t.cancel_reason is not null or t.requeued_from is not null
-  or exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null);
+-- name: handled_tasks
+-- row: HandledTasks
+-- Count the dead or cancelled tasks that were dismissed or belong to a lineage, among the newest of each lane and
+-- state. A null filter matches all. A task has its own row if only its whole lineage shows whether it was replaced.
+select name, state, is_replaced, is_dismissed,
+  case when is_replaced = 0 and coalesce(requeued_from, next_state) is not null then serial end as undecided,
+  count(*) as number
+from (
+  select q.name, t.serial, t.state, t.requeued_from, r.state as next_state,
+    case when r.state <> 5 or r.state = t.state then 1 else 0 end as is_replaced,
+    case when t.state = 4 and t.cancel_reason is not null then 1 else 0 end as is_dismissed
+  from lanes a cross join queues q on q.queue = a.queue cross join json_each(:states) s cross join json_each((
+      select json_group_array(y.serial) from (
+        select serial from tasks where lane = a.lane and state = s.value order by serial desc limit :limit) y)) i
+    cross join tasks t on t.serial = i.value
+    left join tasks r on r.serial = (
+      select n.serial from tasks n where n.requeued_from = t.serial and n.requeued_from is not null limit 1)
+  where s.value in (4, 5)
+    and (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
+    and (:queues is null or a.queue in (select value from json_each(:queues)))
+    and (:label is null or exists (select 1 from task_labels x where x.serial = t.serial and x.label = :label))) f
+where is_dismissed = 1 or coalesce(requeued_from, next_state) is not null
+group by 1, 2, 3, 4, 5;
 
 -- name: queues_with_events
 -- row: QueueMark

@@ -79,15 +79,28 @@ from (
   join tasks t on t.serial = p.serial
 order by t.serial desc;
 
--- name: resolved_dead
--- row: HandledDead
--- The dead tasks that were dismissed or belong to a lineage, among the newest of each lane.
-select q.name, t.serial, t.cancel_reason
-from lanes a join queues q on q.queue = a.queue join lateral (
-    select serial, cancel_reason, requeued_from from tasks where lane = a.lane and state = 4
-    order by serial desc limit :limit) t on true
-where t.cancel_reason is not null or t.requeued_from is not null
-  or exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null);
+-- name: handled_tasks
+-- row: HandledTasks
+-- Count the dead or cancelled tasks that were dismissed or belong to a lineage, among the newest of each lane and
+-- state. A null filter matches all. A task has its own row if only its whole lineage shows whether it was replaced.
+select name, state, is_replaced, is_dismissed,
+  case when is_replaced = 0 and coalesce(requeued_from, next_state) is not null then serial end as undecided,
+  count(*) as number
+from (
+  select q.name, t.serial, t.state, t.requeued_from, r.state as next_state,
+    case when r.state <> 5 or r.state = t.state then 1 else 0 end as is_replaced,
+    case when t.state = 4 and t.cancel_reason is not null then 1 else 0 end as is_dismissed
+  from lanes a join queues q on q.queue = a.queue join json_array_elements_text(:states::json) s (value) on true
+    join lateral (
+      select serial, state, cancel_reason, requeued_from from tasks where lane = a.lane and state = s.value::bigint
+      order by serial desc limit :limit) t on true
+    left join lateral (select state from tasks where requeued_from = t.serial limit 1) r on true
+  where s.value::bigint in (4, 5)
+    and (:kind::text is null or a.kind = :kind) and (:effect::bigint is null or a.effect = :effect)
+    and (:queues::text is null or a.queue in (select value::bigint from json_array_elements_text(:queues::json)))
+    and (:label::text is null or exists (select 1 from task_labels x where x.serial = t.serial and x.label = :label))) f
+where is_dismissed = 1 or coalesce(requeued_from, next_state) is not null
+group by 1, 2, 3, 4, 5;
 
 -- name: workflow_usage
 -- row: ModelUsage

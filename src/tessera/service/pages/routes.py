@@ -53,6 +53,7 @@ from tessera.service.pages.monitoring.workers import WorkersPage
 from tessera.service.pages.page_request import PageActions, PageRequest, redirect, render
 from tessera.service.pages.questions.parked_work import Work
 from tessera.service.pages.questions.reviews import ReviewPage
+from tessera.service.pages.task_pages.adding import AddTask
 from tessera.service.pages.task_pages.changes import Changes
 from tessera.service.pages.task_pages.steps import StepPages
 from tessera.service.pages.task_pages.swarm import SwarmPages
@@ -83,6 +84,7 @@ class PageRoute(Struct, frozen=True):
     get: Handler | None = None
     post: Handler | None = None
     open: bool = False
+    any_key: bool = False  # otherwise, a form under /admin needs an admin key
 
     @property
     def area(self) -> str:
@@ -130,6 +132,7 @@ class Pages:
         review = ReviewPage(*shared)
         schedules = SchedulePages(*shared)
         retention = RetentionPage(*shared)
+        adding = AddTask(*shared)
         swarm = SwarmPages(*shared)
         workflow = WorkflowPage(*shared)
         alerts = AlertPages(actions, self._attention, notifier)
@@ -146,7 +149,7 @@ class Pages:
             PageRoute("/work/sign-in", post=self._sign_in.sign_in, open=True),
             PageRoute("/work/sign-out", post=self._sign_in.sign_out),
             PageRoute("/admin/sign-in", post=self._sign_in.sign_in, open=True),
-            PageRoute("/admin/sign-out", post=self._sign_in.sign_out),
+            PageRoute("/admin/sign-out", post=self._sign_in.sign_out, any_key=True),
             PageRoute("/work", get=work.tasks),
             PageRoute("/work/questions/{question_id}", get=work.question, post=work.answer),
             PageRoute("/work/reviews/{question_id}", get=review.show, post=review.submit),
@@ -163,7 +166,7 @@ class Pages:
             PageRoute("/admin/queues/{queue}/pause", post=admin.pause),
             PageRoute("/admin/queues/{queue}/resume", post=admin.resume),
             PageRoute("/admin/swarm", get=swarm.board),
-            PageRoute("/admin/swarm/tasks", post=swarm.add),
+            PageRoute("/admin/swarm/tasks", post=adding.add),
             PageRoute("/admin/swarm/tasks/{task_id}", get=swarm.card),
             PageRoute("/admin/swarm/tasks/{task_id}/retry", post=swarm.retry),
             PageRoute("/admin/swarm/tasks/{task_id}/cancel", post=swarm.cancel),
@@ -193,6 +196,7 @@ class Pages:
             PageRoute("/admin/queues/{queue}/limits/pause", post=limits.pause),
             PageRoute("/admin", get=overview.show),
             PageRoute("/admin/tasks", get=tasks.show),
+            PageRoute("/admin/add-task", get=adding.show, post=adding.add, any_key=True),
             PageRoute("/admin/changes", post=tasks.change),
             PageRoute("/admin/changes/{change_id}/undo", post=tasks.undo),
             PageRoute("/admin/charts", get=ChartsPage(*shared).show),
@@ -294,7 +298,7 @@ class Pages:
                 request, "You are signed out, so nothing was changed. Sign in and try again."
             )
         self._actions.check_form(request, request.session.form_token)
-        if route.area == "/admin" and not route.template.endswith("/sign-out"):
+        if route.area == "/admin" and not route.any_key:
             grants.require_admin(request.caller)
         return await handler(request)
 

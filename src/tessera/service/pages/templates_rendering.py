@@ -15,20 +15,21 @@ from markupsafe import Markup, escape
 
 from tessera.core.credentials.redaction import redact
 from tessera.core.failures.causes import error_summary
-from tessera.core.limits import SECOND_US, SHOWN_CHARS_MAX
+from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.text.money import total_text
+from tessera.core.text_tasks import without_mark
 from tessera.core.times.durations import UNITS, format_duration
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.reviews import display, highlighting
 from tessera.features.user_tasks.work import work_in
+from tessera.service.pages.documents import document, reading, text
 from tessera.service.pages.drawing.charts import sparkline
 from tessera.service.pages.drawing.time_axis import span
-from tessera.service.pages.wording import readable_error, readable_title, state_name, yes_or_no
+from tessera.service.pages.wording import kind_hint, readable_error, readable_title, state_name, yes_or_no
 
 HERE: Final = Path(__file__).parent
-_CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 _JUST_NOW_SECONDS: Final = 5
 _CENT: Final = 0.01
 
@@ -73,6 +74,9 @@ def _environment() -> Environment:
         revealed=revealed,
         one_line=display.one_line,
         document=document,
+        reading=reading,
+        without_mark=without_mark,
+        kind_hint=kind_hint,
         short=short,
         compact=compact,
         plain=plain,
@@ -172,14 +176,6 @@ def duration(seconds: float) -> str:
     return format_duration(seconds, units=2)
 
 
-def text(content: str | None) -> str:
-    """Truncate user-supplied text and replace its control characters."""
-    whole = content or ""
-    cut = whole[:SHOWN_CHARS_MAX]
-    left = len(whole) - len(cut)
-    return _CONTROLS.sub("\ufffd", cut) + (f"\n… and {plural(left, 'more character')}" if left else "")
-
-
 def revealed(content: str) -> Markup:
     """Escape text for HTML, and make hidden characters visible.
 
@@ -189,22 +185,6 @@ def revealed(content: str) -> Markup:
         Markup("<mark>{}</mark>").format(part) if is_escape else escape(part)
         for part, is_escape in display.segments(content)
     )
-
-
-def document(raw: msgspec.Raw | str | None) -> str:
-    """Format a JSON document with indentation, for display.
-
-    If the whole document is one multi-line string, return the string's text, with real line breaks.
-    """
-    if raw is None:
-        return ""
-    body = raw.encode() if isinstance(raw, str) else bytes(raw)
-    try:
-        if body.startswith(b'"') and "\n" in (lines := msgspec.json.decode(body, type=str)):
-            return text(lines)
-        return text(msgspec.json.format(body, indent=2).decode())
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return "(invalid JSON)"
 
 
 def compact(raw: msgspec.Raw) -> str:

@@ -5,24 +5,36 @@ Every list continues from a cursor and shows no total, so its cost does not grow
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
 from tessera import models
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import INTEGER_MAX, QUERY_CHARS_MAX, SCENTS_MAX
 from tessera.core.models import Model
-from tessera.core.names import REFLEXES, TOMBSTONES
+from tessera.core.names import APP_DECLARATIONS, APP_SIGNATURES, REFLEXES, TOMBSTONES
 from tessera.core.operations.paging import page_of
 from tessera.features.access.guard import Guarded
 from tessera.features.data import browsing
+from tessera.features.triage.earlier_tries import original_ids
+from tessera.features.triage.list_details import word_pattern
 from tessera.service.http.responses import Response
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.monitoring.attention import TITLES
 from tessera.service.pages.page_request import PageRequest, check_query, query_number
 from tessera.service.pages.templates_rendering import path_of
+from tessera.service.pages.wording import failed_subtasks
 
 LISTED_MAX: Final = 50
 OLDER_MAX: Final = 20  # versions or feed items on a page
+RECALLED_MAX: Final = 20  # reflexes, and dead ends before the tries of each task are merged
+INTERNAL_STORES: Final = {
+    REFLEXES: "Reflexes: saved procedures, and when to use them",
+    TOMBSTONES: "Dead ends: the errors of failed tasks in your queues",
+    APP_SIGNATURES: "The parameters of durable tasks",
+    APP_DECLARATIONS: "The limits and schedules that apps declare",
+}
+_ORIGINAL_IDS: Final = Guarded(original_ids)
 FILES_NAMED: Final = Guarded(browsing.files_named_in)
 _RECORD_VERSIONS: Final = Guarded(browsing.record_versions)
 _OBJECT_VERSIONS: Final = Guarded(browsing.object_versions)
@@ -83,20 +95,37 @@ class StorePages(Handlers):
         text = request.fields.get("text", "").strip()
         search = models.convert({"query": text, "limit": str(SCENTS_MAX)}, models.SearchNouns)
         found: models.Nouns = await read(request, "search_nouns", search)
-        recalled: models.Recalled = await read(request, "match_reflex", models.MatchReflex(text))
+        recalled: models.Recalled = await read(
+            request, "match_reflex", models.MatchReflex(text, RECALLED_MAX)
+        )
         shown = {f"{REFLEXES}/{match.key}" for match in recalled.matches}
         shown |= {f"{TOMBSTONES}/{warning.task_id}" for warning in recalled.warnings}
+        repeated = await self._repeated_failures(request, recalled, found)
+        shown |= {f"{TOMBSTONES}/{task_id}" for task_id in repeated}
         named = await read(request, FILES_NAMED, json_text(text))
         return await self._page(
             request,
             "search.html",
             query=text,
             query_chars_max=QUERY_CHARS_MAX,
-            recalled=recalled,
+            searched=_searched_words(text),
+            matches=recalled.matches,
+            warnings=[warning for warning in recalled.warnings if warning.task_id not in repeated],
             documents=[noun for noun in found.nouns if noun.bucket or noun.ref not in shown],
             is_cut=len(found.nouns) == SCENTS_MAX,
             blobs=[file for file in named if not file.bucket],
         )
+
+    async def _repeated_failures(
+        self, request: PageRequest, recalled: models.Recalled, found: models.Nouns
+    ) -> set[str]:
+        """Return the ids of the dead ends that repeat another: further tries, and parents that failed too."""
+        task_ids = [warning.task_id for warning in recalled.warnings]
+        parents = {each.task_id for each in recalled.warnings if failed_subtasks(each.error) & set(task_ids)}
+        task_ids += [noun.ref.partition("/")[2] for noun in found.nouns if noun.store == TOMBSTONES]
+        originals: dict[str, str] = await self._actions.read(request, _ORIGINAL_IDS, task_ids)
+        first = {originals[task_id]: task_id for task_id in reversed(task_ids) if task_id not in parents}
+        return set(task_ids) - set(first.values())
 
     async def _list(
         self, request: PageRequest, operation: str, model: type[Model], template: str, *filters: str
@@ -124,7 +153,12 @@ class StorePages(Handlers):
         }
 
     async def _page(self, request: PageRequest, template: str, **context: Any) -> Response:
-        context |= {"reflexes": REFLEXES, "dead_ends": TOMBSTONES, **request.path_params}
+        context |= {
+            "reflexes": REFLEXES,
+            "dead_ends": TOMBSTONES,
+            "internal": INTERNAL_STORES,
+            **request.path_params,
+        }
         return await self._attention.page(request, f"store/{template}", **context)
 
 
@@ -132,6 +166,12 @@ def reference(request: PageRequest) -> dict[str, str]:
     """Return the fields of a URL that identify a record, a file or one of their versions."""
     version = request.fields.get("version")
     return request.path_params | ({"version": version} if version else {})
+
+
+def _searched_words(query: str) -> re.Pattern[str]:
+    """Return the pattern to highlight. It omits words such as "a" and "do", which are part of many others."""
+    words = [word for word in re.findall(r"\w+", query) if len(word) > 2 or not word.isascii()]
+    return word_pattern(words or query.split())
 
 
 def _page_links(request: PageRequest, name: str, cursor: str | int | None) -> dict[str, str | None]:

@@ -23,8 +23,9 @@ from tessera.features.access import grants
 from tessera.features.access.guard import Guarded
 from tessera.features.queue.limits.stalled import STALLED_SECONDS
 from tessera.features.queue.reading import dashboard_queries
-from tessera.features.triage.queue_stats import resolved_dead
+from tessera.features.triage.earlier_tries import Handled, all_handled
 from tessera.features.triage.root_causes import root_causes
+from tessera.features.user_tasks.destinations import Destinations, destinations
 from tessera.features.user_tasks.names import with_landings
 from tessera.service.http.responses import Response
 from tessera.service.pages.page_request import PageActions, PageRequest, render
@@ -36,7 +37,8 @@ QUEUES = Guarded(dashboard_queries.every_queue, None)
 TITLES = Guarded(dashboard_queries.task_titles, None)
 LABELS = Guarded(dashboard_queries.task_labels, None)
 ROOT_CAUSES = Guarded(root_causes, None)
-SETTLED_DEAD = Guarded(resolved_dead, None)
+HANDLED = Guarded(all_handled, None)
+DESTINATIONS = Guarded(destinations, None)
 
 
 class StalledQueue(Struct, frozen=True):
@@ -62,7 +64,9 @@ class Attention(Struct, frozen=True):
     lapsed_workers: list[models.WorkerView]
     busy_workers: list[models.WorkerView]
     paused: set[str]
-    health: models.Health  # dead counts exclude requeued and dismissed tasks
+    health: models.Health  # with the counts of `shown_counts`
+    dismissed: dict[str, int]  # by queue
+    destinations: Destinations
     as_of: str
     swarms: tuple[str, ...] = ()  # the names of the swarms that the key can see
 
@@ -70,6 +74,11 @@ class Attention(Struct, frozen=True):
     def dead(self) -> int:
         """The number of dead tasks that have not been requeued or dismissed."""
         return sum(group.count for group in self.failures)
+
+    @property
+    def has_tasks(self) -> bool:
+        """True if any of the key's queues has a task."""
+        return any(totals_by_state(self.health.queues).values()) or any(self.dismissed.values())
 
     @property
     def question_count(self) -> int:
@@ -164,10 +173,10 @@ class AttentionCache:
         health: models.Health = await self._actions.read(request, "health", Nothing())
         queues: list[models.QueueConfig] = await self._actions.read(request, QUEUES, Nothing())
         paused = {queue.name for queue in queues if queue.paused}
-        settled: dict[str, int] = await self._actions.read(request, SETTLED_DEAD, None)
+        handled: Handled = await self._actions.read(request, HANDLED, None)
         covered = {
             name: queue
-            for name, queue in shown_counts(health.queues, settled).items()
+            for name, queue in shown_counts(health.queues, handled).items()
             if grants.sees_queue(request.caller, name)
         }
         stalled_queues = [
@@ -192,20 +201,24 @@ class AttentionCache:
             ],
             busy_workers=[worker for worker in workers.workers if worker.tasks],
             health=replace(health, queues=covered),
+            dismissed={name: handled.dismissed[name] for name in covered},
+            destinations=await self._actions.read(request, DESTINATIONS, None),
             as_of=failures.as_of,
             swarms=tuple(with_landings(covered)),
         )
 
 
-def shown_counts(
-    queues: dict[str, models.QueueHealth], settled: dict[str, int]
-) -> dict[str, models.QueueHealth]:
-    """Return each queue's health, with suspended tasks as waiting and only the dead ones that need attention.
+def shown_counts(queues: dict[str, models.QueueHealth], handled: Handled) -> dict[str, models.QueueHealth]:
+    """Return each queue's health as every page shows it.
 
-    `settled` holds the number of dead tasks that were requeued or dismissed, keyed by queue name.
+    A suspended task counts as waiting, a retried task counts once, and a dismissed task does not count.
     """
     return {
-        name: replace(queue.as_shown(), dead=max(0, queue.dead - settled.get(name, 0)))
+        name: replace(
+            queue.as_shown(),
+            dead=max(0, queue.dead - handled.dead[name] - handled.dismissed[name]),
+            cancelled=max(0, queue.cancelled - handled.cancelled[name]),
+        )
         for name, queue in queues.items()
     }
 

@@ -18,7 +18,7 @@ from tessera.service.callers.key_cache import ANONYMOUS
 from tessera.service.http.responses import Response
 from tessera.service.pages.drawing.charts import CHART_HEIGHT, CHART_WIDTH, bars
 from tessera.service.pages.monitoring.activity import Activity
-from tessera.service.pages.monitoring.attention import QUEUES, SETTLED_DEAD, shown_counts, totals_by_state
+from tessera.service.pages.monitoring.attention import HANDLED, QUEUES, shown_counts, totals_by_state
 from tessera.service.pages.page_request import (
     POLICY_LIVE,
     PageActions,
@@ -77,9 +77,7 @@ class Board:
 
     async def _context(self) -> dict[str, Any]:
         health: models.Health = await self._actions.engine.read(self._health, ANONYMOUS, Nothing())
-        queue_health = shown_counts(
-            health.queues, await self._actions.engine.read(SETTLED_DEAD, ANONYMOUS, None)
-        )
+        queue_health = shown_counts(health.queues, await self._actions.engine.read(HANDLED, ANONYMOUS, None))
         await self.sample()
         queues: list[models.QueueConfig] = await self._actions.engine.read(QUEUES, ANONYMOUS, Nothing())
         minutes = {name: self._activity.minutes(name) for name in queue_health}

@@ -99,4 +99,5 @@ def _link(
 
 def _tasks_path(since: int, until: int, view: Mapping[str, str], state: str | None = None) -> str:
     filters = {"queue": view.get("queue"), "worker": view.get("worker"), "state": state}
-    return path_of("admin", "tasks", since=stamp(since), before=stamp(until), **filters)
+    history = "1" if state == "dead" else None  # a chart also has the failures that were retried since
+    return path_of("admin", "tasks", since=stamp(since), before=stamp(until), **filters, history=history)

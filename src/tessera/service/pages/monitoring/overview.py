@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
+from tessera import models
+from tessera.features.access.key_expiry import REMEDY
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX, helper_queues
 from tessera.service.http.responses import Response
 from tessera.service.pages.handlers import Handlers
@@ -51,6 +53,8 @@ class Overview(Handlers):
             plain=plain,
             labels=await self._actions.read(request, LABELS, asking),
             causes=await self._actions.read(request, ROOT_CAUSES, attention.failures),
+            expiring=await self._actions.read(request, "expiring_keys", models.AskExpiringKeys()),
+            key_remedy=REMEDY,
             swarm=board,
             statistics=found,
             charts=overview_charts(found, period),

@@ -17,10 +17,14 @@ from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.core.loggers import get_logger
+from tessera.features.access.guard import Guarded
 from tessera.features.triage.bulk_requeue import BulkRequeue
+from tessera.features.triage.search import find_once
 from tessera.service.pages.page_request import PageActions, PageRequest
 
 CHANGES_TRACKED_MAX: Final = 1_000  # bulk changes started in the web UI that each process tracks
+
+FIND_ONCE: Final = Guarded(find_once)
 
 log = get_logger("tessera.service")
 UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, so they cannot start meanwhile
@@ -250,7 +254,7 @@ class Changes:
                 params = models.FindTasks(
                     **{**fields, "state": state}, limit=TASKS_PER_CHANGE_MAX, after=after
                 )
-                page: models.FoundTasks = await self._actions.read(request, "find_tasks", params)
+                page: models.FoundTasks = await self._actions.read(request, FIND_ONCE, params)
                 selected_ids += [task.task_id for task in page.tasks]
                 after = page.next
                 if after is None:

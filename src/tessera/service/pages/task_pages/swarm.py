@@ -1,11 +1,10 @@
 """The board that tracks coding agents' tasks (`/admin/swarm`), with one card per task.
 
-This module also has each task's detail page, and the actions that add, steer, redo, retry and cancel tasks.
+This module also has each task's detail page, and the actions that steer, redo, retry and cancel tasks.
 """
 
 from __future__ import annotations
 
-import hashlib
 import re
 from collections.abc import Callable
 from typing import Final
@@ -16,7 +15,7 @@ from tessera import models
 from tessera.core.errors import InvalidRequest, InvalidState
 from tessera.features.access import grants
 from tessera.features.access.guard import Guarded
-from tessera.features.queue.models import QueueRef, TaskRef, TaskSpec
+from tessera.features.queue.models import TaskRef
 from tessera.features.user_tasks import cards, details, problems
 from tessera.features.user_tasks.cards import AskBoard, Board
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
@@ -27,6 +26,7 @@ from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.service.http.responses import Response
 from tessera.service.pages.handlers import Handlers
+from tessera.service.pages.monitoring.attention import DESTINATIONS
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.page_store import with_store
 from tessera.service.pages.task_pages.transcripts import RECENT, by_attempt
@@ -34,7 +34,6 @@ from tessera.service.pages.templates_rendering import path_of
 
 COLUMN_CARDS_MAX: Final = 10
 PAGE_CARDS_MAX: Final = 100  # on the page of one stage
-ADDED_KIND: Final = "code"
 _PAGE: Final = re.compile(r"[1-9][0-9]{0,5}")
 _BOARD = Guarded(cards.board, None)
 _DETAILS = Guarded(details.details, None)
@@ -72,6 +71,7 @@ class SwarmPages(Handlers):
             board=board,
             asked=params,
             page=int(page),
+            destinations=await self._actions.read(request, DESTINATIONS, None),
             added=fields.get("added"),
             warnings=await self._forge_questions(request, board),
         )
@@ -114,24 +114,6 @@ class SwarmPages(Handlers):
             work=work_in(found.output),
             transcripts=[(step, by_attempt(step.entries)) for step in recent],
         )
-
-    async def add(self, request: PageRequest) -> Response:
-        """Enqueue a task. Its id is derived from the form, so submitting a form twice adds one task."""
-        queue = request.form_value("queue")
-        text = request.form_value("text").replace("\r\n", "\n").strip()
-        if not text:
-            raise InvalidRequest("the task is empty: describe what the agent should do")
-        submitted = msgspec.json.encode(
-            [request.form_value(name) for name in ("form", "seen", "queue", "text")]
-        )
-        task_id = f"web-{hashlib.sha256(submitted).hexdigest()[:12]}"
-        brief = msgspec.Raw(msgspec.json.encode({"do": text}))
-        name = models.convert({"name": queue}, QueueRef).name
-        await self._actions.write(
-            request, "enqueue", TaskSpec(queue=name, kind=ADDED_KIND, brief=brief, task_id=task_id)
-        )
-        shown = queue if request.form_value("only") else None
-        return redirect(path_of("admin", "swarm", queue=shown, added=task_id))
 
     async def retry(self, request: PageRequest) -> Response:
         """Retry a coding agent's failed task, or the failed merge of its branch.

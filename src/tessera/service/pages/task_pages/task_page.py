@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from msgspec.json import decode
 
 from tessera import models
+from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
 from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LITE, STOP_MAILBOX
@@ -41,7 +43,7 @@ class TaskPage(Handlers):
 
     async def show(self, request: PageRequest) -> Response:
         """Show a task, beginning with its outcome."""
-        check_query(request.fields, "since", "did", "change", "messages")
+        check_query(request.fields, "since", "did", "change", "messages", "whole")
         read = self._actions.read
         ref = TaskRef(task_id=request.task_id())
         params = dashboard_queries.TaskPageRequest(ref.task_id, query_number(request.fields, "since"))
@@ -70,6 +72,8 @@ class TaskPage(Handlers):
             error=error,
             traceback=(traceback or "").strip().removesuffix(error or "").rstrip(),
             result=result,
+            words_field=text_tasks.WORDS if text_tasks.is_text(task.labels) else None,
+            is_whole=bool(request.fields.get("whole")),
             review_path=await reviews.path_for_task(self._actions, request, task),
             files=await self._files(request, task),
             history=history,
@@ -88,9 +92,21 @@ class TaskPage(Handlers):
             did=request.fields.get("did"),
             bulk_change=self._changes.find(request, request.fields.get("change")),
             this=path_of("admin", "tasks", task.task_id),
+            **await self._latest_try(request, about_task.successor_id),
             **await self._messages(request),
             **await self._relatives(request, ref),
         )
+
+    async def _latest_try(self, request: PageRequest, task_id: str | None) -> dict[str, Any]:
+        """Return the template variables for the try that has replaced this task, and for its result."""
+        latest = None
+        results = []
+        if task_id is not None:
+            with suppress(Forbidden, NotFound):  # it is in a queue that this key cannot read
+                latest = await self._actions.read(request, "task", models.AskTask(task_id=task_id))
+                if latest.state == "done":
+                    results = (await self._actions.read(request, "results", TaskRef(task_id))).results
+        return {"latest": latest, "latest_result": results[-1] if results else None}
 
     async def _files(self, request: PageRequest, task: models.TaskView) -> list[NamedFileRow]:
         if "store" not in request.caller.scopes:

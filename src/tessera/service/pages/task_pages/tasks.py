@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import parse_qsl
@@ -10,26 +11,25 @@ from urllib.parse import parse_qsl
 from msgspec.structs import replace
 
 from tessera import models
+from tessera.core import text_tasks
 from tessera.core.documents.exact_json import document
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.core.models import Nothing
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import STATES
 from tessera.core.times.time_parsing import seconds
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
 from tessera.features.access.guard import Guarded
 from tessera.features.triage.filters import parse_time
 from tessera.features.triage.full_pages import extended, is_short
-from tessera.features.triage.list_details import list_details, word_pattern
+from tessera.features.triage.list_details import Details, list_details, word_pattern
 from tessera.features.triage.root_causes import GROUPS_MAX
-from tessera.features.triage.search import find_top_level
+from tessera.features.triage.search import count_once, find_top_level
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.service.http.responses import Response
 from tessera.service.pages.monitoring.attention import totals_by_state
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.periods import SPANS, since
-from tessera.service.pages.task_pages.changes import UNFINISHED, Progress
+from tessera.service.pages.task_pages.changes import FIND_ONCE, UNFINISHED, Progress
 from tessera.service.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 from tessera.service.pages.templates_rendering import path_of
 
@@ -37,6 +37,7 @@ TASKS_SHOWN_MAX: Final = 50  # tasks per page of /admin
 
 _DETAILS = Guarded(list_details, None)
 _TOP_LEVEL = Guarded(find_top_level, None)
+_COUNT_ONCE = Guarded(count_once, None)
 _FILTERS: Final = (
     "queue", "state", "kind", "effect_class", "worker", "error", "text", "cause", "unresolved",
     "min_priority", "max_priority", "labels",
@@ -54,7 +55,7 @@ FURTHER_SCANS = 10
 _HERE: Final = "/admin/tasks"
 _RETURN_PATH: Final = re.compile(r"/admin(?:/tasks(?:/[A-Za-z0-9_.:%-]+)?)?\Z")  # pages with bulk actions
 _TIMES: Final = ("within", "since", "before")
-_FIELDS: Final = (*_FILTERS, *_TIMES, "sort", "after", "change", "children")
+_FIELDS: Final = (*_FILTERS, *_TIMES, "sort", "after", "change", "children", "history")
 
 
 class Tasks(RetryHandlers):
@@ -64,10 +65,14 @@ class Tasks(RetryHandlers):
         """List the tasks that match the filter. An invalid filter is reported next to the form."""
         check_query(request.fields, *_FIELDS, "further")
         given = {name: value for name, value in request.fields.items() if value}
+        has_history = "history" in given  # whether earlier tries and dismissed failures are listed
+        if given.get("state") == "dead" and not has_history:
+            given.pop("unresolved", None)  # implied
         goes_further = bool(given.pop("further", None))
         scans_max = FURTHER_SCANS if goes_further else TEXT_SCANS if "text" in given else SCANS
         stopped = False  # whether the search reached its limit before the page was full
         is_folded = False  # whether children are left to their parents' rows
+        is_complete = False  # whether the page has all matches, in every state
         form_error = None
         status = HTTPStatus.OK
         now = rfc3339(self._actions.runtime.now_us())
@@ -76,11 +81,14 @@ class Tasks(RetryHandlers):
         counts: dict[str, int] = {}
         try:
             filters = self._filters(given)
+            has_counters = filters.keys() <= {"queue", "state", "as_shown"} and not has_history
+            if given.get("state") == "dead" and not has_history:
+                filters["unresolved"] = "true"
             limit = {"limit": str(TASKS_SHOWN_MAX), "after": given.get("after", "")}
             limit["sort"] = given.get("sort", "newest")
             params = models.convert({**filters, **limit}, models.FindTasks)
             scans = 0
-            if filters.keys() <= {"queue"} and params.sort == "newest" and "children" not in given:
+            if has_counters and not params.state and params.sort == "newest" and "children" not in given:
                 found, is_folded = await self._actions.read(request, _TOP_LEVEL, params)
                 scans = 1
                 if is_folded and not found.tasks and not params.after:  # a first page is never left empty
@@ -88,9 +96,9 @@ class Tasks(RetryHandlers):
                     is_folded = False
                     scans = 0
             if not scans:
-                found, scans = await self._find(request, params, scans_max)
+                found, scans = await self._find(request, params, scans_max, has_history=has_history)
             stopped = is_short(found, params.limit)
-            if filters.keys() <= {"queue", "state", "as_shown"}:
+            if has_counters:
                 counts = await self._counts(request, filters.get("queue"))
                 count = counts[params.state] if params.state else sum(counts.values())
                 total = models.TaskCount(count=count, looked=count, next=None)
@@ -100,11 +108,9 @@ class Tasks(RetryHandlers):
             elif found.next is None and not params.after and params.sort in ("newest", "oldest"):
                 # All matches fit on this page, so they need no separate count.
                 total = models.TaskCount(count=len(found.tasks), looked=found.looked, next=None)
-                if params.state is None:
-                    shown = ["waiting" if task.wait_reason else task.state for task in found.tasks]
-                    counts = {name: shown.count(name) for name in STATES}
+                is_complete = params.state is None
             else:
-                total = await self._count(request, filters, scans)
+                total = await self._count(request, filters, scans, has_history=has_history)
             changeable = await self._changeable(request, filters, total, scans_max if goes_further else scans)
         except (InvalidRequest, NotFound) as error:
             form_error = (await self._attention.suggest_queue(request, error)).detail
@@ -117,6 +123,10 @@ class Tasks(RetryHandlers):
             task.task_id: [word for word in words if word.casefold() not in task.title.casefold()]
             for task in found.tasks
         }
+        details = await self._actions.read(request, _DETAILS, unseen) if unseen else {}
+        shown = {task.task_id: _shown_state(task, details.get(task.task_id)) for task in found.tasks}
+        if is_complete and not has_history:
+            counts = dict.fromkeys(STATES, 0) | Counter(shown.values())
         swarms = (await self._attention.summary(request)).swarms
         swarm_queues = {name + suffix for name in swarms for suffix in ("", LANDING_QUEUE_SUFFIX)}
         return await self._attention.page(
@@ -131,7 +141,8 @@ class Tasks(RetryHandlers):
                 if task.queue in swarm_queues and original_id(task.task_id) != task.task_id
             },
             found=found,
-            details=await self._actions.read(request, _DETAILS, unseen) if unseen else {},
+            details=details,
+            shown_states=shown,
             searched=word_pattern(words),
             counts=counts,
             total=total,
@@ -156,36 +167,35 @@ class Tasks(RetryHandlers):
         )
 
     async def _find(
-        self, request: PageRequest, params: models.FindTasks, scans_max: int
+        self, request: PageRequest, params: models.FindTasks, scans_max: int, *, has_history: bool
     ) -> tuple[models.FoundTasks, int]:
         """Repeat the task search until the page is full. Return the page and the number of searches made.
 
         The page may be short if the matches run out or `scans_max` searches have been made.
         """
-        page = await self._actions.read(request, "find_tasks", params)
+        find = "find_tasks" if has_history else FIND_ONCE
+        page = await self._actions.read(request, find, params)
         scans = 1
         while is_short(page, params.limit) and scans < scans_max:
             rest = replace(params, limit=params.limit - len(page.tasks), after=page.next)
-            page = extended(page, await self._actions.read(request, "find_tasks", rest))
+            page = extended(page, await self._actions.read(request, find, rest))
             scans = scans + 1
         return page, scans
 
     async def _counts(self, request: PageRequest, queue: str | None) -> dict[str, int]:
         """Return the number of tasks in each state, from the queues' counters instead of a scan."""
-        health: models.Health = await self._actions.read(request, "health", Nothing())
-        return totals_by_state(
-            {
-                name: counts.as_shown()
-                for name, counts in health.queues.items()
-                if queue in (None, name) and grants.sees_queue(request.caller, name)
-            }
-        )
+        summary = await self._attention.summary(request, refresh=True)
+        queues = {name: each for name, each in summary.health.queues.items() if queue in (None, name)}
+        return totals_by_state(queues) | {"dismissed": sum(summary.dismissed[name] for name in queues)}
 
-    async def _count(self, request: PageRequest, filters: dict[str, str], scans: int) -> models.TaskCount:
+    async def _count(
+        self, request: PageRequest, filters: dict[str, str], scans: int, *, has_history: bool = False
+    ) -> models.TaskCount:
+        count = "count_tasks" if has_history else _COUNT_ONCE
         params = models.convert(filters, models.CountTasks)
         total = models.TaskCount(count=0, looked=0, next=None)
         for _ in range(scans):
-            part = await self._actions.read(request, "count_tasks", replace(params, beyond=total.next))
+            part = await self._actions.read(request, count, replace(params, beyond=total.next))
             total = replace(part, count=total.count + part.count, looked=total.looked + part.looked)
             if total.next is None:
                 break
@@ -277,6 +287,12 @@ class Tasks(RetryHandlers):
         return redirect(path + path_of(**{**fields, "change": str(progress.number)}).removeprefix("/"))
 
 
+def _shown_state(task: models.FoundTask, details: Details | None) -> str:
+    if task.state == "dead" and details and details.has_reason:
+        return "dismissed"
+    return "waiting" if task.wait_reason else task.state
+
+
 def _instant(stamp: str) -> int:
     return parse_time(stamp, "time") or 0
 
@@ -288,7 +304,7 @@ def _edits(request: PageRequest) -> dict[str, object]:
     """
     given = {
         name: request.form_value(f"new_{name}").strip()
-        for name in ("priority", "queue", "delay", "end", "brief")
+        for name in ("priority", "queue", "delay", "end", "brief", "words")
     }
     edits: dict[str, object] = {}
     try:
@@ -302,6 +318,8 @@ def _edits(request: PageRequest) -> dict[str, object]:
             edits["brief"] = document(given["brief"])
     except ValueError as error:
         raise InvalidRequest(f"invalid value: {error}") from error
+    if given["words"]:
+        edits["brief"] = {text_tasks.WORDS: given["words"].replace("\r\n", "\n")}
     if given["queue"]:
         edits["queue"] = given["queue"]
     if not edits:
