@@ -1,11 +1,13 @@
 """Claude Code and Codex, both idle in one repository, work off a queue and talk without a keystroke."""
 
+import json
 import re
 from contextlib import ExitStack, closing
 
 import pytest
 
 import tessera
+from tessera.cli.common import answer_text
 from tessera.wake.client import Client
 from tests.service.running import serving
 from tests.system.agents.homes import ROOT, TESSERA, Home
@@ -119,7 +121,8 @@ def test_the_readme_quick_start(model):
         terminal.until("This repository is set up")
         terminal.enter(start)
         terminal.until_ready("claude")
-        task_id = home.run("bash", "-c", enqueue).strip()
+        answer = home.run("bash", "-c", enqueue, seconds=400)
 
-        assert "api-claude-1" in home.run("tessera", "logs", task_id, "--follow", seconds=400)
-        assert "repository do" in home.run(*re.search("`(tessera results.*?)`", section)[1].split())
+        result = json.loads(home.run("tessera", "results", "jobs", "--json"))
+        assert result["worker"].endswith("api-claude-1")
+        assert answer == answer_text.whole(result["output"]) + "\n"

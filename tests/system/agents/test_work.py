@@ -71,3 +71,14 @@ def test_the_answer_is_the_output(home: Home, model: Model, program: str, report
         assert [result.output for result in store.results(task_id)] == ["Looks fine.\nShip it."]
         assert [job.usage["output_tokens"] > 0 for job in store.jobs(task_id).jobs] == [True] * reports
     assert any('{"pull_request":7}' in prompt for prompt in model.turns[-1].prompts)
+
+
+@pytest.mark.parametrize("program", ["claude", "codex"])
+def test_words_are_the_prompt(home: Home, model: Model, program: str) -> None:
+    model.script = say("Sales rose.\n売上は伸びた。")
+    words = f'Summarise the "Q3" report for {program}'
+    enqueue = ("tessera", "enqueue", "jobs", words, "--id", f"words-{program}")
+    home.run(*enqueue)
+    home.run("tessera", "work", "jobs", "--drain", "--", *ONE_SHOT[program])
+    assert model.times_seen(words) == 1
+    assert home.run(*enqueue, "--wait") == "Sales rose.\n売上は伸びた。\n"
