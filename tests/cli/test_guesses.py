@@ -101,6 +101,7 @@ def test_synonyms_run(cli: Cli, url: str) -> None:
         ("status t_01", 2, "tasks show t_01"),
         ("logs q", 1, "tasks list --queue q"),
         ("add queue new", 2, "queues define new"),
+        ("add tasks 'a b'", 2, "enqueue tasks 'a b'"),
         ("list-queues", 2, "queues list"),
         ("backlog q", 2, "queues backlog q"),
         ("tasks --failed", 2, "tasks list --state failed"),

@@ -278,7 +278,12 @@ def main(store: str | None) -> None:
 @click.option("--all", "-a", "list_all", is_flag=True, help="List all commands by topic.")
 @click.pass_context
 def help_(ctx: click.Context, words: tuple[str, ...], list_all: bool) -> None:
-    """Show help for a command, or list all commands."""
+    """Show help for a command, or list all commands.
+
+    \b
+    Example:
+      tessera help tasks list
+    """
     from tessera.cli.usage.command_names import translated
     from tessera.cli.usage.help_pages import help_page
 

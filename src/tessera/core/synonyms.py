@@ -77,7 +77,7 @@ SYNONYMS: Final = {
     # Workers and leases
     "work": "worker, worker start, worker run, run?, start?, consume?, process?, pipelines?, pipelines run?, "
     "pipelines start?, workflows?, workflows run?",
-    "workers": "worker list, agents?, agents list?",
+    "workers": "worker list, worker status, agents?, agents list?",
     "claim": "tasks claim, lease?, take?, next?, pop?, pull?, dequeue?, acquire?",
     "heartbeat": "renew?, extend?",
     "submit": "complete?, finish?, done?, ack?, tasks submit?",

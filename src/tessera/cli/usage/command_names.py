@@ -116,7 +116,8 @@ def _candidates(line: CommandLine) -> Iterator[list[list[str]]]:
     readings = [reading.words for reading in _readings(line)]
     if swapped := _reversed(line):
         # In `add mail "words"`, the noun may also be the name of a queue.
-        yield swapped + [each.words for each in _readings(line) if each.is_certain and len(rest) > 1]
+        as_typed = [each.words for each in _readings(line) if each.is_certain and len(rest) > 1]
+        yield as_typed + swapped if " " in "".join(rest) else swapped + as_typed
     if not line.path and readings and rest and not meanings(f"{word} {rest[0]}"):
         yield _at_top_level(line.root, rest)  # a topic before the verb, as in `lease renew`
     yield readings

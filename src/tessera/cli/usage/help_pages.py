@@ -37,7 +37,7 @@ AGENT_OPTIONS: Final = {
 }
 _COLUMNS: Final = 80
 _EXAMPLE: Final = re.compile(r"^    (\S.*\| )?tessera .*", re.MULTILINE)
-_SHELL_WORD: Final = re.compile(r"""(?:--\S+ (?!-))?(?:'[^']*'|"[^"]*"|\S)+""")  # an option keeps its value
+_SHELL_WORD: Final = re.compile(r"""(?:-\S+ (?!-))?(?:'[^']*'|"[^"]*"|\S)+""")  # an option keeps its value
 _NAME_COLUMNS_MAX: Final = 24  # a longer option gets its own line, instead of narrowing all descriptions
 
 
