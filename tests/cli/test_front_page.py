@@ -82,7 +82,7 @@ def test_failures_lead_to_logs_and_retry(cli: Cli, failed: Tessera) -> None:
     outputs = [cli(*hint.split()).stdout for hint in hints]
     assert "TimeoutError" in outputs[0]
     assert outputs[0].endswith("failed permanently\n")
-    assert [output.splitlines()[0] for output in outputs[1:]] == ["3 requeued.", "1 requeued."]
+    assert [output.splitlines()[0] for output in outputs[1:]] == ["3 retried.", "1 retried."]
 
 
 @pytest.mark.parametrize(
@@ -108,14 +108,14 @@ def test_retry_prints_the_new_ids(cli: Cli, failed: Tessera) -> None:
 
 
 def test_retry_prefers_a_task_to_a_queue_of_the_same_name(cli: Cli, failed: Tessera) -> None:
-    """An exact id always wins, even if that task cannot be requeued."""
+    """An exact id always wins, even if that task cannot be retried."""
     failed.enqueue(queue="q", kind="k", brief={}, task_id="code")
     assert (
         cli.json("retry", "code", code=1)["requeued"]
         == cli.json("tasks", "requeue", "code")["requeued"]
         == {}
     )
-    assert "1 task to requeue" in cli("retry", "docs", "--dry-run").stderr
+    assert "1 task to retry" in cli("retry", "docs", "--dry-run").stderr
     assert failed.count_tasks(state="dead", unresolved=True) == 4
 
 
@@ -192,7 +192,7 @@ def test_costs_of_one_day(cli: Cli, url: str) -> None:
 
 
 def test_retry_suggests_the_queue_for_a_typo(cli: Cli, failed: Tessera) -> None:
-    """The error repeats the unknown name, and nothing is requeued."""
+    """The error repeats the unknown name, and nothing is retried."""
     assert "no task or queue is named 'cdoe': did you mean code?" in cli("retry", "cdoe", code=1).stderr
     assert failed.count_tasks(state="dead", unresolved=True) == 4
 
@@ -201,8 +201,8 @@ def test_a_requeued_task_still_shows_its_error(cli: Cli, failed: Tessera) -> Non
     """`search` keeps the error that matched, and `logs` explains why the state is no longer `dead`."""
     successor = failed.requeue("manual")
 
-    assert f"KeyError: 'zeppelin' (requeued as {successor})" in cli("search", "zeppelin").stdout
-    assert cli("logs", "manual").stdout.startswith("Build manual (requeued, now queued, queue docs)")
+    assert f"KeyError: 'zeppelin' (retried as {successor})" in cli("search", "zeppelin").stdout
+    assert cli("logs", "manual").stdout.startswith("Build manual (retried, now queued, queue docs)")
 
 
 def test_a_mistyped_command_gets_one_suggestion(cli: Cli) -> None:
@@ -228,8 +228,8 @@ def test_a_timed_pause_is_not_hidden(any_cli: Cli, store: Tessera) -> None:
 def test_cancel_takes_its_reason_either_way(cli: Cli, store: Tessera) -> None:
     for task_id, reason in (("a", ["stale"]), ("b", ["--reason", "stale"])):
         store.enqueue(queue="q", kind="k", brief={}, task_id=task_id)
-        assert "give one reason" in cli("cancel", task_id, code=2).stderr
-        assert "[OPTIONS] TASK REASON" in cli("cancel", "--help").stdout
+        assert "give one reason" in cli("cancel", task_id, "x", "--reason", "y", code=2).stderr
+        assert "[OPTIONS] TASK [REASON]" in cli("cancel", "--help").stdout
         cli("cancel", task_id, *reason)
         assert store.task(task_id).cancel_reason == "stale"
 

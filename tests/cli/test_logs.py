@@ -157,7 +157,7 @@ def test_follow_continues_until_the_work_has_landed(cli: Cli, store: Tessera, en
     assert cli("logs", "a").stderr == "Retry: tessera retry land:a\n"
     requeued = store.requeue("land:a")
     with cli.process("logs", "a", "--follow") as process:
-        assert any("landing requeued" in line for line in process.stdout)
+        assert any("landing retried" in line for line in process.stdout)
         for task_id, then in ((requeued, "again1:a"), ("again1:a", "land:again1:a"), ("land:again1:a", None)):
             work(task_id, then)
             assert f"    | by {task_id}\\x9b\n" in process.stdout

@@ -13,7 +13,7 @@ from rich.console import Console
 
 from tessera import models
 from tessera.cli.common.render import view
-from tessera.cli.common.text_layout import NATURAL_WIDTH, Facts, Group, Text, is_simple, table
+from tessera.cli.common.text_layout import NATURAL_WIDTH, Facts, Group, Text, table
 
 
 def test_counts(cli, enqueue) -> None:
@@ -152,9 +152,6 @@ def test_plain_output_matches_rich() -> None:
 
     assert isinstance(console.file, StringIO)
     assert content.plain() == console.file.getvalue()
-    assert is_simple(content.plain())
-    assert not is_simple("\a")
-    assert not is_simple("x" * NATURAL_WIDTH)
 
 
 def test_lease_shows_its_children(cli, store, enqueue) -> None:

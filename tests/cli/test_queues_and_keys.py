@@ -57,7 +57,7 @@ def test_an_empty_list_of_queues(cli, tmp_path) -> None:
     """An empty store prints a next step instead of an empty table."""
     new = ("--store", str(tmp_path / "new.db"))
     cli("records", "put", "s", "k", "1", *new)
-    assert "tessera queues define NAME" in cli("queues", "list", *new).stdout
+    assert "tessera enqueue jobs" in cli("queues", "list", *new).stdout
 
 
 def test_missing_store_is_not_created(cli, tmp_path) -> None:

@@ -35,8 +35,8 @@ def test_an_old_id_leads_to_the_successor(cli, store):
     store.claim("once", "w")
     store.submit(successor, 1, 42, "second")
 
-    assert f"requeued as {successor}, which is done" in cli("tasks", "wait", "part", code=1).stderr
-    assert "--follow" in cli("tasks", "show", "part").stderr
+    assert successor in cli("tasks", "wait", "part", code=1).stdout
+    assert "--follow" in cli("tasks", "show", "part", "--json").stderr
     assert cli.json("tasks", "wait", "part", "--follow")["tasks"][0]["task_id"] == successor
     assert cli.json("tasks", "show", "part", "--follow")["task_id"] == successor
     assert cli.json("tasks", "results", "part", "--follow")["results"][0]["output"] == 42

@@ -105,7 +105,7 @@ def test_results_show_every_submit(cli, store, enqueue) -> None:
         (True, {"n": 2}, None),
     ]
     assert "boom" in text
-    assert '"n": 2' in text
+    assert "n: 2" in text
 
 
 def test_wait_exits_0_when_all_are_done(cli, store, enqueue) -> None:

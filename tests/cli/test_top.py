@@ -219,11 +219,11 @@ def test_keys_answer_requeue_and_pause(swarm: Tessera, tmp_path: Path, start_top
         top.press("a")
         top.until("Your answer")
         top.press("8080\r")
-        top.until("Answered: 8080", "> failed", "r requeue")
+        top.until("Answered: 8080", "> failed", "r retry")
         top.press("\r")
-        top.until("bad: failed", "ImportError", "r requeue")
+        top.until("bad: failed", "ImportError", "r retry")
         top.press("r")
-        top.until("Requeued bad. Undo: tessera tasks undo c_", "bad: failed", without="r requeue")
+        top.until("Retried bad. Undo: tessera tasks undo c_", "bad: failed", without="r retry")
         top.press("\r")
         top.until("> claude-1", "p pause code")
         top.press("p")
@@ -269,9 +269,9 @@ def test_tasks_with_the_same_cause_share_a_row(store: Tessera, enqueue, url: str
             task_id, store.claim("q", "ann").fencing_token, None, task_id, ok=False, error=f"E {number}"
         )
     top = start_top(url)
-    top.until("> failed", "9 tasks: E 8", "r requeue all")
+    top.until("> failed", "9 tasks: E 8", "r retry all")
     top.press("r")
-    lines = top.until("Requeued 9 tasks", "9 queued, 0 failed")
+    lines = top.until("Retried 9 tasks", "9 queued, 0 failed")
     assert ["q", "0", "9", "0", "0", "0"] in [line.removeprefix(">").split() for line in lines]
 
 

@@ -28,7 +28,7 @@ def test_requeue_by_error_and_undo(cli, store: tessera.Tessera, dead_tasks: list
     assert "it broke" in stdout
     filters = ("--state", "dead", "--error", "timeout")
     dry = cli("tasks", "requeue", *filters, "--dry-run")
-    assert (dry.stdout, "2 tasks to requeue" in dry.stderr, "Task of timeout" in dry.stderr) == (
+    assert (dry.stdout, "2 tasks to retry" in dry.stderr, "Task of timeout" in dry.stderr) == (
         "",
         True,
         True,

@@ -1,10 +1,10 @@
 """Building blocks for output: text, tables, labelled fields and formatted values.
 
-All task data is escaped with `visible`, so that a task's input cannot inject terminal escape sequences. No
-information is conveyed by colour alone.
+All text is escaped, so that a task cannot inject terminal escape sequences. No information is conveyed by
+colour alone.
 
-Output to a terminal is drawn with the `rich` library. Output to a pipe, which is what agents read, is plain
-text and does not import `rich`. That import takes as long as the rest of a command.
+Output to a terminal is fitted to its width, and drawn with the `rich` library. A pipe or a file gets whole
+tables as plain text, without importing `rich`. That import takes as long as the rest of a command.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import msgspec
 
 from tessera.core.states import state_word
 from tessera.core.text.safe_text import shortened, visible
+from tessera.core.text.terminal_text import escape_controls
 
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
@@ -31,7 +32,9 @@ STYLES: Final = {
 }  # fmt: skip
 NATURAL_WIDTH: Final = 10_000
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
-LONG_TEXT: Final = 60  # characters of a document shown in a table cell
+LONG_TEXT: Final = 60  # characters of a document shown in a summary
+WIDTH_MIN: Final = 40
+CUT_NOTE: Final = "Shortened to fit. To see everything, add `| cat` to the command."
 # Variables that make rich treat a pipe as a terminal.
 _FORCE_TERMINAL: Final = ("FORCE_COLOR", "TTY_COMPATIBLE")
 
@@ -74,12 +77,13 @@ class Text:
         return text
 
     def plain(self) -> str:
-        return "".join(part for part, _ in self._parts) + "\n"
+        return "".join(escape_controls(part) for part, _ in self._parts) + "\n"
 
     def drawn(self) -> RichText:
         from rich.text import Text as RichText
 
-        return RichText.assemble(*self._parts)
+        parts = ((escape_controls(part), style) for part, style in self._parts)
+        return RichText.assemble(*parts, no_wrap=True, overflow="ignore")
 
 
 class Group:
@@ -98,56 +102,31 @@ class Group:
 
 
 class Table:
-    """A borderless table. None is an empty cell, and states such as `done` are coloured."""
+    """A borderless table that fits the terminal. None is an empty cell, and states are coloured.
+
+    Column names can have the marks that `table_fitting` describes.
+    """
 
     def __init__(self, columns: Sequence[str], rows: Iterable[Iterable[object]]) -> None:
         self._columns = columns
-        self.rows = [["" if cell is None else visible(str(cell)) for cell in row] for row in rows]
+        self._rows = [["" if cell is None else visible(str(cell)) for cell in row] for row in rows]
 
     def plain(self) -> str:
-        rows = [[cell.split("\n") for cell in row] for row in ([*self._columns], *self.rows)]
-        widths = [max(_width(line) for row in rows for line in row[column]) for column in range(len(rows[0]))]
-        return "".join(
-            "  ".join(
-                _padded(cell[line] if line < len(cell) else "", width)
-                for cell, width in zip(row, widths, strict=True)
-            )
-            + "\n"
-            for row in rows
-            for line in range(max(map(len, row)))
-        )
+        return self._fitted().plain()
 
     def drawn(self) -> RenderableType:
-        from rich.table import Table as RichTable
-        from rich.text import Text as RichText
+        return self._fitted().drawn()
 
-        table = RichTable(*self._columns, box=None, pad_edge=False, header_style="bold")
-        for row in self.rows:
-            table.add_row(*(RichText(cell, STYLES.get(cell, ""), overflow="fold") for cell in row))
-        return table
+    def _fitted(self) -> Group:
+        from tessera.cli.common.table_fitting import Column, Layout
 
-
-def fitted_table(columns: Sequence[str], rows: Sequence[Sequence[str]], width: int) -> Renderable:
-    """Return a table whose widest columns are shortened until it fits in `width`.
-
-    The last column holds ids, which must stay whole. If space is short, each gets a line of its own.
-    """
-    widths = [max(map(_width, column)) + 2 for column in zip(columns, *rows, strict=True)]
-    if sum(widths) <= width:
-        return Table(columns, rows)
-    from rich.cells import set_cell_size
-
-    while sum(widths[:-1]) > width:
-        widths[widths.index(max(widths[:-1]))] -= 1
-    lines = []
-    for number, (*cells, task_id) in enumerate((columns, *rows)):
-        cut = (
-            _padded(cell, room) if _width(cell) <= room - 2 else f"{set_cell_size(cell, room - 3)}…  "
-            for cell, room in zip(map(visible, cells), widths, strict=False)
-        )
-        lines.append(Text("".join(cut).rstrip(), "" if number else "bold"))
-        lines += [Text(f"  {task_id}", "dim")] if number and task_id else []
-    return Group(*lines)
+        columns = [Column(name, cells) for name, *cells in zip(self._columns, *self._rows, strict=True)]
+        layout = Layout(columns, terminal_width())
+        heading, *lines = layout.lines
+        texts = [Text.assemble(*((cell, STYLES.get(cell.rstrip(), "")) for cell in line)) for line in lines]
+        if layout.is_cut:
+            texts.append(Text(flowed(CUT_NOTE), "dim"))
+        return Group(Text("".join(heading), "bold"), *texts)
 
 
 class Facts:
@@ -194,41 +173,42 @@ class Facts:
         return Panel(grid, title=self._title.drawn(), title_align="left", expand=False)
 
 
-def write(content: Renderable) -> None:
-    """Write content to standard output.
+def terminal_width() -> int | None:
+    """Return the width of standard output, or None if it is not a terminal."""
+    if not sys.stdout.isatty():
+        return None
+    import shutil
 
-    Panels are fitted to the terminal. Tables keep their natural width, so that ids are never wrapped and can
-    be copied.
-    """
+    return max(shutil.get_terminal_size().columns, WIDTH_MIN)
+
+
+def flowed(text: str) -> str:
+    """Wrap prose between words if standard output is a terminal. Otherwise return it unchanged."""
+    from tessera.cli.common.table_fitting import wrapped
+
+    width = terminal_width()
+    return text if width is None else "\n".join(wrapped(text, width))
+
+
+def write(content: Renderable) -> None:
+    """Write content to standard output. Lines of text are not broken, so that commands can be copied."""
     if not sys.stdout.isatty() and not any(name in os.environ for name in _FORCE_TERMINAL):
-        text = content.plain()
-        if is_simple(text):
-            sys.stdout.write(text)
-            sys.stdout.flush()
-            return
+        sys.stdout.write(content.plain())
+        sys.stdout.flush()
+        return
     from rich.console import Console
 
     console = Console(highlight=False, emoji=False, markup=False)
     console.width = NATURAL_WIDTH
     put = console.print
-    put(content.drawn(), crop=False)
-
-
-def is_simple(text: str) -> bool:
-    """Return True if `text` can be written directly, without the `rich` library.
-
-    Text with control characters or very long lines needs `rich`.
-    """
-    lines = text.split("\n")
-    longest = NATURAL_WIDTH // 2  # a character is up to two cells wide
-    return "".join(lines).isprintable() and max(map(len, lines)) <= longest
+    put(Group(content).drawn(), crop=False)  # rich would wrap a text that is not in a group
 
 
 def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> Renderable:
     """Build a table from `rows` and the comma-separated column names in `columns`.
 
     If there are no rows, return the message in the `none` argument instead. A column whose name ends in `?`
-    is omitted if all its cells are empty.
+    is omitted if all its cells are empty. The marks of `table_fitting` come before it, as in `error*?`.
     """
     names = columns.split(", ")
     cells = [tuple(row) for row in rows]
@@ -238,31 +218,19 @@ def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> Renderab
     return Table([names[i].removesuffix("?") for i in kept], ([row[i] for i in kept] for row in cells))
 
 
-def _width(line: str) -> int:
-    if line.isascii():
-        return len(line)
-    from rich.cells import cell_len
-
-    return cell_len(line)
-
-
-def _padded(line: str, width: int) -> str:
-    return line + " " * (width - _width(line))
-
-
 def pretty(document: Any) -> str:
     """Format a document as indented JSON."""
     return msgspec.json.format(msgspec.json.encode(document), indent=2).decode()
 
 
+def compact(document: Any) -> str:
+    """Format a document as one line of JSON."""
+    return msgspec.json.encode(document).decode()
+
+
 def short(document: Any) -> str:
     """Format a document as one line of JSON, truncated if it is long."""
-    return shortened(msgspec.json.encode(document).decode(), LONG_TEXT)
-
-
-def short_or_none(document: Any) -> str | None:
-    """Format a document as one truncated line of JSON. Return None if `document` is None."""
-    return None if document is None else short(document)
+    return shortened(compact(document), LONG_TEXT)
 
 
 def moment(time: str) -> str:

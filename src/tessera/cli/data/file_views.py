@@ -72,4 +72,4 @@ def _versions(metas: Iterable[models.ObjectMeta]) -> Renderable:
         )
         for meta in metas
     )
-    return text_layout.table("key, version, bytes, type, stored, sha256", rows, none="No objects found.")
+    return text_layout.table("key, version, bytes, type, stored, sha256-", rows, none="No objects found.")

@@ -69,11 +69,11 @@ def recalled(dated: DatedMatches) -> Renderable:
             match.key,
             "exact" if match.exact else f"{match.score:.2f}",
             date_of(REFLEXES, match.key),
-            text_layout.short(match.step),
+            text_layout.compact(match.step),
         )
         for match in response.matches
     )
-    table = text_layout.table("reflex, similarity, saved, step", steps, none="No matching reflexes.")
+    table = text_layout.table("reflex, similarity, saved, step*", steps, none="No matching reflexes.")
     if not response.warnings:
         return table
     dead_ends = (

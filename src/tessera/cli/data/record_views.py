@@ -59,18 +59,18 @@ def feeds(response: models.Feeds) -> Renderable:
 def item(response: models.FeedItem) -> Renderable:
     """Render one feed item as a line, for `--follow`."""
     published_at = text_layout.moment(response.published_at)
-    return Text(f"{response.cursor}  {published_at}  {text_layout.short(response.payload)}")
+    return Text(f"{response.cursor}  {published_at}  {text_layout.compact(response.payload)}")
 
 
 @view
 def page(response: models.FeedPage) -> Renderable:
     """Render a page of feed items as a table."""
     rows = (
-        (entry.cursor, text_layout.moment(entry.published_at), text_layout.short(entry.payload))
+        (entry.cursor, text_layout.moment(entry.published_at), text_layout.compact(entry.payload))
         for entry in response.items
     )
     none = f"No items after cursor {response.next}."
-    return text_layout.table("cursor, published, payload", rows, none=none)
+    return text_layout.table("cursor, published, payload*", rows, none=none)
 
 
 def _versions(versions: Iterable[models.RecordVersion]) -> Renderable:
@@ -80,8 +80,8 @@ def _versions(versions: Iterable[models.RecordVersion]) -> Renderable:
             record.key,
             record.version,
             text_layout.moment(record.created_at),
-            text_layout.short(record.value),
+            text_layout.compact(record.value),
         )
         for record in versions
     )
-    return text_layout.table("store, key, version, written, value", rows, none="No records found.")
+    return text_layout.table("store, key, version, written-, value*", rows, none="No records found.")

@@ -66,7 +66,7 @@ def answer_command(question: models.Question) -> str:
     return f"tessera answer {question.question_id} {answer}{remark}"
 
 
-def _outcome(question: models.Question, show: Callable[[Any], str] = text_layout.short) -> str | None:
+def _outcome(question: models.Question, show: Callable[[Any], str] = text_layout.compact) -> str | None:
     return "withdrawn" if question.withdrawn_at else question.answered_at and show(question.answer)
 
 
@@ -89,7 +89,7 @@ def _questions(answer: models.Questions) -> Renderable:
         for question in answer.questions
     )
     return text_layout.table(
-        "question, task, asked, by, text, answer, answered by", rows, none="No questions."
+        "question, task, asked-, by-, text, answer, answered by-", rows, none="No questions."
     )
 
 
@@ -172,13 +172,11 @@ def _overview(answer: models.Overview) -> Renderable:
         for task in answer.tasks
     )
     return text_layout.table(
-        "task, title, state, worker, since, progress, latest", rows, none="No matching tasks."
+        "task, title*, state, worker, since-, progress*, latest*", rows, none="No matching tasks."
     )
 
 
 def _latest(task: models.TaskLine) -> str | None:
-    if task.requeued_as:
-        return f"requeued as {task.requeued_as}"
     return task.last_error if task.state == "dead" else task.open_question or task.last_note
 
 

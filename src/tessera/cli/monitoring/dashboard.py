@@ -5,9 +5,7 @@ from __future__ import annotations
 import platform
 import re
 import shlex
-import shutil
 import sys
-import textwrap
 from collections import Counter
 from collections.abc import Collection, Container, Iterator, Sequence
 from contextlib import suppress
@@ -17,6 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, structs
 
+from tessera.cli.common import text_layout
+from tessera.cli.common.table_fitting import wrapped
 from tessera.cli.common.text_layout import (
     NATURAL_WIDTH,
     STYLES,
@@ -25,13 +25,13 @@ from tessera.cli.common.text_layout import (
     Table,
     Text,
     duration,
-    fitted_table,
     moment,
     view,
 )
 from tessera.cli.handover.views import answer_command
 from tessera.cli.monitoring.agents import Agents, Reason, problem_of
 from tessera.cli.queues.limit_views import timed_pause
+from tessera.cli.queues.views import ADD_A_TASK
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import STATES, state_word
@@ -63,7 +63,7 @@ if TYPE_CHECKING:
 ROWS_MAX: Final = 50  # per section
 STATUS_ROWS_MAX: Final = 10  # per section of `tessera status`
 COST_SECONDS: Final = 24 * 3_600
-_WIDTH_MIN: Final = 40
+_PROSE_COLUMNS: Final = ("what", "progress")
 _TEXT_CHARS: Final = 200
 
 
@@ -134,11 +134,11 @@ class Section(Struct, frozen=True):
     rows: Sequence[Row]
     empty: str  # shown if there are no rows
 
-    def table(self, limit: int | None = None, width: int | None = None) -> Renderable:
-        """Return the section as a plain table that includes task ids. Shorten its text to fit in `width`."""
+    def table(self, limit: int | None = None) -> Renderable:
+        """Return the section as a plain table that includes task ids."""
         rows = [(*row.cells, row.shown_id or row.task_id) for row in self.rows[:limit]]
-        columns = (*self.columns, "task" if any(row.task_id for row in self.rows) else "")
-        table = Table(columns, rows) if width is None else fitted_table(columns, rows, width)
+        columns = [f"{name}*" if name in _PROSE_COLUMNS else name for name in self.columns]
+        table = Table([*columns, "task" if any(row.task_id for row in self.rows) else ""], rows)
         return Group(Text(), Text(self.title, "bold"), table if rows else Text(self.empty))
 
 
@@ -258,7 +258,7 @@ def read_dashboard(
                 "Queues",
                 ("queue", "", "running", "queued", "waiting", "failed", "done", "USD in 24 h"),
                 _queues(totals, costs, paused, stalled, swarms)[:ROWS_MAX],
-                "No queues yet. Create one: tessera queues define NAME",
+                f"No queues yet. {ADD_A_TASK}",
             ),
         ),
         paused=paused,
@@ -421,9 +421,7 @@ def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
     for name, health in queues.items():
         text = f"{health.ready} queued, but no worker is claiming"
         age = duration(health.oldest_ready_age_seconds or 0)
-        problem = Problem(
-            "stalled", f"{text} (for {age})", f"tessera work {name} --worker NAME -- COMMAND", name
-        )
+        problem = Problem("stalled", f"{text} (for {age})", f"tessera work {name} -- COMMAND", name)
         yield Row(f"stalled {name}", ("stalled", text, age, "", name), name, problem=problem)
 
 
@@ -636,9 +634,8 @@ def _status(dashboard: Dashboard) -> Renderable:
     Each type of problem has its own maximum number of rows, so that many problems of one type cannot hide the
     other types.
     """
-    width = max(shutil.get_terminal_size().columns, _WIDTH_MIN) if sys.stdout.isatty() else None
-    headline = (textwrap.fill(line, width or NATURAL_WIDTH) for line in dashboard.headline.splitlines())
-    parts: list[Renderable] = [*map(Text, headline)]
+    width = text_layout.terminal_width() or NATURAL_WIDTH
+    parts: list[Renderable] = [*map(Text, wrapped(dashboard.headline, width))]
     found = dashboard.status.report
     problems = dashboard.status.attention
     covered = {row.last_id for row in found.tasks if row.commands} if found else set()
@@ -654,13 +651,13 @@ def _status(dashboard: Dashboard) -> Renderable:
             where = f" [{problem.queue}]" if problem.queue and problem.type != "paused" else ""
             label = (f"{state_word(problem.type):10}", STYLES.get(state_word(problem.type), "yellow"))
             title = f"{problem.title}: " if problem.title else ""
-            lines = textwrap.wrap(visible(f"{title}{problem.summary}{where}"), (width or NATURAL_WIDTH) - 10)
+            lines = wrapped(visible(f"{title}{problem.summary}{where}"), width - 10)
             parts.append(Text.assemble(label, (f"\n{'':10}".join(lines), "")))
             if problem.command:
                 parts.append(Text(visible(f"{'':10}$ {problem.command}"), "dim"))
     if not seen and not covered:
         parts.append(Text("Nothing."))
-    parts += [section.table(STATUS_ROWS_MAX, width) for section in dashboard.sections[1:]]
+    parts += [section.table(STATUS_ROWS_MAX) for section in dashboard.sections[1:]]
     if max(0, *seen.values(), *(len(section.rows) for section in dashboard.sections[1:])) > STATUS_ROWS_MAX:
         parts += [Text(), Text(f"Only the first {STATUS_ROWS_MAX} of each are shown. See more: tessera top")]
     return Group(*parts)

@@ -208,11 +208,11 @@ class LiveView:
             page = full_page(self._store.find_tasks, PAGE_MAX, state="dead", cause=row.cause, unresolved=True)
             task_ids = [task.task_id for task in reversed(page.tasks)]
         done = self._store.requeue_tasks(task_ids)
-        reasons = "" if done.requeued else next(iter(done.passed_over.values()), "Nothing to requeue.")
+        reasons = "" if done.requeued else next(iter(done.passed_over.values()), "Nothing to retry.")
         subject = task_ids[0] if len(task_ids) == 1 else f"{len(done.requeued)} tasks"
         warning = next(iter((done.warnings or {}).values()), "")
         self._message = (
-            reasons or f"Requeued {subject}. Undo: tessera tasks undo {done.change_id} {warning}".strip()
+            reasons or f"Retried {subject}. Undo: tessera tasks undo {done.change_id} {warning}".strip()
         )
         self._refresh()
 
@@ -290,7 +290,7 @@ class LiveView:
             ("o", "open session" if self._session else ""),
             (
                 "r",
-                ("requeue all" if row.cause and self._details is None else "requeue") if row.dead else "",
+                ("retry all" if row.cause and self._details is None else "retry") if row.dead else "",
             ),
             ("p", f"{pauses} {row.queue}" if self._may_pause else ""),
             ("q", "quit"),

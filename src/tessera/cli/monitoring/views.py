@@ -71,11 +71,11 @@ def _events(answer: models.Events) -> Renderable:
             event.worker,
             event.fencing_token,
             event.key_id,
-            text_layout.short_or_none(event.data),
+            _data(event),
         )
         for event in answer.events
     )
-    columns = "seq, at, type, queue, task, worker, token, key, data"
+    columns = "seq, at, type, queue, task, worker, token-, key-, data*"
     return text_layout.table(columns, rows, none="No new events.")
 
 
@@ -91,9 +91,13 @@ def _event(answer: models.Event) -> Renderable:
         answer.worker,
         token,
         answer.key_id,
-        text_layout.short_or_none(answer.data),
+        _data(answer),
     )
     return Text("  ".join(visible(str(word)) for word in words if word))
+
+
+def _data(event: models.Event) -> str | None:
+    return None if event.data is None else text_layout.compact(event.data)
 
 
 def _verdict(good: bool, yes: str, no: str) -> Text:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, view
+
+ADD_A_TASK: Final = 'Add a task: tessera enqueue jobs "Say hello"'
 
 
 @view
@@ -46,4 +50,4 @@ def _queues(answer: models.Queues) -> Renderable:
         for queue in answer.queues
     )
     columns = "queue, state, heartbeat, misses, lease, attempts, backoff, weight"
-    return text_layout.table(columns, rows, none="No queues yet. Create one: tessera queues define NAME")
+    return text_layout.table(columns, rows, none=f"No queues yet. {ADD_A_TASK}")

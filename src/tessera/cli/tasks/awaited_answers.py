@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from msgspec.structs import replace
 
-from tessera.cli.common import answer_text, options
+from tessera.cli.common import answer_text, options, text_layout
 from tessera.cli.common.command_lines import command
 from tessera.cli.tasks.waiting_hints import why_unfinished
 from tessera.core.canonical_json import json_text
@@ -88,5 +88,5 @@ def _print(result: TaskResult, emit: Any, *, with_title: bool) -> None:
         click.echo(f"{result.task_id} failed: {error}", err=True)
         click.echo(f"Retry: {command('retry', result.task_id)}", err=True)
     else:
-        answer = "" if result.output is None else answer_text.whole(result.output)
+        answer = "" if result.output is None else text_layout.flowed(answer_text.whole(result.output))
         click.echo(f"# {visible(result.title)}\n{answer}\n" if with_title else answer)

@@ -48,11 +48,11 @@ def leases(answer: models.Leases) -> Renderable:
             lease.priority,
             lease.attempts,
             text_layout.moment(lease.expires_at),
-            text_layout.short(lease.brief),
+            text_layout.compact(lease.brief),
         )
         for lease in answer.leases
     )
-    return text_layout.table("task, token, queue, kind, priority, attempt, expires, brief", rows, none="")
+    return text_layout.table("task, token, queue, kind, priority, attempt, expires, input", rows, none="")
 
 
 @view
@@ -105,7 +105,7 @@ def jobs(answer: models.Jobs) -> Renderable:
             entry.model,
             entry.status,
             _dollars(entry.cost_usd),
-            text_layout.short(entry.usage),
+            text_layout.compact(entry.usage),
             text_layout.moment(entry.updated_at),
         )
         for entry in answer.jobs

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import options
+from tessera.cli.common.command_lines import command
 from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
 from tessera.cli.tasks import handled_failures, landing_hints
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from tessera.features.triage.models import FoundTask
     from tessera.library import Tessera
 
+DEFAULT_REASON: Final = "no reason given"
 SAMPLE: Final = 5  # tasks shown before a bulk change
 UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, or they would start meanwhile
 
@@ -39,7 +41,7 @@ requeue_options = options.combined(
     click.option(
         "--downstream",
         is_flag=True,
-        help="Also requeue parents and dependents that failed without the result.",
+        help="Also retry parents and dependents that failed without the result.",
     ),
     click.option(
         "--from-scratch",
@@ -56,6 +58,7 @@ requeue_options = options.combined(
 
 @click.command("requeue")
 @_selection
+@click.option("--all", is_flag=True, expose_value=False, help="Every failed task that matches (the default).")
 @requeue_options
 @click.option(
     "-m", "--message", type=options.TEXT, help="What a coding agent should change; may be @FILE or -."
@@ -117,7 +120,7 @@ def requeue_many(
     if from_scratch and from_failure:
         raise click.UsageError("specify --from-failure or --from-scratch, not both")
     if selection["state"] not in (None, "dead", "cancelled"):
-        raise click.UsageError("only failed and cancelled tasks can be requeued")
+        raise click.UsageError("only failed and cancelled tasks can be retried")
 
     def preview(task_ids: Sequence[str], asks: bool) -> None:
         if not from_scratch:
@@ -142,7 +145,7 @@ def requeue_many(
             blocked.resume(store)  # workers do this too, but only if they have an admin key
         return result
 
-    _change(store, emit, "requeue", requeue, ("dead",), preview=preview, **selection)
+    _change(store, emit, "retry", requeue, ("dead",), preview=preview, **selection)
 
 
 def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
@@ -156,10 +159,10 @@ def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
 
 @click.command("cancel")
 @_selection
-@click.option("--reason", required=True, metavar="TEXT", help="The reason to record on each task.")
+@click.option("--reason", metavar="TEXT", help="The reason to record on each task.")
 @options.prints
 @options.takes_store
-def cancel_many(store: Tessera, emit: Any, reason: str, **selection: Any) -> None:
+def cancel_many(store: Tessera, emit: Any, reason: str | None, **selection: Any) -> None:
     """Cancel tasks by id or by filter.
 
     Their unfinished child tasks are cancelled too, at any depth. Without --state, the filters match every
@@ -173,7 +176,11 @@ def cancel_many(store: Tessera, emit: Any, reason: str, **selection: Any) -> Non
     """
     from tessera.library.user_tasks.cancelling import Canceller
 
-    canceller = Canceller(store, reason)
+    selects = any(value for name, value in selection.items() if name != "yes")
+    if reason is None and not selects:
+        everything = command("tasks", "cancel", "--reason", "not needed")
+        raise click.UsageError(f"name tasks or give a filter. To cancel every task: {everything}")
+    canceller = Canceller(store, DEFAULT_REASON if reason is None else reason)
     continued = {} if selection["task_ids"] or selection["state"] else canceller.continued_tasks()
     _change(store, emit, "cancel", canceller.cancel_many, UNFINISHED, continued=continued, **selection)
     if canceller.may_land:  # for a task that has ended, scripts rely on exit code 0
@@ -201,7 +208,7 @@ def dismiss(store: Tessera, emit: Any, **selection: Any) -> None:
 
 @click.command()
 @_selection
-@click.option("--brief", type=options.DOCUMENT, metavar="JSON", help="The new brief: JSON, @FILE or -.")
+@click.option("--brief", type=options.DOCUMENT, metavar="JSON", help="The new input: JSON, @FILE or -.")
 @click.option("--title", help="The new title.")
 @click.option("--priority", type=int, help="The new priority, -1000 to 1000. Higher runs first.")
 @click.option("--to-queue", metavar="NAME", help="Move the tasks to this queue.")
@@ -246,9 +253,9 @@ def edit(store: Tessera, emit: Any, to_queue: str | None, **selection: Any) -> N
 @options.prints
 @options.takes_store
 def undo(store: Tessera, emit: Any, change_id: str) -> None:
-    """Undo a `tasks requeue`, `cancel`, `dismiss` or `edit`.
+    """Undo a `retry`, `tasks cancel`, `dismiss` or `edit`.
 
-    Undoing a requeue cancels the new tasks, unless a worker has claimed them. Undoing a cancel requeues the
+    Undoing a retry cancels the new tasks, unless a worker has claimed them. Undoing a cancel retries the
     tasks under new ids. Undoing a dismiss makes the tasks count as failures again. Undoing an edit restores
     the previous values. A change cannot be undone after retention has deleted its events from the event log.
 
@@ -282,12 +289,12 @@ def _change(
     if preview and not (filters or dry_run):
         preview(task_ids, not yes)
     result = _apply(action, apply, task_ids) if task_ids and not (filters or dry_run) else None
-    may_be_queue = action == "requeue" and len(task_ids) == 1 and (result is None or result.passed_over)
+    may_be_queue = action == "retry" and len(task_ids) == 1 and (result is None or result.passed_over)
     if may_be_queue and "queue" not in filters and _is_queue(store, task_ids[0]):
         filters = {**filters, "queue": task_ids[0]}
         task_ids = ()
     if not task_ids:
-        if action in ("requeue", "dismiss"):
+        if action in ("retry", "dismiss"):
             filters["unresolved"] = True
         searches = [{**filters, "state": each} for each in ((state,) if state else default_states)]
         extra = _continued_matches(store, searches, continued) if continued else []
@@ -308,9 +315,9 @@ def _change(
         result = _apply(action, apply, expanded, result)
         _report(emit, result)
         for task_id in list(result.passed_over)[:SAMPLE]:
-            if action == "requeue":
+            if action == "retry":
                 hint_at_children(store, task_id)
-            if action in ("requeue", "cancel") and (step := landing_hints.next_step(store, task_id, action)):
+            if action in ("retry", "cancel") and (step := landing_hints.next_step(store, task_id, action)):
                 options.hint(step)
         if result.passed_over and click.get_current_context().info_name == "retry":
             if may_be_queue and is_unknown(store, task_ids[0]):
@@ -324,11 +331,11 @@ def _apply(action: str, apply: Callable[..., Any], task_ids: Sequence[str], resu
     All batches share one `change_id`, so that `tessera tasks undo` reverts them together. To include the
     tasks of an earlier call in the same undo, pass that call's return value as `result`.
     """
-    size = max(len(task_ids), 1) if action == "requeue" else PAGE_MAX  # a requeue orders its own batches
+    size = max(len(task_ids), 1) if action == "retry" else PAGE_MAX  # a requeue orders its own batches
     for start in range(0, len(task_ids), size):
         part = apply(task_ids[start : start + size], change_id=result and result.change_id)
         result = part if result is None else _merged(result, part)
-        if action != "requeue":
+        if action != "retry":
             _report_progress(len(task_ids), start + size)
     return result or apply([], change_id=None)
 
@@ -413,7 +420,7 @@ def _matching_ids(store: Tessera, searches: list[dict[str, Any]], action: str) -
     # Collect all ids first: ending one task may start others, which the filters would then miss.
     pages = (page for search in searches for page in all_pages(store.find_tasks, limit=PAGE_MAX, **search))
     task_ids = [task.task_id for page in pages for task in page.tasks]
-    if action == "requeue":
+    if action == "retry":
         task_ids.reverse()  # oldest first, so that successors keep their order in the queue
     return task_ids
 

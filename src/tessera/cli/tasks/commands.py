@@ -3,37 +3,29 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from tessera import models
 from tessera.cli.common import answers, options
-from tessera.cli.tasks import bulk, erase, handled_failures, landing_hints, logs, search
+from tessera.cli.common.command_lines import command
+from tessera.cli.tasks import bulk, erase, handled_failures, landing_hints, logs, retries, search
 from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
 from tessera.core.names import DEFAULT_MAILBOX
-from tessera.core.states import ENDED_STATES, state_word
+from tessera.core.states import ENDED_STATES
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-_follow = click.option("--follow", is_flag=True, help="If the task was requeued, use its latest successor.")
+_follow = click.option("--follow", is_flag=True, help="If the task was retried, use only its latest retry.")
 
 
-class _TaskCommands(click.Group):
-    """The `tasks` command group. It also accepts command aliases that the help does not list."""
-
-    _ALIASES: Final = {"retry": "requeue", "search": "find", "ls": "list", "get": "show"}
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        return super().get_command(ctx, self._ALIASES.get(cmd_name, cmd_name))
-
-
-@click.group(cls=_TaskCommands)
+@click.group()
 def tasks() -> None:
     """List, show, edit and cancel tasks.
 
@@ -51,6 +43,8 @@ def tasks() -> None:
 def list_(store: Tessera, emit: Any, **filters: Any) -> None:
     """List tasks, oldest first.
 
+    A retried task has one row, under its newest id. --json also lists the earlier tries.
+
     A swarm's task has one row, with its commit and cost. To list its rounds and landings as they are stored,
     use --json, filter by state, kind or label, or name the merge queue.
 
@@ -58,24 +52,12 @@ def list_(store: Tessera, emit: Any, **filters: Any) -> None:
     Example:
       tessera tasks list --queue builds --state failed --json
     """
-    page = store.tasks(**filters)
     if options.wants_json():
-        emit(page)
+        emit(store.tasks(**filters))
         return
-    from tessera.cli.tasks.views import TitledTasks
-    from tessera.features.user_tasks.names import helper_queues
+    from tessera.cli.tasks import task_list
 
-    titles = {task.task_id: task.title for task in store.overview(**filters).tasks}
-    is_filtered = filters["state"] or filters["kind"] or filters["labels"]
-    swarms = [] if is_filtered else swarm_queues(store, filters["queue"])
-    folded = {*swarms, *helper_queues(swarms)}
-    plain = [task for task in page.tasks if task.queue not in folded]
-    swarm_table = None
-    if len(plain) < len(page.tasks):
-        from tessera.cli.tasks import user_tasks
-
-        swarm_table = user_tasks.table(store, swarms, {task.task_id for task in page.tasks})
-    emit(TitledTasks(plain, page.next, titles, swarm_table))
+    task_list.show(store, **filters)
     if filters["state"] == "waiting" and any(
         queue.suspended for name, queue in store.health().queues.items() if filters["queue"] in (None, name)
     ):
@@ -94,7 +76,12 @@ def overview(store: Tessera, emit: Any, **filters: Any) -> None:
     Example:
       tessera tasks overview --queue builds --state running
     """
-    emit(store.overview(**filters))
+    if options.wants_json():
+        emit(store.overview(**filters))
+        return
+    from tessera.cli.tasks import task_list
+
+    task_list.show_overview(store, **filters)
 
 
 @tasks.command()
@@ -132,7 +119,7 @@ def waits(store: Tessera, emit: Any, task_id: str, limit: int, after: str | None
 @options.prints
 @options.takes_store
 def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
-    """Show a task's state, lease, input and newest messages.
+    """Show a task's state, input, result and newest messages.
 
     The output also suggests commands to run next.
 
@@ -143,15 +130,19 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     from tessera.cli.tasks.message_views import show_messages
     from tessera.cli.tasks.step_views import show_doubts
 
-    task = store.task(task_id, follow=follow)
-    emit(task)
+    named = store.task(task_id, follow=follow)
+    task = retries.current(store, named)
+    emit(task, wire=named)
+    _show_result(store, task, "Result")
     show_messages(store, emit, task.task_id)
     show_doubts(store, emit, task.task_id)
     if task.depends_on and task.attempts > task.failures + 1 and swarm_queues(store, task.queue):
         options.hint(
             "Its attempts include the checks of whether its dependencies had landed, which ran no agent."
         )
-    _mention_successor(store, task)
+    if task.task_id != named.task_id:
+        advice = " Add --follow to use that task." if options.wants_json() else ""
+        click.echo(f"The task was retried as {task.task_id}.{advice}", err=True)
 
 
 @tasks.command()
@@ -166,7 +157,15 @@ def results(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     Example:
       tessera tasks results t_0198c2 --json
     """
-    emit(models.Results(store.results(store.task(task_id, follow=True).task_id if follow else task_id)))
+    if follow:
+        task_ids = [store.task(task_id, follow=True).task_id]
+    elif options.wants_json():
+        task_ids = [task_id]
+    else:
+        from tessera.cli.tasks.history import HistoryReader
+
+        task_ids = [task.task_id for task in HistoryReader(store, task_id).lineage()]
+    emit(models.Results([result for each in task_ids for result in store.results(each)]))
 
 
 @tasks.command()
@@ -194,9 +193,9 @@ def children(store: Tessera, emit: Any, task_id: str, after: int, limit: int) ->
 @options.prints
 @options.takes_store
 def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | None, follow: bool) -> None:
-    """Wait until tasks are done, failed or cancelled.
+    """Wait until tasks have ended, and print their results.
 
-    Exits 0 if all are done, and 1 otherwise or on timeout.
+    Exits 0 if all are done, and 1 otherwise or on timeout. A retry counts only with --follow.
 
     \b
     Example:
@@ -211,9 +210,18 @@ def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | 
         for task_id in task_ids
     }
     unfinished = sum(task.state not in ENDED_STATES for task in seen.values())
-    emit(models.Tasks(list(seen.values()), next=None))
-    for task in seen.values():
-        _mention_successor(store, task)
+    latest = {task_id: retries.current(store, task) for task_id, task in seen.items()}
+    shown = {task.task_id: task for task in latest.values()}
+    emit(models.Tasks(list(shown.values()), next=None), wire=models.Tasks(list(seen.values()), next=None))
+    for task in shown.values():
+        _show_result(store, task, "Result" if len(shown) == 1 else f"Result of {task.task_id}")
+    for task_id, task in latest.items():
+        if task.task_id != seen[task_id].task_id:
+            click.echo(
+                "The exit code is that of a try that has since been retried.\n"
+                f"Follow the retry: {command('tasks', 'wait', task_id, '--follow')}",
+                err=True,
+            )
     if unfinished:
         click.echo(f"{unfinished} of {len(seen)} tasks had not ended after {timeout:g} s.", err=True)
     if any(task.state != "done" for task in seen.values()):
@@ -246,16 +254,20 @@ def send(store: Tessera, emit: Any, task_id: str, value: Any, mailbox: str, key:
     emit(store.send_message(task_id, answers.text_or_json(value), mailbox=mailbox, key=key))
 
 
-def _mention_successor(store: Tessera, task: models.TaskView) -> None:
-    """Point out on standard error that a failed task was requeued."""
-    if task.state not in ("dead", "cancelled"):
+def _show_result(store: Tessera, task: models.TaskView, heading: str) -> None:
+    """Print the whole output of a task that is done, unless the command was given `--json`."""
+    if task.state != "done" or options.wants_json():
         return
-    with suppress(TesseraError):  # the successor may be in a queue that this key cannot read
-        current = store.task(task.task_id, follow=True)
-        if current.task_id != task.task_id:
-            state = "waiting" if current.wait_reason else state_word(current.state)
-            note = f"{task.task_id} was requeued as {current.task_id}, which is {state}."
-            click.echo(f"{note} Add --follow to use that task.", err=True)
+    from tessera.cli.common import text_layout
+    from tessera.cli.tasks.views import section
+
+    try:
+        submitted = store.results(task.task_id)
+    except TesseraError as error:  # the exit code reports only the task's state
+        options.hint(f"Could not read the result of {task.task_id}: {error.detail}")
+        return
+    if submitted and submitted[-1].output is not None:
+        text_layout.write(section(heading, submitted[-1].output))
 
 
 def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool) -> models.TaskView:
@@ -269,7 +281,7 @@ def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool
 
 @click.command()
 @options.task
-@click.argument("reason", metavar="REASON", required=False)
+@click.argument("reason", metavar="[REASON]", required=False)
 @click.option("--reason", "reason_option", metavar="TEXT", help="Another way to give REASON.")
 @options.prints
 @options.takes_store
@@ -282,18 +294,22 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
 
     \b
     Example:
+      tessera cancel t_0198c2
       tessera cancel t_0198c2 "no longer needed"
     """
     from tessera.library.user_tasks.cancelling import Canceller
 
-    if (reason is None) == (reason_option is None):
+    reasons = [each for each in (reason, reason_option) if each is not None]
+    if len(reasons) > 1:
         raise click.UsageError('give one reason, as in: tessera cancel TASK "no longer needed"')
     try:
-        emit(Canceller(store, reason or reason_option or "").cancel(task_id))
+        emit(Canceller(store, reasons[0] if reasons else bulk.DEFAULT_REASON).cancel(task_id))
     except InvalidState as error:
         if advice := landing_hints.next_step(store, task_id, "cancel"):
             raise InvalidState(f"{error.detail}. {advice}", **error.extra) from None
         raise
+    if reason and re.fullmatch("t_[0-9a-f]+", reason):
+        options.hint(f"The second id was taken as the reason. Cancel it too: {command('cancel', reason)}")
 
 
 @click.command()

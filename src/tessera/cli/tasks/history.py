@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -9,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from tessera import models
-from tessera.cli.common import text_layout
+from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Renderable, Text
 from tessera.cli.handover.views import progress_text
 from tessera.cli.tasks.views import shown_state
@@ -18,14 +19,14 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.states import state_word
-from tessera.core.text.safe_text import shortened, visible
+from tessera.core.text.safe_text import visible
 from tessera.features.user_tasks.related_tasks import REQUEUES_MAX
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
 EVENT_PAGES_MAX: Final = 20  # per read; the event log has no index by task
-_OUTPUT_CHARS: Final = 500
+_PREFIX_CHARS: Final = 37  # an entry's time and label
 # The events to show, by their label. Results, notes and questions are read directly, as events lack their
 # text.
 _EVENTS: Final = {
@@ -77,7 +78,7 @@ class HistoryReader:
         The result is `(history, others)`. `history` covers this reader's task and any tasks that `tessera
         retry` created to replace it. `others` holds the entries of the tasks in `related`.
         """
-        own = self._lineage()
+        own = self.lineage()
         latest = own[-1]
         own_ids = {task.task_id for task in own}
         tasks = own + [task for task in related if task.task_id not in own_ids]
@@ -100,7 +101,7 @@ class HistoryReader:
             latest.wait_reason,
         ), others
 
-    def _lineage(self) -> list[models.TaskView]:
+    def lineage(self) -> list[models.TaskView]:
         """Return this reader's task together with its earlier and later retries, oldest first.
 
         A requeue replaces a task with a new one. This follows the chain in both directions.
@@ -198,22 +199,28 @@ class HistoryReader:
 
 def heading(history: TaskHistory) -> Renderable:
     """Show a task's title, state and queue."""
-    requeued = "requeued, now " * any(entry.task_id != history.task_id for entry in history.entries)
+    retried = "retried, now " * any(entry.task_id != history.task_id for entry in history.entries)
     state = shown_state(history.state, history.wait_reason)
-    title = visible(f"{history.title or history.task_id} ({requeued}{state}, queue {history.queue})")
-    return Text(title, "bold")
+    title = visible(f"{history.title or history.task_id} ({retried}{state}, queue {history.queue})")
+    return Text(text_layout.flowed(title), "bold")
+
+
+def _room_for_detail() -> int:
+    return (text_layout.terminal_width() or text_layout.NATURAL_WIDTH) - _PREFIX_CHARS
 
 
 def entry_text(entry: Entry) -> Renderable:
     """Format one history entry with its time, type, worker and text."""
     text = entry.text or ""
     event = entry.type.rpartition(" ")[2]
-    if event == "done":
-        text = shortened(text, _OUTPUT_CHARS)
-    elif event == "dead" and not text:
+    if event == "dead" and not text:
         text = "failed permanently"
-    detail = visible(": ".join(filter(None, (entry.worker, text.rstrip())))).replace("\n", "\n    ")
+    worker = visible(entry.worker or "")
+    text = answer_text.whole(text) if event in ("done", "failed") else visible(text.rstrip())
+    detail = ": ".join(filter(None, (worker, text))).replace("\n", "\n    ")
+    if event == "done" and ("\n" in text or len(detail) > _room_for_detail()):
+        detail = f"{worker}:\n{text_layout.flowed(textwrap.indent(text, '    '))}"
     style = text_layout.STYLES.get(state_word(event), "")
-    name = entry.type.removesuffix(event) + state_word(event)
+    name = entry.type.removesuffix(event) + ("retried" if event == "requeued" else state_word(event))
     label = f"{name:13}  " if detail else name
     return Text.assemble((f"{text_layout.moment(entry.at)}  ", "dim"), (label, style), (detail, ""))

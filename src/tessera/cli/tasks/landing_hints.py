@@ -37,7 +37,7 @@ def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
 
 
 def next_step(store: Tessera, task_id: str, action: str) -> str | None:
-    """Return advice for a done task that `action`, "cancel" or "requeue", has skipped.
+    """Return advice for a done task that `action`, "cancel" or "retry", has skipped.
 
     Return None if there is nothing to suggest, or the task cannot be read.
     """
@@ -55,15 +55,15 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
     except TesseraError:  # the command reports its own result
         return None
     rerun = (
-        f"To run it again as a new task: tessera retry {task.task_id} --copy" if action == "requeue" else None
+        f"To run it again as a new task: tessera retry {task.task_id} --copy" if action == "retry" else None
     )
     if work is None or work.deciding is None:
         return rerun
     redo = f'To have it done again: tessera retry {task_id} -m "COMMENT"'
     if work.state in (State.LANDED, State.DONE):
-        return redo if action == "requeue" and is_coding_task(store, task_id) else rerun
+        return redo if action == "retry" and is_coding_task(store, task_id) else rerun
     if work.state is not State.FAILED:
-        return f"The work of {task_id} has not landed yet" if action == "requeue" else None
+        return f"The work of {task_id} has not landed yet" if action == "retry" else None
     if work.retry_id is None and (link := link_of(store, work.deciding)):
         return f"The pull request of {task_id} is closed. To continue, reopen {link.url}. {redo}"
     if work.retry_id is None:

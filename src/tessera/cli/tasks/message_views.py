@@ -33,11 +33,11 @@ def _messages(answer: TaskMessages) -> Renderable:
             text_layout.moment(each.sent_at),
             each.mailbox,
             "received" if each.is_received else "unread",
-            text_layout.short(each.value),
+            text_layout.compact(each.value),
         )
         for each in answer.messages
     )
-    table = text_layout.table("message, sent, mailbox, status, value", rows, none="")
+    table = text_layout.table("message, sent, mailbox, status, value*", rows, none="")
     unread = (
         [Text(f"The task has not read {text_layout.counted(message=answer.unread)}.")]
         if answer.unread

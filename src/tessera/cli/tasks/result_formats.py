@@ -1,4 +1,4 @@
-"""Streaming writers for a queue's results: a table, CSV and JSON Lines."""
+"""Streaming writers for a queue's results: text, CSV and JSON Lines."""
 
 from __future__ import annotations
 
@@ -9,55 +9,52 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final
 
+import click
 import msgspec
 
-from tessera.cli.common import csv_cells, text_layout
+from tessera.cli.common import answer_text, csv_cells, json_output, text_layout
+from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.states import state_word
-from tessera.core.text.safe_text import shortened, visible
+from tessera.core.text.safe_text import one_line
+from tessera.core.text.terminal_text import escape_controls, strip_escapes
 from tessera.library.queue_results import TaskResult
 
 Writer = Callable[[Iterator[TaskResult], StreamWriter], None]
 COLUMNS: Final = ("task_id", "title", "kind", "state", "requeued_as", "worker", "error", "output", "brief")
 # The maximum number of columns for output fields, and for brief fields, since some documents are large maps.
 FIELDS_MAX: Final = 500
-ROWS_PER_CHUNK: Final = 200  # rows that are buffered to compute a table's column widths
-ERROR_CHARS: Final = 80  # in a table cell
-TITLE_CHARS: Final = 50
 
 
 def lines(results: Iterator[TaskResult], file: StreamWriter) -> None:
     """Write one line of JSON per task."""
+    is_terminal = file.isatty()
     for result in results:
-        file.write(msgspec.json.encode(result).decode() + "\n")
+        file.write(json_output.encoded(result, for_terminal=is_terminal).decode() + "\n")
 
 
-def table(results: Iterator[TaskResult], file: StreamWriter) -> None:
-    """Write a table for people, truncating long outputs and errors."""
-    widths: list[int] = []
-    rows = [_table_row(result) for result in islice(results, ROWS_PER_CHUNK)]
-    if not rows:
-        file.write("No results yet.\n")
-        return
-    rows.insert(0, ["task", "title", "kind", "state", "worker", "output", "error"])
-    while rows:
-        widest = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
-        widths = [max(pair) for pair in zip(widths or widest, widest, strict=True)]
-        for row in rows:
-            file.write("  ".join(map(str.ljust, row, widths)).rstrip() + "\n")
-        rows = [_table_row(result) for result in islice(results, ROWS_PER_CHUNK)]
+def text(results: Iterator[TaskResult], file: StreamWriter) -> None:
+    """Write each task's whole output or error for people, under its title, id, state and worker."""
+    is_terminal = file.isatty()
+    for number, result in enumerate(results):
+        title = f"== {one_line(result.title)}"
+        facts = f"{result.task_id}  {state_word(result.state)}  {one_line(result.worker or '')}".rstrip()
+        outcome = _outcome(result)
+        if is_terminal:
+            outcome = text_layout.flowed(outcome)
+            title = click.style(text_layout.flowed(title), bold=True)
+            facts = click.style(facts, dim=result.state == "done")
+        separator = "\n" if number else ""
+        file.write(f"{separator}{title}\n{facts}\n{outcome}\n")
 
 
-def _table_row(result: TaskResult) -> list[str]:
-    output = "" if result.output is None else text_layout.short(result.output)
-    error = (
-        f"requeued as {result.requeued_as}"
-        if result.requeued_as
-        else shortened(redact(result.error or ""), ERROR_CHARS)
-    )
-    title = shortened(result.title, TITLE_CHARS)
-    worker = shortened(result.worker or "", ERROR_CHARS)
-    return [result.task_id, title, result.kind, state_word(result.state), worker, output, error]
+def _outcome(result: TaskResult) -> str:
+    parts = [] if result.output is None else [answer_text.whole(result.output)]
+    if result.error:
+        label = "Reason" if result.state == "cancelled" else "Error"
+        error = redact(strip_escapes(result.error), json_text(result.brief))
+        parts.append(f"{label}: {answer_text.whole(error)}")
+    return "\n".join(parts) or "(no output)"
 
 
 def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False) -> None:
@@ -71,7 +68,7 @@ def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False)
     def write(cells: Iterable[str]) -> None:
         cells = cells if raw else map(csv_cells.escape, cells)
         # An output must not inject escape sequences into a terminal.
-        file.write(csv_cells.line(map(visible, cells) if is_terminal else cells))
+        file.write(csv_cells.line(map(escape_controls, cells) if is_terminal else cells))
 
     outputs: dict[str, None] = {}
     briefs: dict[str, None] = {}
@@ -131,5 +128,5 @@ WRITERS: Final[dict[str, Writer]] = {
     "csv": csv,
     "raw csv": partial(csv, raw=True),
     "json": lines,
-    "table": table,
+    "text": text,
 }

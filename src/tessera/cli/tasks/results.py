@@ -1,17 +1,22 @@
-"""`tessera results`: export the results of a queue as a table, CSV or JSON Lines."""
+"""`tessera results`: print or export results as text, CSV or JSON Lines."""
 
 from __future__ import annotations
 
 import codecs
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import chain, islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import click
 
 from tessera.cli.common import byte_streams, options
+from tessera.cli.common.command_lines import command
+from tessera.cli.common.task_ids import expand, is_unknown
+from tessera.cli.tasks import result_hints, retries
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES, STATES
 
@@ -23,10 +28,17 @@ if TYPE_CHECKING:
 
 CONCURRENT_REQUESTS: Final = 8
 FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}  # by file extension
+# Programs that open such files could not read text. Any other extension gets text.
+UNSUPPORTED: Final = (
+    ".xlsx", ".xlsm", ".xls", ".ods", ".numbers", ".tsv", ".parquet", ".arrow", ".feather", ".sqlite", ".pdf",
+    ".docx", ".doc", ".odt", ".html", ".htm", ".xml", ".yaml", ".yml", ".toml", ".zip", ".gz",
+)  # fmt: skip
+
+Summarized: TypeAlias = "tuple[TaskView, TaskLine | None]"
 
 
 @click.command()
-@options.queue
+@click.argument("name", metavar="[QUEUE|TASK]", required=False, shell_complete=options.complete_queues)
 @click.option(
     "--state",
     "states",
@@ -47,46 +59,108 @@ FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "
     default=byte_streams.STANDARD,
     metavar="FILE",
     type=click.Path(dir_okay=False),
-    help="Write to this file. Its extension (.csv, .jsonl) selects the format.",
+    help="Write to this file. Its extension (.csv, .jsonl, .txt) selects the format.",
 )
 @options.takes_store
 def results(
     store: Tessera,
-    queue: str,
+    name: str | None,
     states: tuple[str, ...],
     kind: str | None,
     form: str | None,
     raw: bool,
     target: str,
 ) -> None:
-    """List or export the worker, output and error of every task in a queue.
+    """Print or export the results of a queue, one task, or all queues.
 
-    There is one row per task, showing its last attempt. In CSV, each output field has its own column, and
-    each field of the brief (the task's input) has a column named brief.NAME. An output that is not a JSON
-    object goes into the column "output". A requeued task shows the id of the task that replaced it.
+    Each task that has ended is shown with its whole output or error. A retried task is shown once.
+
+    CSV and JSON also have a row for each earlier try, whose "requeued_as" is the id of its retry. In CSV,
+    each output field has its own column, and each input field has a column named brief.NAME. An output that
+    is not a JSON object goes into the column "output".
 
     CSV is safe to open in a spreadsheet: text that starts with =, +, - or @ gets a leading apostrophe.
 
     \b
     Example:
       tessera results builds
+      tessera results t_0198c2
       tessera results builds --state done --output builds.csv
       tessera results builds --json | jq -r 'select(.state == "dead") | .error'
     """
     from tessera.cli.tasks import result_formats
 
-    form = form or FORMATS.get(Path(target).suffix.lower(), "csv" if raw else "table")
-    if raw and form == "csv":
-        form = "raw csv"
-    found = _results(store, queue, states or sorted(ENDED_STATES, key=STATES.index), kind)
+    form = _format(form, target, raw=raw)
+    task = _named_task(store, name) if name else None
+    if task is None:
+        tasks = _tasks(store, name, states or sorted(ENDED_STATES, key=STATES.index), kind)
+        found = _results(store, _each_task_once(tasks) if form == "text" else tasks)
+    elif states or kind:
+        raise click.UsageError(f"filters need a queue. For this task: {command('results', task.task_id)}")
+    else:
+        found = _result_of_task(store, task)
+    first = list(islice(found, 1))
     with byte_streams.opened(target) as file:
-        result_formats.WRITERS[form](found, codecs.getwriter("utf-8")(file))
+        result_formats.WRITERS[form](chain(first, found), codecs.getwriter("utf-8")(file))
+        file.flush()
+    if form != "text":
+        return
+    if target != byte_streams.STANDARD:
+        options.hint(f"Saved {target} as plain text.")
+    if task is not None:
+        result_hints.about_task(task)
+    elif not (states or kind):
+        result_hints.about_queue(store, name, is_empty=not first)
+    elif not first:
+        options.hint(f"No results match. See all: {command('results', *filter(None, [name]))}")
 
 
-def _results(
-    store: Tessera, queue: str, states: tuple[str, ...] | list[str], kind: str | None
-) -> Iterator[TaskResult]:
-    """Yield the result of each task, grouped by task state and oldest first within a state.
+def _format(chosen: str | None, target: str, *, raw: bool) -> str:
+    """Return the name of the writer to use. A flag takes precedence over the file's extension."""
+    suffix = Path(target).suffix.lower()
+    form = chosen or FORMATS.get(suffix, "csv" if raw else "text")
+    if form == "text" and suffix in UNSUPPORTED:
+        raise click.UsageError(
+            f"cannot write {suffix} files, only .csv, .jsonl and text.\n"
+            f"For a spreadsheet: {result_hints.csv_command(target)}"
+        )
+    return "raw csv" if raw and form == "csv" else form
+
+
+def _named_task(store: Tessera, name: str) -> TaskView | None:
+    """Return the task with the id `name`, or its retry. Return None if `name` is a queue."""
+    try:
+        store.tasks(name, limit=1)
+    except (NotFound, Forbidden, InvalidRequest):
+        # Only generated ids can be abbreviated, so that a mistyped queue never selects a task.
+        task_id = expand(store, name) if name.startswith("t_") else name
+        if is_unknown(store, task_id) and not name.startswith("t_"):
+            raise
+        return retries.current(store, store.task(task_id))
+    return None
+
+
+def _result_of_task(store: Tessera, task: TaskView) -> Iterator[TaskResult]:
+    """Yield the task's result, if it has ended."""
+    from msgspec.structs import replace
+
+    from tessera.library.queue_results import result_of
+
+    if task.state in ENDED_STATES:
+        result = result_of(task, None, store.results(task.task_id))
+        yield replace(result, title=store.handover(task.task_id).title)
+
+
+def _each_task_once(tasks: Iterable[Summarized]) -> Iterator[Summarized]:
+    listing = retries.Listing()
+    for task, line in tasks:
+        retried_as = line.requeued_as if line else None
+        if listing.shows(task.task_id, task.state, retried_as=retried_as, retry_of=task.requeued_from):
+            yield task, line
+
+
+def _results(store: Tessera, tasks: Iterable[Summarized]) -> Iterator[TaskResult]:
+    """Yield the result of each task.
 
     At most one page of tasks is kept in memory. Each task's results need a separate request, so several
     requests run concurrently.
@@ -95,7 +169,7 @@ def _results(
 
     pending: deque[tuple[TaskView, TaskLine | None, Future[list[Result]]]] = deque()
     with ThreadPoolExecutor(CONCURRENT_REQUESTS) as threads:
-        for task, line in _tasks(store, queue, states, kind):
+        for task, line in tasks:
             pending.append((task, line, threads.submit(store.results, task.task_id)))
             if len(pending) > CONCURRENT_REQUESTS:
                 first, first_line, submits = pending.popleft()
@@ -105,9 +179,9 @@ def _results(
 
 
 def _tasks(
-    store: Tessera, queue: str, states: tuple[str, ...] | list[str], kind: str | None
-) -> Iterator[tuple[TaskView, TaskLine | None]]:
-    """Yield each task in `queue` together with its summary row from `store.overview`."""
+    store: Tessera, queue: str | None, states: Sequence[str], kind: str | None
+) -> Iterator[Summarized]:
+    """Yield each task with its summary, grouped by state and oldest first within a state."""
     for state in states:
         after: str | None = None
         while True:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from shlex import quote
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from tessera import models
 from tessera.cli.common import options
+from tessera.cli.common.command_lines import command
+from tessera.cli.tasks import retries
 from tessera.cli.tasks.landing_hints import hint_at_redo
 from tessera.core.names import LAPSED
 
@@ -21,7 +24,7 @@ filter_options = options.combined(
     click.option("--worker", metavar="NAME", help="Only tasks that this worker holds or last submitted."),
     click.option("--error", metavar="TEXT", help="Only tasks whose last error contains TEXT, ignoring case."),
     click.option(
-        "--text", metavar="WORDS", help="Only tasks with these words in the brief, output or error."
+        "--text", metavar="WORDS", help="Only tasks with these words in the input, output or error."
     ),
     click.option(
         "--cause", metavar="ID", help="Only tasks with this cause id from `tessera tasks failures`."
@@ -44,14 +47,14 @@ filter_options = options.combined(
     is_flag=True,
     help="Let --state treat tasks that sleep or await a message, budget or limit as waiting.",
 )
-@click.option("--unresolved", is_flag=True, help="Exclude failed tasks that were requeued or dismissed.")
+@click.option("--unresolved", is_flag=True, help="Exclude failed tasks that were retried or dismissed.")
 @click.option(
     "--sort",
     type=click.Choice(("newest", "oldest", "changed", "priority")),
     default="newest",
     help="Sort order. `changed` and `priority` cover only the newest 10,000 tasks.",
 )
-@click.option("--count", is_flag=True, help="Print only the number of matching tasks.")
+@click.option("--count", is_flag=True, help="Print only the number of matches, counting each retry.")
 @options.paged("task", "ID")
 @options.prints
 @options.takes_store
@@ -67,7 +70,7 @@ def find(
 ) -> None:
     """Find tasks by text, state, error or worker.
 
-    Every WORD must occur in the task's brief (its input), output, error or notes, ignoring case.
+    Every WORD must occur in the task's input, output, error or notes, ignoring case.
 
     `tessera tasks find` is an alias of `tessera search`.
 
@@ -86,10 +89,51 @@ def find(
         number = store.count_tasks(**filters)
         emit(models.TaskCount(count=number, looked=number, next=None))
         return
-    page = full_page(store.find_tasks, limit, after, sort=sort, **filters)
+    search = partial(full_page, store.find_tasks, sort=sort, **filters)
+    listing = retries.Listing()
+    if options.wants_json():
+        page = search(limit=limit, after=after)
+    else:
+        page = _each_task_once(search, listing, limit, after, by_state="state" in filters)
     emit(page)
-    if len(words) == 1 and not page.tasks:
-        options.hint(f"Task ids are not searched. To show a task by its id: tessera logs {quote(words[0])}")
+    listing.explain()
+    if words and not page.tasks:
+        options.hint(f"To search records and files:\n  {command('records', 'search', ' '.join(words))}")
+
+
+def _each_task_once(
+    search: Callable[[int, str | None], models.FoundTasks],
+    listing: retries.Listing,
+    limit: int,
+    after: str | None,
+    *,
+    by_state: bool,
+) -> models.FoundTasks:
+    """Return a page of matches with one row for a task and its retries.
+
+    If only an earlier try matches, such as by its error, that try stands for the task. A search `by_state`
+    never matches one, because the task has left that state.
+    """
+    pages: list[models.FoundTasks] = []
+    listed: set[str] = set()
+
+    def is_shown(task: models.FoundTask) -> bool:
+        if task.requeued_as and task.requeued_as not in listed and not by_state:
+            listed.add(task.requeued_as)
+            return True
+        original = task.original_id or None
+        return listing.shows(task.task_id, task.state, retried_as=task.requeued_as, retry_of=original)
+
+    def read(limit: int, after: str | None) -> tuple[list[models.FoundTask], str | None]:
+        page = search(limit, after)
+        pages.append(page)
+        listed.update(task.task_id for task in page.tasks)
+        oldest_first = sorted(page.tasks, key=lambda task: task.created_at)
+        shown = {task.task_id for task in oldest_first if is_shown(task)}
+        return [task for task in page.tasks if task.task_id in shown], page.next
+
+    tasks, cursor = retries.filled_page(read, limit, after)
+    return models.FoundTasks(tasks, pages[0].as_of, sum(page.looked for page in pages), cursor)
 
 
 @click.command()
@@ -99,7 +143,7 @@ def find(
 def failures(store: Tessera, emit: Any, queue: str | None) -> None:
     """Show why tasks failed, grouped by error.
 
-    Lists failed tasks, unless they were requeued or dismissed. Each group
+    Lists failed tasks, unless they were retried or dismissed. Each group
     has a cause id. To retry a whole group, pass that id to `tessera retry --cause`.
 
     `tessera tasks failures` is an alias of `tessera failures`.

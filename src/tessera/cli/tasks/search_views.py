@@ -9,10 +9,10 @@ from typing import Final
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.cli.tasks.views import ERROR_CHARS, TITLE_CHARS, shown_state
+from tessera.cli.tasks.views import shown_state
 from tessera.core.failures.causes import error_summary
 from tessera.core.text.money import total_text
-from tessera.core.text.safe_text import shortened, visible
+from tessera.core.text.safe_text import one_line, visible
 
 NEW_IDS_MAX: Final = 10
 
@@ -23,24 +23,22 @@ def found(answer: models.FoundTasks) -> Renderable:
     rows = (
         (
             task.task_id,
-            shortened(task.title, TITLE_CHARS),
+            one_line(task.title),
             task.queue,
-            shown_state(task.state, task.wait_reason),
+            "retried" if task.requeued_as else shown_state(task.state, task.wait_reason),
             task.worker,
             text_layout.moment(task.updated_at),
             _latest(task),
         )
         for task in answer.tasks
     )
-    columns = "task, title, queue, state, worker, changed, error or progress"
+    columns = "task, title*, queue, state, worker-, changed-, error or progress*"
     return text_layout.table(columns, rows, none=f"No matching tasks ({answer.looked} searched).")
 
 
 def _latest(task: models.FoundTask) -> str:
-    text = shortened(
-        task.progress or (error_summary(task.last_error) if task.last_error else ""), ERROR_CHARS
-    )
-    return f"{text} (requeued as {task.requeued_as})".lstrip() if task.requeued_as else text
+    text = one_line(task.progress or (error_summary(task.last_error) if task.last_error else ""))
+    return f"{text} (retried as {task.requeued_as})".lstrip() if task.requeued_as else text
 
 
 @view
@@ -55,7 +53,7 @@ def failures(answer: models.FailureGroups) -> Renderable:
     rows = (
         (
             group.count,
-            shortened(group.error, ERROR_CHARS),
+            one_line(group.error),
             _names(group.queues),
             text_layout.moment(group.last_at),
             group.cause,
@@ -63,14 +61,14 @@ def failures(answer: models.FailureGroups) -> Renderable:
         for group in answer.failures
     )
     return text_layout.table(
-        "tasks, error, queues, latest, cause id", rows, none="No failed tasks need attention."
+        "tasks, error*, queues, latest-, cause id", rows, none="No failed tasks need attention."
     )
 
 
 @view
 def requeued(answer: models.Requeued) -> Renderable:
     """Render the number of requeued tasks, their new ids if there are few, and the undo command."""
-    lines = [f"{len(answer.requeued)} requeued."]
+    lines = [f"{len(answer.requeued)} retried."]
     if len(answer.requeued) <= NEW_IDS_MAX:
         lines += (f"  {old} is now {new}" for old, new in answer.requeued.items())
     return _changed(answer, "\n".join(lines), answer.requeued)
@@ -100,7 +98,7 @@ def undone(answer: models.Undone) -> Renderable:
     """Summarize the result of undoing a bulk change to tasks, such as a requeue or a cancel."""
     parts = (
         (len(answer.cancelled), "cancelled"),
-        (len(answer.requeued), "requeued"),
+        (len(answer.requeued), "retried"),
         (len(answer.recalled), "no longer dismissed"),
         (len(answer.restored), "restored"),
     )
@@ -116,7 +114,7 @@ def workers(answer: models.Workers) -> Renderable:
             worker.worker,
             task.task_id,
             task.queue,
-            shortened(task.title, TITLE_CHARS),
+            one_line(task.title),
             text_layout.moment(task.claimed_at),
             text_layout.moment(task.heard_at),
             text_layout.moment(task.expires_at),
@@ -124,7 +122,7 @@ def workers(answer: models.Workers) -> Renderable:
         for worker in answer.workers
         for task in worker.tasks
     )
-    columns = "worker, task, queue, title, since, last heartbeat, expires"
+    columns = "worker, task, queue, title*, since-, last heartbeat, expires-"
     table = text_layout.table(columns, held, none="No tasks are running.")
     silent = [
         Text(
@@ -179,7 +177,8 @@ def _changed(
 
 def _skipped(passed_over: dict[str, str]) -> list[str]:
     """Count the skipped tasks by reason."""
-    return [f"{number} skipped: {reason}" for reason, number in Counter(passed_over.values()).items()]
+    reasons = Counter(reason.replace(" requeued", " retried") for reason in passed_over.values())
+    return [f"{number} skipped: {reason}" for reason, number in reasons.items()]
 
 
 def _names(queues: dict[str, int]) -> str:

@@ -132,7 +132,9 @@ def _report(answer: StepReport) -> Renderable:
         for step in answer.steps
         if step.kind == "step"
     ]
-    values = (text_layout.table("step, key, input?, output?", rows, none=""), Text()) if rows else ()
+    values = [text_layout.table("step, key, input?, output?", rows, none=""), Text()] if rows else []
+    if any(cell.endswith("…") for row in rows for cell in row):
+        values.insert(1, Text("To see a step's whole input and output, add --step and its name.", "dim"))
     totals = _totals(answer.workflow, answer.steps) if answer.workflow else ()
     doubts = [_doubts(Doubts(answer.doubts, more=False))] if answer.doubts else []
     return Group(*values, _steps(answer), *(Text(visible(line)) for line in totals), *doubts)

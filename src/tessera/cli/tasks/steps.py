@@ -47,7 +47,7 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
         emit(next(each for each in reversed(report.steps) if each.key == key))
     latest = store.task(task_id, follow=True).task_id
     if latest != task_id:
-        options.hint(f"The task was requeued: tessera steps {latest}")
+        options.hint(f"The task was retried: tessera steps {latest}")
 
 
 @click.command()

@@ -11,7 +11,7 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable
 from tessera.cli.tasks.search_views import cost_tables
 from tessera.core.text.money import total_text
-from tessera.core.text.safe_text import shortened
+from tessera.core.text.safe_text import one_line
 from tessera.features.user_tasks.names import helper_queues
 from tessera.swarm.dependencies.task_status import Status, UserTask
 from tessera.swarm.open_session import root_of
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 COSTLIEST_MAX: Final = 20
-_TITLE_CHARS: Final = 60
 
 
 def table(store: Tessera, swarms: Sequence[str], task_ids: Container[str]) -> Renderable:
@@ -40,12 +39,12 @@ def table(store: Tessera, swarms: Sequence[str], task_ids: Container[str]) -> Re
                 _state(task, row),
                 row.commit and row.commit[:COMMIT_CHARS],
                 summary.cost_of(row) or None,
-                shortened(row.title, _TITLE_CHARS),
+                one_line(row.title),
             )
             for task, row in zip(tasks, rows, strict=True)
         ]
     none = "This page has only rounds and landings of the swarm's earlier tasks."
-    return text_layout.table("task, queue?, state, commit?, cost?, title", cells, none)
+    return text_layout.table("task, queue?, state, commit?, cost?, title*", cells, none)
 
 
 def show_costs(store: Tessera, swarms: Sequence[str], costs: models.Costs, *, by_task: bool) -> None:
@@ -68,11 +67,11 @@ def _cost_table(store: Tessera, swarms: Sequence[str]) -> Renderable:
             task_id,
             total_text(f"{totals[task_id]:.2f}", costs[task_id].count(None), short=True),
             len(costs[task_id]),
-            shortened(titles[task_id], _TITLE_CHARS),
+            one_line(titles[task_id]),
         )
         for task_id in sorted(totals, key=totals.__getitem__, reverse=True)[:COSTLIEST_MAX]
     )
-    return text_layout.table("costliest tasks, USD, runs, title", cells, none="")
+    return text_layout.table("costliest tasks, USD, runs, title*", cells, none="")
 
 
 def _state(task: UserTask, row: report.Row) -> str:

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Final
 
 from tessera import models
-from tessera.cli.common import text_layout
+from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.names import LITE
 from tessera.core.states import state_word
 from tessera.core.text import label_text
-from tessera.core.text.safe_text import shortened, visible
+from tessera.core.text.safe_text import one_line, visible
 
-TITLE_CHARS: Final = 50
-ERROR_CHARS: Final = 70
 IDS_SHOWN: Final = 10  # of a task's children or dependencies
 BRIEF_LINES: Final = 40
 
@@ -50,11 +50,11 @@ def _child_results(answer: models.ChildResults) -> Renderable:
             child.task_id,
             child.kind,
             shown_state(child.state, (answer.suspended or {}).get(child.task_id)),
-            shortened(redact(child.error or ""), ERROR_CHARS) or text_layout.short_or_none(child.output),
+            one_line(redact(child.error or "") or _output_text(child.output)),
         )
         for child in answer.children
     )
-    return text_layout.table("task, kind, state, result", rows, "No children.")
+    return text_layout.table("task, kind, state, result*", rows, "No children.")
 
 
 @view
@@ -67,7 +67,7 @@ def _tasks(answer: models.Tasks) -> Renderable:
     rows = (
         (
             task.task_id,
-            shortened(titles.get(task.task_id, ""), TITLE_CHARS),
+            one_line(titles.get(task.task_id, "")),
             task.queue,
             task.kind,
             "waiting" if task.wait_reason else state_word(task.state),
@@ -77,19 +77,27 @@ def _tasks(answer: models.Tasks) -> Renderable:
             task.failures,
             task.worker,
             text_layout.moment(task.updated_at),
-            shortened(error_summary(task.last_error), ERROR_CHARS)
-            if task.last_error and task.state != "done"
-            else None,
+            one_line(error_summary(task.last_error)) if task.last_error and task.state != "done" else None,
         )
         for task in answer.tasks
     )
     columns = (
-        "task, title?, queue, kind, state, waits for?, priority, attempts, failures, worker?, updated, error?"
+        "task, title*?, queue, kind-, state, waits for?, priority-, attempts-, failures-, worker-?, "
+        "updated-, error*?"
     )
     table = text_layout.table(columns, rows, none="No matching tasks.")
     if isinstance(answer, TitledTasks) and answer.swarm_table:
         return text_layout.Group(answer.swarm_table, Text(), table) if answer.tasks else answer.swarm_table
     return table
+
+
+def _output_text(output: object) -> str:
+    return "" if output is None else answer_text.whole(output)
+
+
+def section(heading: str, document: object) -> Renderable:
+    """Show a whole output under a heading. It has no frame, so that it can be copied."""
+    return Group(Text(), Text(heading, "bold"), Text(text_layout.flowed(answer_text.whole(document))))
 
 
 def _first_lines(lines: list[str], limit: int) -> str:
@@ -99,20 +107,22 @@ def _first_lines(lines: list[str], limit: int) -> str:
 
 @view
 def _task(answer: models.TaskView) -> Renderable:
+    words = text_tasks.words_of(answer.brief, answer.labels)
+    given = redact(text_layout.pretty(answer.brief) if words is None else words)
     facts = {
         "queue": _queue_summary(answer),
         "tried": text_layout.counted(attempt=answer.attempts, failure=answer.failures, park=answer.parks),
         **_state_details(answer),
-        "labels": label_text.encode(answer.labels or {}),
+        "labels": label_text.encode(text_tasks.without_mark(answer.labels or {})),
         "parent": answer.parent_id,
         "children": _first_lines(answer.children, IDS_SHOWN),
         "depends on": _first_lines(answer.depends_on, IDS_SHOWN),
-        "requeued from": answer.requeued_from,
-        "last error": redact(answer.last_error or "", json_text(answer.brief)),
+        "retry of": answer.requeued_from,
+        "last error": _with_plain_spaces(redact(answer.last_error or "", json_text(answer.brief))),
         "details": answer.last_error and f"tessera logs {answer.task_id} shows any traceback",
         "created": text_layout.moment(answer.created_at),
         "updated": text_layout.moment(answer.updated_at),
-        "brief": _first_lines(redact(text_layout.pretty(answer.brief)).split("\n"), BRIEF_LINES),
+        "input": _first_lines(_with_plain_spaces(given).split("\n"), BRIEF_LINES),
         "next": "\n".join(_next_steps(answer)),
     }
     return text_layout.Facts(
@@ -120,6 +130,11 @@ def _task(answer: models.TaskView) -> Renderable:
         facts,
         "waiting" if answer.wait_reason else answer.state,
     )
+
+
+def _with_plain_spaces(text: str) -> str:
+    """Replace tabs, CRLF and typographic spaces, which a labelled field would show as escapes."""
+    return re.sub("[\u00a0\u2000-\u200a\u202f\u3000]", " ", text.replace("\r\n", "\n")).expandtabs()
 
 
 def _state_details(task: models.TaskView) -> dict[str, str | None]:
@@ -149,7 +164,7 @@ def _next_steps(task: models.TaskView) -> list[str]:
     """Return the commands that the user is likely to run next."""
     name = task.task_id
     wait = f"tessera tasks wait {name}"
-    cancel = f"tessera tasks cancel {name} --reason REASON"
+    cancel = f"tessera cancel {name}"
     if task.wait_reason == "input":
         return [f"tessera answer {name} ANSWER", cancel]
     if task.wait_reason == "messages":
@@ -158,14 +173,14 @@ def _next_steps(task: models.TaskView) -> list[str]:
         return [f"tessera answer {name} allow", cancel]
     if (task.wait_reason or "").startswith("limit:"):
         return ["tessera limits show --all-queues", cancel]
-    claim = f"tessera work {task.queue} --worker NAME -- COMMAND"
+    claim = f"tessera work {task.queue} -- COMMAND"
     if task.kind == LITE:
         claim = f"tessera lite claim-next {task.queue} --agent AGENT --idempotency-key KEY"
     steps = {
         "ready": [claim, cancel],
         "leased": [wait, cancel],
         "waiting": [wait, cancel],
-        "done": [f"tessera tasks results {name}"],
+        "done": [f"tessera logs {name}"],
         "dead": [f"tessera logs {name}", f"tessera retry {name}"],
     }
     return steps.get("waiting" if task.wait_reason else task.state, [])
@@ -182,9 +197,9 @@ def _lease(answer: models.Lease) -> Renderable:
         "parent": answer.parent_id,
         "children": _outcomes(answer.children),
         "dependencies": _outcomes(answer.dependencies),
-        "inputs": "\n".join(f"park {i.park}: {text_layout.short(i.input)}" for i in answer.inputs),
+        "answers": "\n".join(f"park {i.park}: {text_layout.short(i.input)}" for i in answer.inputs),
         **_handover_fields(answer),
-        "brief": text_layout.pretty(answer.brief),
+        "input": text_layout.pretty(answer.brief),
         "next": f"tessera heartbeat {handle}\ntessera submit {handle} OUTPUT\n"
         f"tessera submit {handle} --failed --error TEXT",
     }
@@ -237,13 +252,13 @@ def _results(answer: models.Results) -> Renderable:
 
 
 def _result(answer: models.Result) -> Renderable:
-    facts = {
+    facts: dict[str, str | None] = {
         "by": f"{answer.worker}, token {answer.fencing_token}, {text_layout.moment(answer.submitted_at)}",
         "error": redact(answer.error or ""),
-        "output": None if answer.output is None and not answer.ok else text_layout.pretty(answer.output),
     }
     outcome = "ok" if answer.ok else "failed"
-    return text_layout.Facts(f"{answer.result_id}: {outcome}", facts, "done" if answer.ok else "dead")
+    summary = text_layout.Facts(f"{answer.result_id}: {outcome}", facts, "done" if answer.ok else "dead")
+    return summary if answer.output is None else Group(summary, section("Result", answer.output))
 
 
 def _queue_summary(task: models.TaskView | models.Lease) -> str:

@@ -1,16 +1,19 @@
-"""Turn the JSON output of a coding agent's task or a merge task into a line of readable text."""
+"""Turn a task's JSON output into readable text."""
 
 from __future__ import annotations
 
 import json
 
+from tessera.cli.common import answer_text
+
 
 def describe(text: str) -> str:
     """Summarize the JSON output of a coding or merge task, as in "landed in main as 5d1c0e7b9a3f".
 
-    Return `text` unchanged if it is the output of any other kind of task.
+    Return the whole output of any other kind of task.
     """
-    match json.loads(text):
+    output = json.loads(text)
+    match output:
         case {"landed": str(commit), "into": str(target), "branch": str(), **rest}:
             url = rest.get("pull_request")
             through = f", through {url}" if url else ""
@@ -22,4 +25,4 @@ def describe(text: str) -> str:
             return "accepted without changes" + (f" by {name}" if name else "")
         case {"answer": str(answer), "branch": str(branch), "commit": str(), "base": str()}:
             return f"on the branch {branch}: {answer}"
-    return text
+    return answer_text.whole(output)

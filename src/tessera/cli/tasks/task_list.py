@@ -1,0 +1,57 @@
+"""Print lists of tasks for people, with one row for each of the user's tasks."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from tessera.cli.common import render
+from tessera.cli.tasks import retries
+from tessera.cli.tasks.swarm_queues import swarm_queues
+from tessera.cli.tasks.views import TitledTasks
+from tessera.features.user_tasks.names import helper_queues
+from tessera.models import Overview, TaskLine, TaskView
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+
+def show(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
+    """Print a page of the tasks that match `filters`."""
+    is_filtered = filters["state"] or filters["kind"] or filters["labels"]
+    swarms = [] if is_filtered else swarm_queues(store, filters["queue"])
+    folded = {*swarms, *helper_queues(swarms)}
+    listing = retries.Listing()
+    lines: dict[str, TaskLine] = {}
+
+    def is_shown(task: TaskView) -> bool:
+        if task.queue in folded:  # the swarm's table finds its rows by their first ids
+            return True
+        retried_as = lines[task.task_id].requeued_as if task.task_id in lines else None
+        return listing.shows(task.task_id, task.state, retried_as=retried_as, retry_of=task.requeued_from)
+
+    def read(limit: int, after: str | None) -> tuple[list[TaskView], str | None]:
+        page = store.tasks(limit=limit, after=after, **filters)
+        overview = store.overview(limit=limit, after=after, **filters)
+        lines.update((line.task_id, line) for line in overview.tasks)
+        return list(filter(is_shown, page.tasks)), page.next
+
+    tasks, cursor = retries.filled_page(read, limit, after)
+    plain = [task for task in tasks if task.queue not in folded]
+    swarm_table = None
+    if len(plain) < len(tasks):
+        from tessera.cli.tasks import user_tasks
+
+        swarm_table = user_tasks.table(store, swarms, {task.task_id for task in tasks})
+    titles = {task_id: line.title for task_id, line in lines.items()}
+    render.show(TitledTasks(plain, cursor, titles, swarm_table))
+    listing.explain()
+
+
+def show_overview(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
+    """Print a page of the matching tasks with their workers and progress."""
+
+    def read(limit: int, after: str | None) -> tuple[list[TaskLine], str | None]:
+        page = store.overview(limit=limit, after=after, **filters)
+        return [line for line in page.tasks if not line.requeued_as], page.next
+
+    render.show(Overview(*retries.filled_page(read, limit, after)))
