@@ -10,7 +10,6 @@ import click
 
 from tessera import models
 from tessera.cli.common import options
-from tessera.cli.common.command_lines import command
 from tessera.cli.tasks import retries
 from tessera.cli.tasks.landing_hints import hint_at_redo
 from tessera.core.names import LAPSED
@@ -97,8 +96,11 @@ def find(
         page = _each_task_once(search, listing, limit, after, by_state="state" in filters)
     emit(page)
     listing.explain()
-    if words and not page.tasks:
-        options.hint(f"To search records and files:\n  {command('records', 'search', ' '.join(words))}")
+    if words and not page.tasks and not options.wants_json():
+        from tessera.cli.usage.unknown_tasks import for_empty_search
+
+        for hint in for_empty_search(store, words):
+            options.hint(hint)
 
 
 def _each_task_once(
