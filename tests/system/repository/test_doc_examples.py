@@ -60,7 +60,7 @@ PASTED = [
     ("docs/guides/tenants.md", "", ["research (tides) done", "$0.25 of $50"], []),
     ("docs/guides/erasing.md", "", ["Erased 1 task", "0 [] None"], ["Erased 1 task"]),
     ("docs/guides/applications.md", "", ["You said: hello", "$0.00140", "paid 500"], []),
-    ("docs/guides/deploying.md", "", ["`messages` differs", '"You said: Reply briefly'], None),
+    ("docs/guides/deploying.md", "", ["`messages` differs", ": You said: Reply briefly"], None),
     (
         "docs/guides/troubleshooting.md",
         "export TMPDIR=$PWD",
@@ -81,7 +81,7 @@ PASTED = [
     ("docs/guides/workers.md", "", ["{'words': 5}"], ["{'words': 5}"]),
     ("docs/tutorials/swarm.md", AGENT, ["Write a README of three lines"], ["Write a README of three lines"]),
     ("docs/guides/handover.md", "", ["Read b.py, not a.py.", "The board"], []),
-    ("docs/tutorials/tasks.md", "", ["The brief has no text.", '"words":3', '"words":2'], None),
+    ("docs/tutorials/tasks.md", "", ["The brief has no text.", "words: 3", "words: 2"], None),
     ("docs/guides/tasks.md", "", ['"subject":"Signing keys, again"'], []),
     ("docs/guides/backup.md", BACKUP, ["Restored "], ["Restored "]),
     ("docs/guides/upgrading.md", BACKUP, ["Restored "], ["Restored "]),
