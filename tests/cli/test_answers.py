@@ -147,3 +147,13 @@ def test_an_empty_store_suggests_a_first_task(cli, empty_store, view) -> None:
     cli(*shlex.split(cli(*view.split()).stdout.rpartition(": tessera ")[2]))
 
     assert "jobs" in cli("counts").stdout
+
+
+def test_the_next_commands_of_a_queued_task_work(cli, store, enqueue) -> None:
+    shown, other = (enqueue() for _ in range(2))
+    _, work, cancel = cli("tasks", "show", shown).stdout.split(" tessera ")
+
+    cli(*cancel.split())
+    cli(*work.replace("-- COMMAND", "--drain -- echo 1").split())
+
+    assert [store.task(each).state for each in (shown, other)] == ["cancelled", "done"]

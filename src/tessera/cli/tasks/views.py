@@ -164,7 +164,7 @@ def _next_steps(task: models.TaskView) -> list[str]:
     """Return the commands that the user is likely to run next."""
     name = task.task_id
     wait = f"tessera tasks wait {name}"
-    cancel = f"tessera cancel {name}"
+    cancel = f"tessera tasks cancel {name}"
     if task.wait_reason == "input":
         return [f"tessera answer {name} ANSWER", cancel]
     if task.wait_reason == "messages":
