@@ -110,4 +110,4 @@ def test_ctrl_c_leaves_the_task_queued(cli, store):
 def test_the_answers_for_a_file_are_printed_in_order(cli):
     with cli.process("work", "q", "--parallel", "2", "--", "tr", "a-z", "A-Z"):
         answered = cli("enqueue", "q", "--file", "-", "--wait", input=json.dumps(["one", "two"]))
-    assert answered.stdout == "# one\nONE\n\n# two\nTWO\n\n"
+    assert answered.stdout == "== one\nONE\n\n== two\nTWO\n\n"

@@ -189,7 +189,7 @@ def test_an_existing_id_with_another_brief_gets_a_warning(cli) -> None:
 
     again = cli("enqueue", "q", "k", '{"n": 2}', "--task-id", "a")
 
-    assert (again.stdout, again.stderr) == ("a\n", "warning: a already exists and keeps its original brief\n")
+    assert (again.stdout, again.stderr) == ("a\n", "warning: a already exists and keeps its original input\n")
     assert cli("enqueue", "q", "k", '{"n": 1.0}', "--task-id", "a").stderr == ""
 
 

@@ -106,7 +106,6 @@ def test_a_file_in_a_package_and_another_store(tmp_path: Path) -> None:
         (["broken:app"], "raise SystemExit(3)", "could not import broken"),
         (["pipeline:app", "--text"], "", "--text does not apply to a Python app"),
         (["q", "--worker", "w", "--queue", "q", "true"], "", "--queue applies only to MODULE:APP"),
-        (["a:b", "--", "true"], "", "Missing option '--worker'"),
         (["q", "--worker", "w"], "", "Missing argument '-- COMMAND...'"),
     ],
 )

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from importlib import import_module
 from keyword import iskeyword
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import click
 
 # heading -> command -> (module under `tessera.cli`, summary). The module defines a function named after the
 # command, unless it is given as `module:function`.
 Headings: TypeAlias = dict[str, dict[str, tuple[str, str]]]
+TYPED_WORDS: Final = "tessera.words"  # the key in `Context.meta` of the command line that hints refer to
 
 
 class Table(click.Group):

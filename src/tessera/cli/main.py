@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import click
 
-from tessera.cli.command_table import Headings, Table
+from tessera.cli.command_table import TYPED_WORDS, Headings, Table
 from tessera.cli.common import environment
 from tessera.core.errors import TesseraError
 from tessera.core.names import VERSION
@@ -153,7 +153,6 @@ Tasks and records are kept in the store, which is ./tessera.db or the one that t
 unless you set --store or TESSERA_STORE. You can shorten a task id to any unique prefix.
 
 Exit codes: 0 on success; 1 on failure, with "error: CODE: DETAIL" on stderr; 2 on incorrect usage."""
-_WORDS: Final = "tessera.words"  # the key in `Context.meta` of the command line that hints refer to
 
 
 class CommandError(click.ClickException):
@@ -215,7 +214,7 @@ class Commands(Table):
         if args[:2] != ["wake", "hook"]:  # an agent shows its user whatever a hook prints
             for name, intended in environment.misspelt(os.environ):
                 click.echo(f"warning: {name} is not a setting: did you mean {intended}?", err=True)
-        ctx.meta[_WORDS] = args
+        ctx.meta[TYPED_WORDS] = args
         if not self._runs_as_typed(ctx, args):
             from tessera.cli.usage.command_names import rewritten
 
@@ -246,11 +245,11 @@ class Commands(Table):
         except click.UsageError as error:
             from tessera.cli.usage import hints
 
-            raise hints.explained(error, ctx, ctx.meta.get(_WORDS, [])) from None
+            raise hints.explained(error, ctx, ctx.meta.get(TYPED_WORDS, [])) from None
         except TesseraError as error:
             from tessera.cli.usage import hints
 
-            raise CommandError(error, *hints.after_failure(error, ctx, ctx.meta[_WORDS])) from error
+            raise CommandError(error, *hints.after_failure(error, ctx, ctx.meta[TYPED_WORDS])) from error
         except OSError as error:
             if error.errno == errno.EPIPE:
                 raise  # the reader closed the pipe, and click exits silently
@@ -296,7 +295,7 @@ def help_(ctx: click.Context, words: tuple[str, ...], list_all: bool) -> None:
         formatter.write_text(REFERENCE)
         click.echo(formatter.getvalue(), nl=False)
         return
-    ctx.meta[_WORDS] = words
+    ctx.meta[TYPED_WORDS] = words
     line = translated(ctx, words)
     for word in (*line.path, *line.rest):
         if isinstance(ctx.command, click.Group):

@@ -2,90 +2,82 @@
 
 from __future__ import annotations
 
+import re
 import shlex
-from collections.abc import Collection
-from typing import Final
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING, Final
 
 import click
 
-_ARGUMENTS: Final = "tessera.typed_arguments"
+from tessera.cli.command_table import TYPED_WORDS
+
+if TYPE_CHECKING:
+    from tessera.cli.usage.parsing import CommandLine
+
+_STORE_FLAGS: Final = {"url": "--store", "key_file": "--key-file"}
+_DATABASE_URL: Final = r"\bpostgres(ql)?(\+\w+)?://.*"
 
 
-class Repeatable(click.Command):
-    """A command that remembers its arguments as they were typed, for `repeated` and `with_arguments`."""
+def shown(*words: str) -> str:
+    """Return a `tessera` command for the shell, with the user's top-level `--store`, but without secrets."""
+    from tessera.core.credentials.redaction import redact
+    from tessera.core.text.safe_text import visible
+    from tessera.storage.postgres import redacted
 
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        ctx.meta[_ARGUMENTS] = tuple(args)
-        return super().parse_args(ctx, args)
+    store = click.get_current_context().find_root().params.get("store")
+    prefix = ["tessera", "--store", store] if store else ["tessera"]
+    public = [re.sub(_DATABASE_URL, lambda url: redacted.shown(url[0]), word) for word in (*prefix, *words)]
+    return visible(redact(shlex.join(map(redact, public))))
 
 
 def command(*words: str) -> str:
-    """Return a `tessera` command for the store and key file that the running command was given."""
-    from tessera.core.locations.store_urls import is_database
-    from tessera.core.text.safe_text import visible
-    from tessera.storage.postgres.redacted import shown
-
+    """Return another command for the store and key file that the running command was given."""
     ctx = click.get_current_context()
     flags = []
-    if url := _typed(ctx, "url") or _typed(ctx.find_root(), "store"):
-        flags += ["--store", shown(url) if is_database(url) else url]
-    if key_file := _typed(ctx, "key_file"):
-        flags += ["--key-file", key_file]
-    return visible(shlex.join(["tessera", *_with_flags(words, flags)]))
+    for name, flag in _STORE_FLAGS.items():
+        if _is_typed(ctx, name):
+            flags += [flag, ctx.params[name]]
+    return shown(*_with_flags(words, flags))
 
 
 def repeated(*flags: str) -> str:
     """Return the running command with further flags."""
-    (first, *others), typed = _typed_words()
-    return command(_name(), first, *typed, *flags, *(["--", *others] if others else []))
+    return shown(*_with_flags(_running().words, flags))
 
 
 def with_arguments(*arguments: str) -> str:
     """Return the running command with its flags, but other arguments."""
-    _, typed = _typed_words()
-    return command(_name(), *_with_flags(arguments, typed))
+    line = _running()
+    return shown(*line.path, *_with_flags(arguments, line.options))
+
+
+def corrected(mistake: str, correction: str) -> str | None:
+    """Return the running command with one word replaced, or None unless it has that word exactly once."""
+    line = _running()
+    words = [*line.arguments, *line.options]
+    if words.count(mistake) != 1:
+        return None
+    words[words.index(mistake)] = correction
+    return shown(*line.path, *words, *line.tail)
 
 
 def flags_of(names: Collection[str]) -> str:
     """Return the flags of the named parameters that the user typed, as in "--delay and --title"."""
     ctx = click.get_current_context()
-    return " and ".join(
-        each.opts[0] for each in ctx.command.params if each.name in names and _is_typed(ctx, each.name)
-    )
+    typed = [each for each in ctx.command.params if each.name in names and _is_typed(ctx, each.name)]
+    return " and ".join(each.opts[0] for each in typed)
 
 
-def _with_flags(words: tuple[str, ...], flags: list[str]) -> list[str]:
+def _running() -> CommandLine:
+    from tessera.cli.usage.command_names import translated
+
+    root = click.get_current_context().find_root()
+    return translated(root, root.meta[TYPED_WORDS])
+
+
+def _with_flags(words: Sequence[str], flags: Sequence[str]) -> list[str]:
     end = words.index("--") if "--" in words else len(words)
     return [*words[:end], *flags, *words[end:]]
-
-
-def _name() -> str:
-    return str(click.get_current_context().command.name)
-
-
-def _typed_words() -> tuple[list[str], list[str]]:
-    """Return the arguments and the flags of a `Repeatable`, except the flags that `command` adds."""
-    ctx = click.get_current_context()
-    values, _, params = ctx.command.make_parser(ctx).parse_args(list(ctx.meta[_ARGUMENTS]))
-    arguments: list[str] = []
-    flags: list[str] = []
-    for param in dict.fromkeys(params):
-        if param.name in ("url", "key_file") or not _is_typed(ctx, param.name):
-            continue
-        value = values[param.name]
-        for each in value if isinstance(value, list | tuple) else [value]:
-            if not isinstance(param, click.Option):
-                arguments.append(each)
-            elif param.is_flag:
-                flags.append(param.opts[0] if each else param.secondary_opts[0])
-            else:
-                flags += [param.opts[0], each]
-    return arguments, flags
-
-
-def _typed(ctx: click.Context, name: str) -> str | None:
-    """Return a parameter's value if it is on the command line."""
-    return ctx.params.get(name) if _is_typed(ctx, name) else None
 
 
 def _is_typed(ctx: click.Context, name: str) -> bool:

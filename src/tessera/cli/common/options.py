@@ -349,10 +349,14 @@ class Documents(Document):
         self._limit = limit
 
     def _read(self, value: str) -> Any:
-        from tessera.core.documents.json_documents import documents
+        from tessera.core.documents.json_documents import DocumentTooLarge, documents
 
         with cast(BinaryIO, click.open_file(value.removeprefix("@"), "rb")) as file:
-            return [document for _, document in islice(documents(TextReader(file).read), self._limit + 1)]
+            found = islice(documents(TextReader(file).read), self._limit + 1)
+            try:
+                return [document for _, document in found]
+            except DocumentTooLarge as error:
+                self.fail(str(error))
 
 
 class TextArgument(click.ParamType[str]):

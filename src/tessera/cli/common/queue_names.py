@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from tessera.cli.common.command_lines import command
+from tessera.cli.common.command_lines import command, corrected
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 
 if TYPE_CHECKING:
@@ -28,9 +28,14 @@ def suggesting_queues(store: Tessera) -> Iterator[None]:
         unknown = _UNKNOWN.search(error.detail)
         if not unknown:
             raise
-        detail = error.detail.replace(unknown[2], queue_hint(store, unknown[1]) or unknown[2])
-        define = command("queues", "define", unknown[1])
-        raise NotFound(f"{detail}\nTo create the queue: {define}", **error.extra) from error
+        name = unknown[1]
+        lines = [error.detail]
+        if similar := _most_similar(store, name):
+            lines = [error.detail.replace(unknown[2], f": did you mean {similar}?")]
+            if again := corrected(name, similar):
+                lines.append(f"If so: {again}")
+        lines.append(f"To create the queue: {command('queues', 'define', name)}")
+        raise NotFound("\n".join(lines), **error.extra) from error
 
 
 def naming_the_queue(missing_store: NotFound) -> NotFound:
@@ -50,7 +55,7 @@ def create_if_missing(store: Tessera, name: str) -> None:
     from tessera.core.locations.store_urls import is_file
 
     params = click.get_current_context().params
-    if is_file(params["url"]) and not queue_hint(store, name):
+    if is_file(params["url"]) and _most_similar(store, name) is None:
         with suppress(Forbidden, ScopeDenied):  # adding the task then reports the missing queue
             store.define_queue(name)
             click.echo(f"created a new queue: {name}", err=True)
@@ -61,9 +66,13 @@ def queue_hint(store: Tessera, name: str) -> str:
 
     Return an empty string if no queue has a similar name.
     """
+    similar = _most_similar(store, name)
+    return f": did you mean {similar}?" if similar else ""
+
+
+def _most_similar(store: Tessera, name: str) -> str | None:
     from tessera.core.documents.decoding_errors import nearest
 
     with suppress(TesseraError):  # the original error is enough
-        if closest := nearest(name, [queue.name for queue in store.queues()]):
-            return f": did you mean {closest}?"
-    return ""
+        return nearest(name, [queue.name for queue in store.queues()])
+    return None

@@ -72,8 +72,10 @@ def claim(
       tessera claim builds tests --worker w1 --limit 10
     """
     if worker is None:
+        import platform
+
         # The lease outlives this command, so it is named after the calling shell or script.
-        worker = f"{os.uname().nodename}:{os.getppid()}"[:WORKER_CHARS_MAX]
+        worker = f"{platform.node()}:{os.getppid()}"[:WORKER_CHARS_MAX]
     request = options.given(**request)
     response: models.Lease | models.Leases | models.Empty
     if limit is None:

@@ -11,6 +11,7 @@ import msgspec
 from tessera.cli.common import byte_streams, command_lines, options
 from tessera.cli.common.queue_names import EXAMPLE_QUEUE
 from tessera.cli.maintenance.commands import progress
+from tessera.cli.tasks.file_options import TASK_FILES
 from tessera.core.canonical_json import strict_json
 from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import TextReader
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 _RESUME: Final = "Earlier lines may have been imported. To resume, import an intact copy of the file."
-_TASK_FILES: Final = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".md", ".txt")
 
 
 @click.command("export")
@@ -93,7 +93,7 @@ def import_(store: Tessera, emit: Any, file: BinaryIO) -> None:
 def _other_command(file: BinaryIO) -> str:
     """Return advice for a file that is not an export."""
     name = str(getattr(file, "name", ""))
-    if not name.lower().endswith(_TASK_FILES):
+    if not name.lower().endswith(TASK_FILES):
         return "If the file is a backup, use `tessera restore`."
     enqueue = command_lines.command("enqueue", EXAMPLE_QUEUE, "--file", name)
     return f"\n`import` reads only exports. To add the tasks in this file:\n  {enqueue}"

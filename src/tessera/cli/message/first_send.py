@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from tessera.cli.usage.suggestions import shown
+from tessera.cli.common.command_lines import shown
 from tessera.core.errors import NotFound
 from tessera.messages import AgentId
 from tessera.messages.errors import AmbiguousAgent

@@ -89,4 +89,4 @@ def _print(result: TaskResult, emit: Any, *, with_title: bool) -> None:
         click.echo(f"Retry: {command('retry', result.task_id)}", err=True)
     else:
         answer = "" if result.output is None else text_layout.flowed(answer_text.whole(result.output))
-        click.echo(f"# {visible(result.title)}\n{answer}\n" if with_title else answer)
+        click.echo(f"== {visible(result.title)}\n{answer}\n" if with_title else answer)

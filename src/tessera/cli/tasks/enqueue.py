@@ -76,7 +76,7 @@ def _refuse(names: Collection[str], problem: str) -> None:
         raise click.UsageError(f"{flags} {problem}")
 
 
-@click.command(cls=command_lines.Repeatable)
+@click.command()
 @options.queue
 @click.argument("arguments", metavar="[WORDS | KIND JSON]", nargs=-1)
 @click.option(
@@ -199,5 +199,5 @@ def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:
         queue_names.create_if_missing(store, fields["queue"])
         result = store.door.call("enqueue", request)
     if isinstance(result, models.EnqueuedElsewise):
-        click.echo(f"warning: {result.task_id} already exists and keeps its original brief", err=True)
+        click.echo(f"warning: {result.task_id} already exists and keeps its original input", err=True)
     return str(result.task_id)

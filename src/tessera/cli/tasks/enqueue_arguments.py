@@ -15,17 +15,17 @@ import click
 
 from tessera.cli.common import command_lines, options
 from tessera.cli.common.queue_names import EXAMPLE_QUEUE
+from tessera.cli.tasks.file_options import TASK_FILES
 from tessera.core import text_tasks
 from tessera.core.names import NAME_PATTERN
 
 _EXAMPLE_WORDS: Final = "Summarise the Q3 report"
 _EXAMPLE_JSON: Final = '{"text": "hello"}'
-_TASK_FILES: Final = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".md", ".txt")
 
 
 def check_queue(queue: str, *, has_task: bool) -> None:
     """Refuse a first argument that cannot be a queue, before a store is created for it."""
-    if not has_task and queue.lower().endswith(_TASK_FILES) and os.path.isfile(queue):
+    if not has_task and queue.lower().endswith(TASK_FILES) and os.path.isfile(queue):
         raise _refusal("the queue's name comes first", EXAMPLE_QUEUE, "--file", queue)
     if re.search(NAME_PATTERN, queue):
         return
@@ -78,7 +78,7 @@ def _check_words(queue: str, words: str) -> None:
     if names_file or _is_object(words):
         problem = "JSON input needs --input. To add it as words, pass it on standard input"
         raise _refusal(problem, queue, "--input", words)
-    if words.lower().endswith(_TASK_FILES) and os.path.isfile(words):
+    if words.lower().endswith(TASK_FILES) and os.path.isfile(words):
         meant = command_lines.with_arguments(queue, "--file", words)
         click.echo(f"warning: the task is only the file's name. To add the tasks in it: {meant}", err=True)
 

@@ -82,9 +82,9 @@ class Sender:
     def _warn(self, message: str) -> None:
         self._warnings += 1
         if self._warnings <= WARNINGS_MAX:
-            click.echo(f"warning: {message} and keeps its original brief", err=True)
+            click.echo(f"warning: {message} and keeps its original input", err=True)
         elif self._warnings == WARNINGS_MAX + 1:
-            click.echo("warning: more tasks already exist and keep their original briefs", err=True)
+            click.echo("warning: more tasks already exist and keep their original inputs", err=True)
 
 
 def store_all(sender: Sender, tasks: Iterable[FileTask], run: str, stored: int) -> Generator[list[str]]:

@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from tessera.cli.common.command_lines import shown
 from tessera.cli.common.queue_names import EXAMPLE_QUEUE
 from tessera.cli.usage import command_names, suggestions
 from tessera.cli.usage.parsing import CommandLine
@@ -37,6 +38,8 @@ def explained(error: click.UsageError, root: click.Context, words: Sequence[str]
     line = command_names.translated(root, words)
     if isinstance(error, click.exceptions.NoArgsIsHelpError):
         return error  # the group's help, which has examples
+    if isinstance(error, click.BadParameter) and error.param_hint == "'FILE'":
+        return error  # the mistake is inside the file
     if isinstance(error, click.NoSuchOption | click.NoSuchCommand):
         message = error.message  # without click's suggestions, which include distant spellings
     else:
@@ -61,16 +64,16 @@ def after_failure(error: TesseraError, root: click.Context, words: Sequence[str]
     version = error.extra.get("current_version")
     if version and "--expected-version" in line.flags and not line.has("--expected-version"):
         line.options += ["--expected-version", str(version)]
-        return [_section("To replace it", [suggestions.shown(*line.words)])]
+        return [_section("To replace it", [shown(*line.words)])]
     if line.name == "init" and "not in a git repository" in error.detail:
-        enqueue = suggestions.shown("enqueue", EXAMPLE_QUEUE, "Summarise the Q3 report")
+        enqueue = shown("enqueue", EXAMPLE_QUEUE, "Summarise the Q3 report")
         return [_section("`init` is for coding agents. A queue needs no setup", [enqueue])]
     if line.name == "schedules define" and "brief" in error.detail:
         return [_examples(line)]
     if line.name == "verify" and suggestions.has_task_id(line):
         return _offers([line])
     if line.name == "import" and "not an export" in error.detail and line.arguments:
-        enqueue = suggestions.shown("enqueue", EXAMPLE_QUEUE, "--file", *line.arguments, *line.options)
+        enqueue = shown("enqueue", EXAMPLE_QUEUE, "--file", *line.arguments, *line.options)
         return [_section("To add the tasks in this file", [enqueue])]
     return []
 
@@ -102,7 +105,7 @@ def _for_command(line: CommandLine, error: click.UsageError) -> list[str]:
     """Return advice for a command whose options or arguments are wrong."""
     corrected = suggestions.completed(CommandLine(line.root, [*line.path, *line.rest], guessing=True))
     if corrected and corrected != line.words:
-        return [_section("Did you mean", [suggestions.shown(*corrected)])]
+        return [_section("Did you mean", [shown(*corrected)])]
     paragraphs = [_ADVICE[flag] for flag in line.unknown[:1] if flag in _ADVICE]
     if corrected is None:
         paragraphs += _offers(other for other in command_names.mistaken_for(line) if _is_better(other, line))
@@ -123,7 +126,7 @@ def _offers(lines: Iterable[CommandLine]) -> list[str]:
     offers: dict[click.Command, str] = {}
     for line in lines:
         words = suggestions.completed(line)
-        commands = [suggestions.shown(*words)] if words else suggestions.examples(line.command)
+        commands = [shown(*words)] if words else suggestions.examples(line.command)
         summary = line.command.get_short_help_str(limit=78).removesuffix(".")
         offers.setdefault(line.command, _section(summary, commands))
     return list(offers.values())[:SUGGESTIONS_MAX]

@@ -6,7 +6,6 @@ import inspect
 import json
 import os
 import re
-import shlex
 from collections.abc import Sequence
 from typing import Final
 
@@ -15,21 +14,10 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.queue_names import EXAMPLE_QUEUE
 from tessera.cli.usage.parsing import CommandLine
-from tessera.core.credentials.redaction import redact
-from tessera.core.text.safe_text import visible
 
 EXAMPLE_RECORD_STORE: Final = "notes"
 EXAMPLES_SHOWN_MAX: Final = 3
 _TASK_ID: Final = re.compile(r"(t_|do-)[0-9a-f]+")
-_URL: Final = re.compile(r"\bpostgres(ql)?://.*")
-
-
-def shown(*words: str) -> str:
-    """Return a `tessera` command for the shell, with the user's top-level `--store`, but without secrets."""
-    store = click.get_current_context().find_root().params.get("store")
-    prefix = ["tessera", "--store", store] if store else ["tessera"]
-    public = [_URL.sub(lambda url: options.without_password(url[0]), word) for word in (*prefix, *words)]
-    return visible(redact(shlex.join(map(redact, public))))
 
 
 def examples(command: click.Command) -> list[str]:

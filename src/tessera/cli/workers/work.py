@@ -115,7 +115,7 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
     return None
 
 
-@click.command(cls=command_lines.Repeatable)
+@click.command()
 @click.argument("queue", metavar="QUEUE|MODULE:APP", shell_complete=options.complete_queues)
 @click.option("--worker", metavar="NAME", help="The worker's name.  [default: HOST:PID]")
 @click.option(
