@@ -114,15 +114,14 @@ def _advice(name: str) -> str:
     """Return the end of the error message for an unknown name, with the name to use."""
     if name.startswith("_"):
         return ""
+    from tessera.core import python_examples
     from tessera.core.synonyms import meanings
 
-    known = [meaning.name for meaning in meanings(name) if meaning.name in __dir__()]
-    if known and known[0] != "open":
-        return f": use tessera.{known[0]}"
-    return (
-        '. To add a task: store = tessera.open("tessera.db"); store.define_queue("jobs"); '
-        'store.enqueue("jobs", "Summarise the Q3 report")'
-    )
+    known = next((meaning.name for meaning in meanings(name) if meaning.name in __dir__()), None)
+    if known is None:
+        return ""
+    example = {"open": python_examples.QUEUE, "App": python_examples.PIPELINE}.get(known)
+    return f": use tessera.{known}" + (f", as in:\n\n{example}\n" if example else "")
 
 
 def __dir__() -> list[str]:

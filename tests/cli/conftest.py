@@ -185,3 +185,12 @@ def outage(store: Tessera) -> Outage:
 def enqueue(store: Tessera) -> Callable[..., str]:
     """A function that adds a task to `q` and returns its id."""
     return lambda **spec: store.enqueue({"queue": "q", "kind": "k", "brief": {}, **spec})
+
+
+@pytest.fixture
+def fake_claude(cli: Cli, tmp_path: Path) -> None:
+    """Put a `claude` on the PATH that answers in capitals, for the hints that suggest it."""
+    program = tmp_path / "claude"
+    program.write_text("#!/bin/sh\ntr a-z A-Z\n")
+    program.chmod(0o755)
+    cli.env["PATH"] = f"{tmp_path}:{os.environ['PATH']}"

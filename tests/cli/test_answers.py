@@ -110,7 +110,7 @@ def test_results_take_a_queue_before_a_task(any_cli, store, enqueue) -> None:
     assert "first" in any_cli(*hinted(any_cli("results", generated, "--kind", "k", code=2))).stdout
 
 
-def test_missing_results_are_explained(cli, store) -> None:
+def test_missing_results_are_explained(cli, store, fake_claude) -> None:
     task_id = cli(*hinted(cli("results", "q"))).stdout.strip()
     queued = cli("results", "q")
     watch = hinted(cli("results", task_id))
@@ -119,8 +119,8 @@ def test_missing_results_are_explained(cli, store) -> None:
     store.define_queue("q", paused=False)
 
     assert "No results yet: 1 queued." in queued.stderr
-    *work, separator, _ = hinted(queued)
-    cli(*work, "--drain", separator, "tr", "a-z", "A-Z")
+    work, *arguments = hinted(queued)
+    cli(work, "--drain", *arguments)
 
     assert "SAY HELLO" in cli(*watch).stdout
     assert "SAY HELLO" in cli(*hinted(cli("results", "q", "--state", "failed"))).stdout
@@ -154,6 +154,6 @@ def test_the_next_commands_of_a_queued_task_work(cli, store, enqueue) -> None:
     _, work, cancel = cli("tasks", "show", shown).stdout.split(" tessera ")
 
     cli(*cancel.split())
-    cli(*work.replace("-- COMMAND", "--drain -- echo 1").split())
+    cli(*work.replace("-- claude -p", "--drain -- echo 1").split())
 
     assert [store.task(each).state for each in (shown, other)] == ["cancelled", "done"]

@@ -1,9 +1,7 @@
 """`tessera enqueue --wait`."""
 
 import json
-import os
 import signal
-from pathlib import Path
 
 import pytest
 
@@ -52,10 +50,7 @@ def test_a_cancellation_is_a_failure(cli, store, lease):
     assert "t was cancelled: not needed" in cli(*WAIT, code=1).stderr
 
 
-def test_without_a_worker_it_says_how_to_start_one(cli, tmp_path):
-    Path("claude").write_text("#!/bin/sh\ntr a-z A-Z\n")
-    Path("claude").chmod(0o755)
-    cli.env["PATH"] = f"{tmp_path}:{os.environ['PATH']}"
+def test_without_a_worker_it_says_how_to_start_one(cli, fake_claude):
     work, later = suggested(reason(cli))
     cli(work[0], "--drain", *work[1:])
     assert "HELLO" in cli(*later).output

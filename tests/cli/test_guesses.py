@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import subprocess
+import sys
 from pathlib import Path
 
 import click
@@ -39,7 +40,7 @@ def cli(cli: Cli, store: Tessera, tmp_path: Path) -> Cli:
 
 def suggested(text: str) -> list[str]:
     """Return the commands in an error's hints, without the general examples."""
-    return re.findall(r"^  tessera (.*)", text.partition("Example:")[0], re.MULTILINE)
+    return re.findall(r"^  tessera (.*?)(?: &&)?$", text.partition("Example:")[0], re.MULTILINE)
 
 
 @pytest.mark.parametrize(
@@ -109,8 +110,16 @@ def test_synonyms_run(cli: Cli, url: str) -> None:
         ("export q --format csv", 2, "results q --csv"),
         ("enqueue q x --priorty 1", 2, "enqueue q x --priority 1"),
         ("worker --drain -- sh -c cat", 2, "work jobs --drain -- sh -c cat"),
-        ("claim q --lease 60", 2, "queues define jobs --lease-seconds 60"),
-        ("enqueue q x --retries 5", 2, "queues define jobs --max-attempts 5"),
+        ("put config 1", 2, "records put notes config 1"),
+        ("claim --agent ada", 2, "claim jobs --worker ada"),
+        ("wait --queue jobs --timeout 0", 2, "claim jobs --wait 0"),
+        ("add 'a b' --queue jobs --payload {}", 2, "enqueue jobs --title 'a b' --input '{}'"),
+        ("worker --queue jobs --exec 'wc -w' --until-empty", 2, "work jobs --drain -- sh -c 'wc -w'"),
+        ("heartbeat t_01 --agent w", 2, "heartbeat t_01 TOKEN"),
+        ("heartbeat t_01 --lease 5m", 2, "heartbeat t_01 TOKEN"),
+        ("submit t_01 --result 1", 2, "submit t_01 TOKEN 1"),
+        ("submit t_01 --agent w --result 'a b'", 2, """submit t_01 TOKEN '"a b"'"""),
+        ("fail t_01 --agent w --reason x", 2, "submit t_01 TOKEN --failed --error x"),
         ("--json status", 2, "status --json"),
         ("--store new.db put k 'a b'", 2, """--store new.db records put notes k '"a b"'"""),
         ("records get ship", 2, "records get notes ship"),
@@ -129,7 +138,41 @@ def test_a_hint_is_a_command_that_works(cli: Cli, store: Tessera, typed: str, co
 
     assert suggested(cli(*shlex.split(typed), code=code).stderr)[0] == meant
     assert store.events() == events
-    cli(*shlex.split(meant))
+    cli(*shlex.split(meant.replace("TOKEN", "1")))
+
+
+@pytest.mark.parametrize(
+    ("typed", "setting", "value"),
+    [("claim q --lease 5m", "lease_seconds", 300), ("enqueue q x --attempts 5", "max_attempts", 5)],
+)
+def test_a_setting_of_the_queue_is_moved_there(cli, store, typed, setting, value):
+    define, again = suggested(cli(*typed.split(), code=2).stderr)
+    cli(*define.split())
+    cli(*again.split())
+    assert typed.startswith(again)
+    assert getattr(store.define_queue("q"), setting) == value
+
+
+def test_an_unknown_option_lists_the_common_ones(cli):
+    assert "--drain" in cli("work", "q", "--stop-at-the-end", "--", "cat", code=2).stderr
+
+
+def test_reading_an_agent_leads_to_its_inbox(cli):
+    cli("mail", "agents", "add", "h.bob")
+    cli("mail", "send", "bob", "hello", "--as", "bob", "--subject", "Greeting")
+    [inbox] = suggested(cli("mail", "read", "bob", code=2).stderr)
+    assert "Greeting" in cli(*inbox.split()).stdout
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("name", "printed"), [("connect", "Sales rose.\n"), ("pipeline", "HELLO\n")])
+def test_the_program_in_a_hint_runs(cli, name, printed):
+    with pytest.raises(AttributeError) as raised:
+        getattr(tessera, name)
+    program = str(raised.value).partition("\n\n")[2]
+    Path("program.py").write_text(program)
+    assert subprocess.check_output([sys.executable, "program.py"], text=True) == printed
+    assert program.splitlines()[-1] in cli("python", code=2).stderr
 
 
 @pytest.mark.parametrize(
@@ -143,7 +186,6 @@ def test_a_hint_is_a_command_that_works(cli: Cli, store: Tessera, typed: str, co
         "tasks dismiss --message x",
         "cancel t_01 --reason a --comment b",
         "requeue --task t_01 --task t_02",
-        "submit t_01 --result 1",
     ],
 )
 def test_a_distant_or_conflicting_option_gets_only_examples(cli: Cli, typed: str) -> None:
@@ -202,7 +244,7 @@ def test_backup_says_how_to_back_up_mail(cli: Cli) -> None:
 
 
 def test_every_synonym_means_something() -> None:
-    known = {*STATES, *dir(tessera), *dir(Tessera)}
+    known = {"--command", *STATES, *dir(tessera), *dir(Tessera)}
     for path, _ in commands():
         line = CommandLine(ROOT, path.split()[1:])
         known |= {line.name, line.path[-1], *line.flags}

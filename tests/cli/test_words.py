@@ -107,6 +107,7 @@ def test_a_command_gets_all_of_an_input_that_has_further_fields(cli, store, enqu
         (["jobs", '{"a": 1}'], "task", {"a": 1}),
         (["jobs", "@one.json"], "task", {"a": 1}),
         (["jobs", "@rows.csv"], "task", {"name": "x"}),
+        (["Fix the bug", "--input", '{"a": 1}'], "task", {"a": 1}),
         (["rows.csv"], "task", {"name": "x"}),
     ],
 )
@@ -197,6 +198,7 @@ def test_in_a_terminal_text_for_a_json_task_stops_the_worker_after_one_run(cli, 
         [sys.executable, "-m", "tessera.cli.main", *work], "stderr", env=cli.env, check=False
     )
     assert ran.returncode == 1
+    assert len(ran.stderr.splitlines()[0]) <= 80
     assert Path("runs").read_text() == "x\n" * (words + 1)
     assert store.task(task_id).failures == 0
     cli(*suggested(ran.stderr)[-1])

@@ -22,14 +22,17 @@ def start() -> None:
         metrics.serve(port)
 
 
-def log_to_stderr() -> ExitStack:
+def log_to_stderr(*, is_watched: bool = False) -> ExitStack:
     """Log to standard error in the format `TESSERA_LOG`. Return a context manager that undoes this.
 
     The root logger is left to the application. Its records get the same format while it has no handler.
+    If a person is watching, lines are short unless `TESSERA_LOG` is set.
     """
     undo = ExitStack()
     handler = logging.StreamHandler()
-    handler.setFormatter(LogFormatter(runtime.real_runtime(), settings.for_worker(os.environ).log == "json"))
+    as_json = settings.for_worker(os.environ).log == "json"
+    is_short = is_watched and not os.environ.get("TESSERA_LOG")
+    handler.setFormatter(LogFormatter(runtime.real_runtime(), as_json, is_short=is_short))
     package = logging.getLogger("tessera")
     worker = logging.getLogger("tessera.worker")
     undo.callback(package.removeHandler, handler)

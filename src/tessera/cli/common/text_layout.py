@@ -34,7 +34,7 @@ NATURAL_WIDTH: Final = 10_000
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 LONG_TEXT: Final = 60  # characters of a document shown in a summary
 WIDTH_MIN: Final = 40
-CUT_NOTE: Final = "Shortened to fit. To see everything, add `| cat` to the command."
+CUT_NOTE: Final = "Shortened to fit. With --json or in a pipe (`| cat`), nothing is cut."
 # Variables that make rich treat a pipe as a terminal.
 _FORCE_TERMINAL: Final = ("FORCE_COLOR", "TTY_COMPATIBLE")
 

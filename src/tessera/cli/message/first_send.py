@@ -30,7 +30,7 @@ def advice(mail: Mail, sender: str | None, recipient: str | None) -> str:
     draft = _typed_options("message", "subject", "in_reply_to", "tags", "wake", "idempotency_key")
     if "--message" not in draft and sys.stdin.isatty():
         draft += ["--message", "Hello"]
-    commands = [shown("mail", "agents", "add", address, *catalog) for address in missing]
+    commands = [shown("mail", "agents", "add", address, *catalog) + " &&" for address in missing]
     commands.append(shown("mail", "send", reader, "--as", author, *draft, *catalog))
     return "\n  ".join(["\n\nThe sender and the recipient each need an address:", *commands])
 

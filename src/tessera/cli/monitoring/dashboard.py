@@ -421,7 +421,9 @@ def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
     for name, health in queues.items():
         text = f"{health.ready} queued, but no worker is claiming"
         age = duration(health.oldest_ready_age_seconds or 0)
-        problem = Problem("stalled", f"{text} (for {age})", f"tessera work {name} -- COMMAND", name)
+        problem = Problem(
+            "stalled", f"{text} (for {age})", f"tessera work {name} --worker NAME -- COMMAND", name
+        )
         yield Row(f"stalled {name}", ("stalled", text, age, "", name), name, problem=problem)
 
 

@@ -16,7 +16,6 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.limits import SECOND_US
 from tessera.core.states import ENDED_STATES
 from tessera.core.text.safe_text import visible
-from tessera.features.queue.state import titles
 from tessera.library.queue_results import TaskResult, result_of
 
 if TYPE_CHECKING:
@@ -72,10 +71,8 @@ def _awaited(store: Tessera, task_id: str, until_us: float, runtime: Runtime) ->
 
 
 def _result(store: Tessera, task: TaskView) -> TaskResult:
-    brief = json_text(task.brief)
-    title = click.get_current_context().params["title"] or titles.of_brief(brief)
     result = result_of(task, None, store.results(task.task_id))
-    return replace(result, title=titles.displayed(title, brief))
+    return replace(result, title=store.handover(task.task_id).title)
 
 
 def _print(result: TaskResult, emit: Any, *, with_title: bool) -> None:

@@ -50,7 +50,7 @@ def _reads_task(body: options.Body) -> options.Body:
         has_file = params["file"] is not None
         has_input = params["brief"] is not None
         if arguments and (has_file or has_input):
-            raise click.UsageError("give only one of WORDS, --file and --input. For a kind, use --kind")
+            raise click.UsageError("a task's input is either words, JSON or a file. For a kind, use --kind")
         if has_file:
             _refuse(_ONLY_FOR_ONE_TASK, "cannot be used with --file")
         else:

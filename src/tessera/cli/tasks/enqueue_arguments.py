@@ -33,6 +33,8 @@ def check_queue(queue: str, *, has_task: bool) -> None:
         raise _refusal("the queue's name comes first", EXAMPLE_QUEUE, queue)
     name = "-".join(re.findall("[a-z0-9]+", queue.lower()))[:64] or EXAMPLE_QUEUE
     arguments = click.get_current_context().params["arguments"]
+    if " " in queue and not arguments:
+        raise _refusal("the queue's name comes first", EXAMPLE_QUEUE, "--title", queue)
     raise _refusal("a queue's name has up to 64 lowercase letters, digits or . _ -", name, *arguments)
 
 

@@ -37,7 +37,8 @@ def about_queue(store: Tessera, queue: str | None, *, is_empty: bool) -> None:
         if unfinished:
             options.hint(f"No results yet: {unfinished}." if is_empty else f"\nNot finished: {unfinished}.")
             if queue and queued and not running and not _is_paused(store, queue):
-                options.hint(f"If no worker is running, start one: {command('work', queue, '--', 'COMMAND')}")
+                work = command("work", queue, "--", "claude", "-p")
+                options.hint(f"If no worker is running, start one: {work}")
             else:
                 options.hint(f"See what is happening: {command('status')}")
         elif is_empty:

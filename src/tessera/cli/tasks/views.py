@@ -173,7 +173,7 @@ def _next_steps(task: models.TaskView) -> list[str]:
         return [f"tessera answer {name} allow", cancel]
     if (task.wait_reason or "").startswith("limit:"):
         return ["tessera limits show --all-queues", cancel]
-    claim = f"tessera work {task.queue} -- COMMAND"
+    claim = f"tessera work {task.queue} -- claude -p"
     if task.kind == LITE:
         claim = f"tessera lite claim-next {task.queue} --agent AGENT --idempotency-key KEY"
     steps = {

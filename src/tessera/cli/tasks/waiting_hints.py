@@ -107,7 +107,7 @@ def _why_unclaimed(store: Tessera, queue: str) -> str:
     if any(member.serves(queue) for member in Agents(_url()).members):
         return "an agent is being woken for it"
     start = "tessera up" if swarm_queues(store, queue) else command("work", queue, "--", "claude", "-p")
-    return f"no worker has taken it yet.\nIf none is running, start one, for example: {start}"
+    return f"no worker has taken it yet.\nIf none is running, start one: {start}"
 
 
 def _url() -> str:

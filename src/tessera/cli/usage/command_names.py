@@ -12,6 +12,7 @@ from tessera.core.synonyms import meanings, singular
 
 # The subcommands to suggest when a group is given arguments but no subcommand.
 _USUAL_SUBCOMMANDS: Final = ("list", "ls", "send", "show", "get", "put", "define", "install")
+_TOPICS: Final = ("lease", "receipt", "agent", "swarm")  # nouns that people take for groups
 
 
 class Reading(NamedTuple):
@@ -61,7 +62,7 @@ def usual_subcommands(line: CommandLine) -> list[CommandLine]:
 def mistaken_for(line: CommandLine) -> list[CommandLine]:
     """Return the line with each command that people mean when they misuse its command."""
     names = [meaning.name for meaning in meanings(line.name) if not meaning.is_certain]
-    lines = [CommandLine(line.root, [*name.split(), *line.rest]) for name in names]
+    lines = [CommandLine(line.root, [*name.split(), *line.rest], guessing=True) for name in names]
     return [other for other in lines if other.path]
 
 
@@ -118,7 +119,7 @@ def _candidates(line: CommandLine) -> Iterator[list[list[str]]]:
         # In `add mail "words"`, the noun may also be the name of a queue.
         as_typed = [each.words for each in _readings(line) if each.is_certain and len(rest) > 1]
         yield as_typed + swapped if " " in "".join(rest) else swapped + as_typed
-    if not line.path and readings and rest and not meanings(f"{word} {rest[0]}"):
+    if not line.path and singular(word) in _TOPICS and rest and not meanings(f"{word} {rest[0]}"):
         yield _at_top_level(line.root, rest)  # a topic before the verb, as in `lease renew`
     yield readings
     groups = [name for name in names if word in _subcommands(line.root, [*line.path, name])]

@@ -11,7 +11,7 @@ _SEARCH: Final = "--queue --state --error --since --count --json"
 _RETRY: Final = "--queue --error --dry-run --yes --from-step --message"
 # The options that most users need, for each command that has many.
 COMMON_OPTIONS: Final = {
-    "enqueue": "--file --wait --priority --delay --title --kind",
+    "enqueue": "--file --input --wait --priority --delay --title --kind",
     "work": "--parallel --drain --once --text --worker",
     "results": "--state --output --csv --json",
     "search": _SEARCH,
@@ -47,6 +47,22 @@ def help_page(ctx: click.Context) -> str:
     return _EXAMPLE.sub(lambda example: _wrapped(example[0]), page)
 
 
+def common_options(ctx: click.Context) -> str:
+    """Return the first section of options in the help of the context's command."""
+    formatter = ctx.make_formatter()
+    own = [each for each in _sections(ctx)["Options"] if each.name not in ("url", "key_file", "help")]
+    _write_section(formatter, ctx, "Options", own)
+    return formatter.getvalue().rstrip("\n")
+
+
+def _write_section(
+    formatter: click.HelpFormatter, ctx: click.Context, heading: str, options: list[click.Option]
+) -> None:
+    if rows := [row for option in options if (row := option.get_help_record(ctx))]:
+        with formatter.section(heading):
+            formatter.write_dl(rows, col_max=_NAME_COLUMNS_MAX)
+
+
 def _wrapped(example: str) -> str:
     """Break a long shell command into continued lines, between its words."""
     if len(example) <= _COLUMNS:
@@ -67,9 +83,7 @@ def _with_sections(ctx: click.Context) -> str:
     command.format_usage(ctx, formatter)
     command.format_help_text(ctx, formatter)
     for heading, options in _sections(ctx).items():
-        if rows := [row for option in options if (row := option.get_help_record(ctx))]:
-            with formatter.section(heading):
-                formatter.write_dl(rows, col_max=_NAME_COLUMNS_MAX)
+        _write_section(formatter, ctx, heading, options)
     command.format_epilog(ctx, formatter)
     return formatter.getvalue().rstrip("\n")
 

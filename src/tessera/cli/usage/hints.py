@@ -3,24 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from textwrap import indent
 from typing import Final
 
 import click
 
 from tessera.cli.common.command_lines import shown
 from tessera.cli.common.queue_names import EXAMPLE_QUEUE
-from tessera.cli.usage import command_names, suggestions
-from tessera.cli.usage.parsing import CommandLine
+from tessera.cli.usage import command_names, help_pages, suggestions
+from tessera.cli.usage.parsing import TOKEN, CommandLine
+from tessera.core import python_examples
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError, VersionConflict
 
 SUGGESTIONS_MAX: Final = 3
 _ALL_COMMANDS: Final = "List all commands:\n  tessera help --all"
 _API_KEY: Final = "To use an API key, set TESSERA_KEY or pass --key-file FILE."
-_LEASE_LENGTH: Final = (
-    "A lease's length is set on its queue:\n  tessera queues define jobs --lease-seconds 60"
+_FENCING: Final = "TOKEN is the fencing token: the number that `claim` printed."
+_MERGE_QUEUE: Final = (
+    "Coding agents' branches go through the merge queue. Set it up in a git repository:\n  tessera init\n"
+    "`tessera up` then runs it, and `tessera status` shows it."
 )
-_ATTEMPTS: Final = "Attempts are set on the queue:\n  tessera queues define jobs --max-attempts 5"
+_PIPELINE: Final = f"A pipeline is a Python program:\n\n{indent(python_examples.PIPELINE, '  ')}"
+_PYTHON: Final = f"To use a queue from Python:\n\n{indent(python_examples.QUEUE, '  ')}\n\n{_PIPELINE}"
 # Advice for words that no command or option stands for.
 _ADVICE: Final = {
     **dict.fromkeys(("version", "-v"), "Show the version:\n  tessera --version"),
@@ -28,8 +33,9 @@ _ADVICE: Final = {
     "Then run `uv tool uninstall tessera-swarm` or `pip uninstall tessera-swarm`.\n"
     "Your data stays in the store, which is ./tessera.db by default.",
     **dict.fromkeys(("--key", "--api-key", "--token"), _API_KEY),
-    **dict.fromkeys(("--lease", "--lease-seconds", "--ttl"), _LEASE_LENGTH),
-    **dict.fromkeys(("--retries", "--max-retries", "--attempts", "--max-attempts"), _ATTEMPTS),
+    **dict.fromkeys(("merge", "merges", "merge-queue"), _MERGE_QUEUE),
+    **dict.fromkeys(("pipeline", "pipelines", "workflow", "workflows"), _PIPELINE),
+    "python": _PYTHON,
 }
 
 
@@ -71,7 +77,11 @@ def after_failure(error: TesseraError, root: click.Context, words: Sequence[str]
     if line.name == "schedules define" and "brief" in error.detail:
         return [_examples(line)]
     if line.name == "verify" and suggestions.has_task_id(line):
-        return _offers([line])
+        receipt = shown("tasks", "results", *line.arguments, *line.store_options)
+        return [
+            _section("To check every task's receipt", [shown("verify", *line.options)]),
+            _section("To see this task's", [receipt]),
+        ]
     if line.name == "import" and "not an export" in error.detail and line.arguments:
         enqueue = shown("enqueue", EXAMPLE_QUEUE, "--file", *line.arguments, *line.options)
         return [_section("To add the tasks in this file", [enqueue])]
@@ -80,9 +90,10 @@ def after_failure(error: TesseraError, root: click.Context, words: Sequence[str]
 
 def _for_group(line: CommandLine) -> list[str]:
     """Return advice for a line that names no command."""
+    guesses = command_names.guesses(line)
     if not line.path and line.rest and line.rest[0] in _ADVICE:
-        return [_ADVICE[line.rest[0]]]
-    if guesses := command_names.guesses(line):
+        return [_ADVICE[line.rest[0]], *_offers(guesses if len(line.rest) > 2 else [])]
+    if guesses:
         plausible = list(filter(suggestions.is_plausible, guesses))
         return _offers(plausible if plausible and len(line.rest) > 1 else guesses)
     if not line.path:
@@ -103,15 +114,29 @@ def _with_options_last(line: CommandLine) -> list[str]:
 
 def _for_command(line: CommandLine, error: click.UsageError) -> list[str]:
     """Return advice for a command whose options or arguments are wrong."""
-    corrected = suggestions.completed(CommandLine(line.root, [*line.path, *line.rest], guessing=True))
-    if corrected and corrected != line.words:
-        return [_section("Did you mean", [shown(*corrected)])]
+    guess = CommandLine(line.root, [*line.path, *line.rest], guessing=True)
+    corrected = suggestions.completed(guess)
+    if corrected and corrected != line.words and not (TOKEN in corrected and " " in guess.arguments[0]):
+        return [_suggestion("Did you mean", guess, corrected)]
     paragraphs = [_ADVICE[flag] for flag in line.unknown[:1] if flag in _ADVICE]
-    if corrected is None:
+    if corrected != line.words:
         paragraphs += _offers(other for other in command_names.mistaken_for(line) if _is_better(other, line))
-    if isinstance(error, click.BadParameter) and error.param and error.param.name == "fencing_token":
-        paragraphs = paragraphs or ["TOKEN is the fencing token: the number that `claim` printed."]
-    return [*paragraphs, _examples(line)]
+    if line.takes_lease and not paragraphs:
+        paragraphs.append(_FENCING)
+    if guess.unknown and error.ctx:
+        paragraphs.append(help_pages.common_options(error.ctx))
+    return [*filter(None, paragraphs), _examples(line)]
+
+
+def _suggestion(heading: str, line: CommandLine, words: list[str]) -> str:
+    """Show the completed `words` of a line, with whatever else the user needs to run them."""
+    commands = [shown(*words)]
+    if line.queue_settings:
+        define = shown("queues", "define", words[1], *line.queue_settings, *line.store_options)
+        commands.insert(0, f"{define} &&")
+        heading += f" ({line.queue_settings[0]} applies to the whole queue)"
+    section = _section(heading, commands)
+    return f"{section}\n{_FENCING}" if TOKEN in words else section
 
 
 def _is_better(other: CommandLine, line: CommandLine) -> bool:
@@ -126,9 +151,13 @@ def _offers(lines: Iterable[CommandLine]) -> list[str]:
     offers: dict[click.Command, str] = {}
     for line in lines:
         words = suggestions.completed(line)
-        commands = [shown(*words)] if words else suggestions.examples(line.command)
         summary = line.command.get_short_help_str(limit=78).removesuffix(".")
-        offers.setdefault(line.command, _section(summary, commands))
+        offer = (
+            _suggestion(summary, line, words)
+            if words
+            else _section(summary, suggestions.examples(line.command))
+        )
+        offers.setdefault(line.command, offer)
     return list(offers.values())[:SUGGESTIONS_MAX]
 
 

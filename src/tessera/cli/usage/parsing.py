@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final
 
 import click
@@ -11,6 +12,7 @@ import click
 from tessera.core.states import STATES, stored_state
 from tessera.core.synonyms import Meaning, meanings, singular
 
+TOKEN: Final = "TOKEN"  # noqa: S105 - stands for a fencing token in a suggestion
 # The option that a command's one surplus argument stands for.
 SURPLUS_ARGUMENT: Final = {
     "tasks list": "--queue",
@@ -21,6 +23,11 @@ SURPLUS_ARGUMENT: Final = {
     "message reply": "--message",
     "wake send": "--message",
 }
+# Options that people give to these commands, although they are settings of the queue.
+_QUEUE_COMMANDS: Final = ("enqueue", "claim", "work")
+_QUEUE_SETTINGS: Final = ["--lease-seconds", "--max-attempts"]
+# Options that a lease's fencing token makes unnecessary.
+_KNOWN_FROM_LEASE: Final = ("--worker", "--agent", "--as", "--queue", "--ttl", "--extend", "--lease-seconds")
 _FORMAT_OPTIONS: Final = ("--format", "--output", "-o")
 _FORMATS: Final = ("json", "csv")
 
@@ -36,7 +43,8 @@ def command_at(root: click.Context, path: Sequence[str]) -> click.Command | None
 class CommandLine:
     """The words after `tessera`, parsed without converting or validating any value.
 
-    With `guessing`, ambiguous and misspelt options are replaced too. Such a line is only ever suggested.
+    With `guessing`, ambiguous and misspelt options are replaced too, and misplaced ones are moved or dropped.
+    Such a line is only ever suggested.
     """
 
     def __init__(self, root: click.Context, words: Sequence[str], *, guessing: bool = False) -> None:
@@ -60,6 +68,7 @@ class CommandLine:
         self.arguments: list[str] = []
         self.options: list[str] = []  # with their values
         self.unknown: list[str] = []  # the options that the command does not have
+        self.queue_settings: list[str] = []  # options of `queues define`, with their values
         self.tail: list[str] = []  # `--` and all that follows it
         self.wants_help = False
         self._guessing = guessing
@@ -78,6 +87,17 @@ class CommandLine:
         if any(slot.nargs < 0 for slot in self.slots):
             return 0
         return max(0, len(self.arguments) + len(self.tail[1:]) - len(self.slots))
+
+    @property
+    def store_options(self) -> list[str]:
+        """The options that choose the store and the key, with their values."""
+        pairs = (pair for pair in pairwise(self.options) if pair[0] in ("--store", "--key-file"))
+        return [word for pair in pairs for word in pair]
+
+    @property
+    def takes_lease(self) -> bool:
+        """True if the command's first arguments are a task and its fencing token."""
+        return [self.label(slot) for slot in self.slots[:2]] == ["TASK", TOKEN]
 
     def label(self, slot: click.Argument) -> str:
         """Return what an argument holds, such as "QUEUE" or "TASK"."""
@@ -99,7 +119,7 @@ class CommandLine:
                 words.extendleft(["-" + word[2:] if self.flags[word[:2]].is_flag else word[2:], word[:2]])
             else:
                 self._parse_option(word, words)
-        self.tail = list(words)
+        self.tail = list(words) or self.tail
 
     def _parse_option(self, word: str, following: deque[str]) -> None:
         typed, equals, attached = word.partition("=")
@@ -117,6 +137,19 @@ class CommandLine:
             self.options.append(f"--{values.popleft()}")
         elif self._is_state(word):
             self.options += ["--state", word.removeprefix("--")]
+        elif self._guessing and values:
+            self._move(typed, values)
+        else:
+            self._reject(typed)
+
+    def _move(self, typed: str, values: deque[str]) -> None:
+        """Put an option that the command lacks where it belongs. Never drop one that could be a filter."""
+        if self.name in _QUEUE_COMMANDS and (setting := self._meaning(typed, _QUEUE_SETTINGS)):
+            self.queue_settings += [setting, values.popleft()]
+        elif self.name == "work" and self._meaning(typed, ["--command"]):
+            self.tail = ["--", "sh", "-c", values.popleft()]
+        elif self.takes_lease and typed in _KNOWN_FROM_LEASE:
+            values.popleft()
         else:
             self._reject(typed)
 
@@ -157,6 +190,8 @@ class CommandLine:
             start = self.options.index("--queue")
             self.arguments = self.options[start + 1 : start + 2]
             del self.options[start : start + 2]
+        if self._guessing and self.takes_lease:
+            self._make_room_for_token()
         filled: list[int] = []
         for position, flag, value in sorted(self._named, key=lambda named: named[0]):
             if position in filled and self.slots[position].nargs == 1:
@@ -169,6 +204,13 @@ class CommandLine:
         option = SURPLUS_ARGUMENT.get(self.name)
         if option and self.surplus == 1 and not self.tail and not self.has(option):
             self.options = [option, self.arguments.pop(), *self.options]
+
+    def _make_room_for_token(self) -> None:
+        """Insert a placeholder if the task is not followed by a number. Only the holder knows its token."""
+        self._named = [named for named in self._named if named[0] != 1 or named[2].isdigit()]
+        given = [*self.arguments[1:2], *(value for position, _, value in self._named if position == 1)]
+        if not any(map(str.isdigit, given)):
+            self._named.append((1, "--token", TOKEN))
 
     def _names_queue_by_option(self) -> bool:
         """Return True for `work --queue NAME -- COMMAND`. With an app, that option is a filter instead."""

@@ -13,7 +13,7 @@ import click
 
 from tessera.cli.common import options
 from tessera.cli.common.queue_names import EXAMPLE_QUEUE
-from tessera.cli.usage.parsing import CommandLine
+from tessera.cli.usage.parsing import TOKEN, CommandLine
 
 EXAMPLE_RECORD_STORE: Final = "notes"
 EXAMPLES_SHOWN_MAX: Final = 3
@@ -54,7 +54,11 @@ def completed(line: CommandLine) -> list[str] | None:
         return None
     if line.name == "verify" and has_task_id(line):  # receipts are verified for all tasks at once
         return ["verify", *line.options]
+    if line.name == "message read" and not "".join(line.arguments).endswith(".md"):
+        return None
     arguments = [*_missing_name(line), *line.arguments]
+    if line.name == "enqueue" and "--input" in line.options and len(arguments) == 2:
+        return [*line.path, arguments[0], "--title", arguments[1], *line.options]
     needed = [param for param in line.flags.values() if param.required]
     if any(set(option.opts).isdisjoint(line.options) for option in needed):
         return None
@@ -66,7 +70,7 @@ def completed(line: CommandLine) -> list[str] | None:
         is_module = len(arguments) == 1 and arguments[0].endswith(".py")
         return [*line.path, f"{arguments[0]}:app", *line.options] if is_module else None
     for index, (slot, value) in enumerate(zip(line.slots, arguments, strict=False)):
-        if slot.type is click.INT and not value.isdigit():
+        if slot.type is click.INT and not value.isdigit() and value != TOKEN:
             return None
         if type(slot.type) is options.Document and slot.name not in options.JSON_SHAPES:
             arguments[index] = _as_json(value)
@@ -77,6 +81,8 @@ def _missing_name(line: CommandLine) -> Sequence[str]:
     """Return a name for the queue or record store, if that is the one argument that the user left out."""
     count = len(line.arguments)
     if line.name == "enqueue" and count == (0 if {"--file", "--input"} & {*line.options} else 1):
+        return [EXAMPLE_QUEUE]
+    if line.name in ("enqueue", "claim") and (not count or " " in line.arguments[0]):
         return [EXAMPLE_QUEUE]
     if line.name == "work" and count == 0 and (line.tail or line.has("--agent")):
         return [EXAMPLE_QUEUE]

@@ -39,6 +39,10 @@ def _is_app(params: dict[str, Any]) -> bool:
     )
 
 
+def _is_watched() -> bool:
+    return sys.stderr is not None and sys.stderr.isatty()
+
+
 def _stop_starting(*_: object) -> None:
     raise options.Terminated(0)
 
@@ -72,7 +76,7 @@ def _or_app(body: options.Body) -> options.Body:
                 "argument (`tessera work QUEUE`), and add any further queues with --also"
             )
         else:
-            ctx.with_resource(monitoring.log_to_stderr())
+            ctx.with_resource(monitoring.log_to_stderr(is_watched=_is_watched()))
             monitoring.start()
             body(retrying=functools.partial(outages.when_available, real_runtime()), **params)
 
@@ -320,7 +324,7 @@ def work(
             effect_classes=effect_classes or None,
         )
         advice = None
-        if sys.stderr.isatty():
+        if _is_watched():
             advice = f"To keep what it prints: {command_lines.repeated('--text')}"
             if not (quiet or drain or shutdown.is_supervised):
                 results = command_lines.command("results", queue)

@@ -26,8 +26,9 @@ _encode = msgspec.json.Encoder().encode
 class LogFormatter(logging.Formatter):
     """A formatter that writes text or JSON and redacts secrets."""
 
-    def __init__(self, runtime: Runtime, as_json: bool) -> None:
+    def __init__(self, runtime: Runtime, as_json: bool, *, is_short: bool = False) -> None:
         super().__init__()
+        self._is_short = is_short
         self._now_us = runtime.now_us
         self._as_json = as_json
 
@@ -37,6 +38,8 @@ class LogFormatter(logging.Formatter):
             redact_record(record)
         message = super().format(record)
         at = rfc3339(self._now_us())
+        if self._is_short:
+            return f"{at[11:19]}Z {message}"
         if not self._as_json:
             return f"{at} {record.levelname.lower()} {record.name}: {message}"
         line = {"at": at, "level": record.levelname.lower(), "logger": record.name, "message": message}
