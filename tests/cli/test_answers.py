@@ -131,6 +131,7 @@ def test_cancelling_needs_no_reason_but_a_selection(cli, store, enqueue) -> None
 
     cli(*hinted(cli("cancel", first, second)))
     cli("tasks", "cancel", third)
+    cli("tasks", "cancel", "--text", " ", code=2)
     refused = cli("tasks", "cancel", "--yes", code=2)
 
     assert {store.task(each).cancel_reason for each in (second, third)} == {"no reason given"}

@@ -29,6 +29,7 @@ def echoed(cli, store):
     [
         ("t.csv", "subject;2024\nPrinter;3\n", [{"subject": "Printer", "2024": "3"}]),
         ("t.jsonl", '{"a": 1}\n{"a": 2}\n', [{"a": 1}, {"a": 2}]),
+        ("t.jsonl", '{"brief": {"a": 1}, "labels": {"own": "x"}}', [{"a": 1}]),
         ("t.json", '["Say hello", "Say more"]', ["Say hello", "Say more"]),
         ("t.txt", "Say hello twice\r\nSay it, please\r\n\r\n", ["Say hello twice", "Say it, please"]),
     ],
@@ -57,6 +58,7 @@ def test_the_items_of_a_checklist_are_words_and_are_added_once(cli, store):
         ("t.csv", "17,Printer\n18,Login\n"),
         ("t.txt", "Read a, b\nRead c, d\n"),
         ("t", "a\nb\n"),
+        ("t", "Read a, then b\nRead c, then d\n"),
     ],
 )
 def test_a_header_that_may_be_a_task_is_a_question(cli, store, name, text):

@@ -19,6 +19,7 @@ from tessera.cli.usage.suggestions import examples, fits
 from tessera.core.states import STATES
 from tessera.core.synonyms import SYNONYMS
 from tessera.library import Tessera
+from tests.cli import hints
 from tests.cli.conftest import Cli
 from tests.cli.test_help import commands
 
@@ -65,7 +66,10 @@ def suggested(text: str) -> list[str]:
         ("tasks edit t --input {}", "tasks edit t --brief {}"),
         ("cancel t --comment x", "cancel t --reason x"),
         ("review reject t --reason x", "review reject t --message x"),
-        ("mail send --to a --from b hi", "message send a --message hi --as b"),
+        ("mail send --to a --from b 'a b'", "message send a --message 'a b' --as b"),
+        ("mail ls a --sender b", "message ls a --from b"),
+        ("mail send a b", "message send a b"),
+        ("tasks -- ls", "tasks list"),
         ("mail agent create h.a", "message agents add h.a"),
         ("record set s --value 1 --key k", "records put s k 1"),
         ("wakes run --repo r claude -h", "wake run --repo r -- claude -h"),
@@ -110,6 +114,8 @@ def test_synonyms_run(cli: Cli, url: str) -> None:
         ("export q --format csv", 2, "results q --csv"),
         ("enqueue q x --priorty 1", 2, "enqueue q x --priority 1"),
         ("worker --drain -- sh -c cat", 2, "work jobs --drain -- sh -c cat"),
+        ("tasks claims jobs", 2, "claim jobs"),
+        ("enqueue q -f tasks.csv --dry-rn", 2, "enqueue q -f tasks.csv --dry-run"),
         ("put config 1", 2, "records put notes config 1"),
         ("claim --agent ada", 2, "claim jobs --worker ada"),
         ("wait --queue jobs --timeout 0", 2, "claim jobs --wait 0"),
@@ -153,15 +159,22 @@ def test_a_setting_of_the_queue_is_moved_there(cli, store, typed, setting, value
     assert getattr(store.define_queue("q"), setting) == value
 
 
+def test_a_verb_leads_to_the_group_that_takes_its_arguments(cli, store):
+    task_id = store.enqueue("jobs", "Say hello")
+    cli(*suggested(cli("update", task_id, "--priority", "9", code=2).stderr)[0].split())
+    assert store.task(task_id).priority == 9
+
+
 def test_an_unknown_option_lists_the_common_ones(cli):
     assert "--drain" in cli("work", "q", "--stop-at-the-end", "--", "cat", code=2).stderr
 
 
 def test_reading_an_agent_leads_to_its_inbox(cli):
     cli("mail", "agents", "add", "h.bob")
-    cli("mail", "send", "bob", "hello", "--as", "bob", "--subject", "Greeting")
+    cli("mail", "send", "bob", "-m", "hello", "--as", "bob")
     [inbox] = suggested(cli("mail", "read", "bob", code=2).stderr)
-    assert "Greeting" in cli(*inbox.split()).stdout
+    [read] = hints.suggested(cli(*inbox.split()).stderr)
+    assert "hello" in cli(*read).stdout
 
 
 @pytest.mark.costly
@@ -183,6 +196,7 @@ def test_the_program_in_a_hint_runs(cli, name, printed):
         "search --failed --running",
         "tasks list q --queue jobs",
         "tasks cancel --yes --older-than 2d",
+        "tasks cancel --force",
         "tasks dismiss --message x",
         "cancel t_01 --reason a --comment b",
         "requeue --task t_01 --task t_02",
@@ -209,7 +223,7 @@ def test_a_hint_has_no_key(cli: Cli, store: Tessera, words: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("typed", "code"), [("bob hello", 2), ("--to Bob --from h.ann -m hello", 1), ("h.bob -m hello", 2)]
+    ("typed", "code"), [("bob -m hello", 2), ("--to Bob --from h.ann -m hello", 1), ("h.bob -m hello", 2)]
 )
 def test_the_first_error_of_mail_has_every_step(cli: Cli, typed: str, code: int) -> None:
     for command in suggested(cli("mail", "send", *typed.split(), "--catalog", "post", code=code).stderr):
@@ -233,7 +247,7 @@ def test_claim_needs_no_worker_name(cli: Cli, store: Tessera) -> None:
 def test_backup_says_how_to_back_up_mail(cli: Cli) -> None:
     assert "Mail is not included" in cli("backup", "first.db").stdout
     cli("mail", "agents", "add", "h.bob")
-    cli("mail", "send", "bob", "hello", "--as", "bob")
+    cli("mail", "send", "bob", "-m", "hello", "--as", "bob")
 
     subprocess.run(shlex.split(cli("backup", "b.db").stdout.splitlines()[-1]), check=True)
 

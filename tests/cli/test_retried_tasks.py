@@ -86,3 +86,16 @@ def test_a_task_whose_retry_was_undone_has_failed(cli, failed) -> None:
         assert "failed" in shown
         assert "cancelled" not in shown
     assert "Report" in cli("tasks", "list", "--state", "cancelled").stdout
+
+
+def test_a_cancelled_retry_brings_back_the_latest_failure(cli, store):
+    store.define_queue("once", max_attempts=1)
+    first = latest = store.enqueue("once", "Print it")
+    for error in ("no paper", "no ink"):
+        lease = store.claim("once", "w")
+        store.submit(latest, lease.fencing_token, None, latest, ok=False, error=error)
+        latest = store.retry(latest)
+    store.cancel(latest)
+
+    assert "no ink" in cli("results", first).stdout
+    assert cli("tasks", "overview", "--queue", "once").stdout.count("Print it") == 1

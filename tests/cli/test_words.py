@@ -54,6 +54,12 @@ def test_words_on_stdin_are_text_even_if_they_look_like_json(cli, store, argumen
     assert outputs(cli, store, "cat") == ['{"a": 1}']
 
 
+def test_lines_on_stdin_are_one_task_and_it_says_so(cli, store):
+    added = cli("enqueue", "q", input="a\nb\n")
+    cli(*suggested(added.stderr)[0], input="a\nb\n")
+    assert outputs(cli, store, "cat") == ["a\nb", "a", "b"]
+
+
 def test_a_json_task_with_the_same_input_stays_json(cli, store):
     cli("enqueue", "q", "hello")
     cli("enqueue", "q", "task", '{"do": "hello"}')
@@ -127,6 +133,8 @@ def test_a_refusal_prints_the_command_that_works(new_cli, store, url, arguments,
     [
         ["Fix the bug"],
         ["jobs", " "],
+        ["jobs", "@absent.json"],
+        ["jobs", '{"a": 1,}'],
         ["jobs", "--file", "absent.csv"],
         ["jobs", "hello", "--dry-run"],
         ["jobs", "hello", "--timeout", "5"],

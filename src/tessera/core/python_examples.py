@@ -5,7 +5,7 @@ from typing import Final
 QUEUE: Final = """\
 import tessera
 
-with tessera.open("tessera.db") as store:
+with tessera.open("example.db") as store:
     store.define_queue("jobs")
     task_id = store.enqueue("jobs", "Summarise the Q3 report")
     lease = store.claim("jobs", worker="me")

@@ -131,8 +131,10 @@ SYNONYMS: Final = {
     "--error": "submit --reason, submit --message",
     "--command": "--exec?, --cmd?, --run?, --handler?",
     "--worker": "claim --agent, claim --as, claim --name, work --name",
-    "--as": "message send --from, message reply --from, --sender, message ls --agent, message ls --to, "
+    "--as": "message send --from, message reply --from, message send --sender, "
+    "message ls --agent, message ls --to, "
     "message ls --for, message read --agent",
+    "--from": "--sender",
     "--parallel": "--concurrency, -j, work --workers, --jobs?",
     "--drain": "--exit-when-empty, --until-empty, --exit-on-empty?, --until-done?, --burst?",
     "--wait": "--block?, --sync?, claim --timeout?",
@@ -168,7 +170,11 @@ class Meaning(NamedTuple):
 
 def meanings(phrase: str) -> list[Meaning]:
     """Return what a word or phrase can mean, in the order of the table."""
-    return _index().get(singular(phrase), [])
+    last_word = phrase.rpartition(" ")[2]  # a verb's plural asks for a list: `tasks claims` must not claim
+    return [
+        Meaning(name, is_certain=synonym.rpartition(" ")[2] == last_word and not synonym.endswith("?"))
+        for name, synonym in _index().get(singular(phrase), [])
+    ]
 
 
 def singular(phrase: str) -> str:
@@ -177,10 +183,9 @@ def singular(phrase: str) -> str:
 
 
 @cache
-def _index() -> dict[str, list[Meaning]]:
-    index: dict[str, list[Meaning]] = {}
+def _index() -> dict[str, list[tuple[str, str]]]:
+    index: dict[str, list[tuple[str, str]]] = {}
     for name, synonyms in SYNONYMS.items():
         for synonym in synonyms.split(", "):
-            meaning = Meaning(name, is_certain=not synonym.endswith("?"))
-            index.setdefault(singular(synonym.removesuffix("?")), []).append(meaning)
+            index.setdefault(singular(synonym.removesuffix("?")), []).append((name, synonym))
     return index

@@ -14,7 +14,7 @@ from tessera.cli.command_table import TYPED_WORDS
 if TYPE_CHECKING:
     from tessera.cli.usage.parsing import CommandLine
 
-_STORE_FLAGS: Final = {"url": "--store", "key_file": "--key-file"}
+_STORE_FLAGS: Final = {"url": "--store", "key_file": "--key-file", "catalog": "--catalog"}
 _DATABASE_URL: Final = r"\bpostgres(ql)?(\+\w+)?://.*"
 
 

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tessera.cli.common.options import SECONDS
+from tessera.cli.common.command_lines import command
+from tessera.cli.common.options import SECONDS, hint
 from tessera.cli.message import options
 from tessera.core.errors import NotFound
 
@@ -194,6 +195,7 @@ def ls(
       tessera message ls dev3.builder --from dev4.reviewer --wait 600
     """
     from tessera.cli.message import views
+    from tessera.messages import AgentId
 
     agent = options.subject(address, id_, as_)
     rows = mail.ls(agent, archive=archive, wait_seconds=wait, **filters)
@@ -201,6 +203,10 @@ def ls(
         click.echo(len(rows))
         return
     emit(rows, views.listing(mail.shown(agent), "archive" if archive else "inbox", rows))
+    if rows:
+        reader = ["--id", agent] if isinstance(agent, AgentId) else [agent]
+        place = ["--archive"] if archive else []
+        hint(f"Read one: {command('mail', 'read', *reader, rows[-1].filename, *place)}")
 
 
 @click.command()

@@ -176,7 +176,7 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, **selection: Any)
     """
     from tessera.library.user_tasks.cancelling import Canceller
 
-    selects = any(value for name, value in selection.items() if name != "yes")
+    selects = any(value and str(value).strip() for name, value in selection.items() if name != "yes")
     if reason is None and not selects:
         everything = command("tasks", "cancel", "--reason", "not needed")
         raise click.UsageError(f"name tasks or give a filter. To cancel every task: {everything}")

@@ -20,6 +20,7 @@ from tessera.core import text_tasks
 from tessera.core.names import NAME_PATTERN
 
 _EXAMPLE_WORDS: Final = "Summarise the Q3 report"
+_MEANT_AS_JSON: Final = r'\s*\{\s*["}]|@\S+\.json$'
 _EXAMPLE_JSON: Final = '{"text": "hello"}'
 
 
@@ -59,8 +60,11 @@ def text_task(queue: str, arguments: tuple[str, ...], labels: dict[str, str] | N
     if arguments and arguments != ("-",):
         words = arguments[0]
         _check_words(queue, words)
-    elif arguments or not sys.stdin.isatty():
+    elif sys.stdin is not None and (arguments or not sys.stdin.isatty()):
         words = options.TEXT.convert("-", None, None)
+        if "\n" in words:
+            each_line = command_lines.command("enqueue", queue, "--file", "-", "--format", "lines")
+            options.hint(f"The lines become one task. For a task per line: {each_line}")
     else:
         words = ""
     if not words.strip():
@@ -77,21 +81,12 @@ def _check_words(queue: str, words: str) -> None:
             "--file",
             words[1:],
         )
-    if names_file or _is_object(words):
+    if names_file or re.match(_MEANT_AS_JSON, words):
         problem = "JSON input needs --input. To add it as words, pass it on standard input"
         raise _refusal(problem, queue, "--input", words)
     if words.lower().endswith(TASK_FILES) and os.path.isfile(words):
         meant = command_lines.with_arguments(queue, "--file", words)
         click.echo(f"warning: the task is only the file's name. To add the tasks in it: {meant}", err=True)
-
-
-def _is_object(words: str) -> bool:
-    try:
-        return words.lstrip().startswith("{") and isinstance(
-            options.DOCUMENT.convert(words, None, None), dict
-        )
-    except click.BadParameter:
-        return False
 
 
 def _refusal(problem: str, *arguments: str) -> click.UsageError:

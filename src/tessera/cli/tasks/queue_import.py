@@ -80,7 +80,8 @@ class QueueImport(FileImport):
 
     def _may_lack_header(self, table: Table) -> bool:
         name = self._name.lower()
-        may_be_text = name.endswith(".txt") or (len(table.columns) == 1 and not name.endswith(TABLES))
+        has_plain_names = len(table.columns) > 1 and not any(" " in each.name for each in table.columns)
+        may_be_text = name.endswith(".txt") or not (name.endswith(TABLES) or has_plain_names)
         return may_be_text or table.odd_name is not None
 
     def _prepare(self, file: TaskFile, first: list[FileTask]) -> None:

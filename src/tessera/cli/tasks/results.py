@@ -30,8 +30,8 @@ CONCURRENT_REQUESTS: Final = 8
 FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}  # by file extension
 # Programs that open such files could not read text. Any other extension gets text.
 UNSUPPORTED: Final = (
-    ".xlsx", ".xlsm", ".xls", ".ods", ".numbers", ".tsv", ".parquet", ".arrow", ".feather", ".sqlite", ".pdf",
-    ".docx", ".doc", ".odt", ".html", ".htm", ".xml", ".yaml", ".yml", ".toml", ".zip", ".gz",
+    ".xlsx", ".xlsm", ".xls", ".ods", ".numbers", ".parquet", ".arrow", ".feather", ".sqlite", ".pdf",
+    ".docx", ".odt", ".zip", ".gz",
 )  # fmt: skip
 
 Summarized: TypeAlias = "tuple[TaskView, TaskLine | None]"
@@ -106,7 +106,7 @@ def results(
     if form != "text":
         return
     if target != byte_streams.STANDARD:
-        options.hint(f"Saved {target} as plain text.")
+        options.hint(f"Saved {target} as plain text. The other formats are .csv and .jsonl.")
     if task is not None:
         result_hints.about_task(task)
     elif not (states or kind):

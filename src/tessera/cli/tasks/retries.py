@@ -27,6 +27,8 @@ def current(store: Tessera, task: TaskView) -> TaskView:
     if task.state in RETRYABLE:
         with suppress(TesseraError):  # the retry may be in a queue that this key cannot read
             latest = store.task(task.task_id, follow=True)
+            while latest.state == "cancelled" and latest.requeued_from and latest.task_id != task.task_id:
+                latest = store.task(latest.requeued_from)
             if latest.state != "cancelled":
                 return latest
     return task

@@ -125,7 +125,10 @@ class TaskFile:
         if not self._defaults or not isinstance(document, dict):
             return document
         if "brief" in document:
-            return {**self._defaults, **document}
+            task = {**self._defaults, **document}
+            if "labels" in self._defaults and isinstance(task["labels"], dict):
+                task["labels"] = self._defaults["labels"] | task["labels"]
+            return task
         brief = {name: value for name, value in document.items() if name not in FIELDS}
         self._in_briefs |= brief.keys() & ONLY_BESIDE_A_BRIEF
         fields = {name: value for name, value in document.items() if name in FIELDS}

@@ -49,9 +49,17 @@ def show(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
 
 def show_overview(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
     """Print a page of the matching tasks with their workers and progress."""
+    listing = retries.Listing()
+
+    def is_shown(line: TaskLine, retry_of: str | None) -> bool:
+        return listing.shows(line.task_id, line.state, retried_as=line.requeued_as, retry_of=retry_of)
 
     def read(limit: int, after: str | None) -> tuple[list[TaskLine], str | None]:
         page = store.overview(limit=limit, after=after, **filters)
-        return [line for line in page.tasks if not line.requeued_as], page.next
+        earlier = {}
+        if any(line.state == "cancelled" for line in page.tasks):
+            tasks = store.tasks(limit=limit, after=after, **filters).tasks
+            earlier = {task.task_id: task.requeued_from for task in tasks}
+        return [line for line in page.tasks if is_shown(line, earlier.get(line.task_id))], page.next
 
     render.show(Overview(*retries.filled_page(read, limit, after)))

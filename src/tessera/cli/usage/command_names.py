@@ -39,6 +39,8 @@ def translated(root: click.Context, words: Sequence[str]) -> CommandLine:
     line = CommandLine(root, words)
     if not isinstance(line.command, click.Group) or not line.rest or _reversed(line):
         return line
+    if line.rest[0] == "--":
+        return translated(root, [*line.path, *line.rest[1:]])
     certain = [reading for reading in _readings(line) if reading.is_certain]
     return translated(root, certain[0].words) if certain else line
 
@@ -122,8 +124,9 @@ def _candidates(line: CommandLine) -> Iterator[list[list[str]]]:
     if not line.path and singular(word) in _TOPICS and rest and not meanings(f"{word} {rest[0]}"):
         yield _at_top_level(line.root, rest)  # a topic before the verb, as in `lease renew`
     yield readings
-    groups = [name for name in names if word in _subcommands(line.root, [*line.path, name])]
-    yield [[*line.path, group, *line.rest] for group in groups]
+    verbs = [word, *(meaning.name for meaning in meanings(word) if meaning.is_certain)]
+    groups = {name: _subcommands(line.root, [*line.path, name]) for name in names}
+    yield [[*line.path, name, verb, *rest] for verb in verbs for name in groups if verb in groups[name]]
     if line.path:
         yield _at_top_level(line.root, line.rest)  # as in `tasks answer`
     yield [[*line.path, name, *rest] for name in close_spellings(word, names)]

@@ -135,8 +135,12 @@ def _suggestion(heading: str, line: CommandLine, words: list[str]) -> str:
         define = shown("queues", "define", words[1], *line.queue_settings, *line.store_options)
         commands.insert(0, f"{define} &&")
         heading += f" ({line.queue_settings[0]} applies to the whole queue)"
-    section = _section(heading, commands)
-    return f"{section}\n{_FENCING}" if TOKEN in words else section
+    lines = [_section(heading, commands)]
+    if TOKEN in words:
+        lines.append(_FENCING)
+    if line.name == "heartbeat":
+        lines.append("The queue sets a lease's length. To work beyond it, add --renew.")
+    return "\n".join(lines)
 
 
 def _is_better(other: CommandLine, line: CommandLine) -> bool:

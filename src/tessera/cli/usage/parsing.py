@@ -203,7 +203,9 @@ class CommandLine:
                 self._reject(flag)  # otherwise, click reports the earlier argument as missing
         option = SURPLUS_ARGUMENT.get(self.name)
         if option and self.surplus == 1 and not self.tail and not self.has(option):
-            self.options = [option, self.arguments.pop(), *self.options]
+            may_be_recipient = option == "--message" and len(self.arguments[-1].split()) == 1
+            if self._guessing or not may_be_recipient:
+                self.options = [option, self.arguments.pop(), *self.options]
 
     def _make_room_for_token(self) -> None:
         """Insert a placeholder if the task is not followed by a number. Only the holder knows its token."""

@@ -14,6 +14,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.queue_names import EXAMPLE_QUEUE
 from tessera.cli.usage.parsing import TOKEN, CommandLine
+from tessera.core.names import NAME_PATTERN
 
 EXAMPLE_RECORD_STORE: Final = "notes"
 EXAMPLES_SHOWN_MAX: Final = 3
@@ -64,7 +65,7 @@ def completed(line: CommandLine) -> list[str] | None:
         return None
     if len(arguments) < sum(slot.required for slot in line.slots):
         return None
-    if line.path[-1] == "erase" and not line.rest:
+    if line.path[-1] in ("erase", "cancel") and {*line.arguments, *line.options} <= {"--yes"}:
         return None
     if line.name == "work" and not (line.tail or "--agent" in line.options or ":" in "".join(arguments)):
         is_module = len(arguments) == 1 and arguments[0].endswith(".py")
@@ -80,9 +81,7 @@ def completed(line: CommandLine) -> list[str] | None:
 def _missing_name(line: CommandLine) -> Sequence[str]:
     """Return a name for the queue or record store, if that is the one argument that the user left out."""
     count = len(line.arguments)
-    if line.name == "enqueue" and count == (0 if {"--file", "--input"} & {*line.options} else 1):
-        return [EXAMPLE_QUEUE]
-    if line.name in ("enqueue", "claim") and (not count or " " in line.arguments[0]):
+    if line.name in ("enqueue", "claim") and (not count or not re.search(NAME_PATTERN, line.arguments[0])):
         return [EXAMPLE_QUEUE]
     if line.name == "work" and count == 0 and (line.tail or line.has("--agent")):
         return [EXAMPLE_QUEUE]
