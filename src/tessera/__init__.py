@@ -106,22 +106,10 @@ def __getattr__(name: str) -> Any:
     if name in _MODULES or current_name(module) != module:
         return import_module(module)
     if name not in _MODULE_OF:
-        raise AttributeError(f"module 'tessera' has no attribute {name!r}{_advice(name)}")
+        from tessera.core.python_hints import unknown_name
+
+        raise unknown_name(name, __dir__(), sys._getframe().f_back)
     return getattr(import_module(_MODULE_OF[name]), name)
-
-
-def _advice(name: str) -> str:
-    """Return the end of the error message for an unknown name, with the name to use."""
-    if name.startswith("_"):
-        return ""
-    from tessera.core import python_examples
-    from tessera.core.synonyms import meanings
-
-    known = next((meaning.name for meaning in meanings(name) if meaning.name in __dir__()), None)
-    if known is None:
-        return ""
-    example = {"open": python_examples.QUEUE, "App": python_examples.PIPELINE}.get(known)
-    return f": use tessera.{known}" + (f", as in:\n\n{example}\n" if example else "")
 
 
 def __dir__() -> list[str]:

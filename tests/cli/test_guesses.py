@@ -116,6 +116,8 @@ def test_synonyms_run(cli: Cli, url: str) -> None:
         ("worker --drain -- sh -c cat", 2, "work jobs --drain -- sh -c cat"),
         ("tasks claims jobs", 2, "claim jobs"),
         ("enqueue q -f tasks.csv --dry-rn", 2, "enqueue q -f tasks.csv --dry-run"),
+        ("cancel --queue q --all", 2, "tasks cancel --queue q --all"),
+        ("add --stdin --queue q", 2, "enqueue q --file - --format lines"),
         ("put config 1", 2, "records put notes config 1"),
         ("claim --agent ada", 2, "claim jobs --worker ada"),
         ("wait --queue jobs --timeout 0", 2, "claim jobs --wait 0"),
@@ -144,7 +146,7 @@ def test_a_hint_is_a_command_that_works(cli: Cli, store: Tessera, typed: str, co
 
     assert suggested(cli(*shlex.split(typed), code=code).stderr)[0] == meant
     assert store.events() == events
-    cli(*shlex.split(meant.replace("TOKEN", "1")))
+    cli(*shlex.split(meant.replace("TOKEN", "1")), input="a line")
 
 
 @pytest.mark.parametrize(
@@ -163,6 +165,12 @@ def test_a_verb_leads_to_the_group_that_takes_its_arguments(cli, store):
     task_id = store.enqueue("jobs", "Say hello")
     cli(*suggested(cli("update", task_id, "--priority", "9", code=2).stderr)[0].split())
     assert store.task(task_id).priority == 9
+
+
+def test_words_in_place_of_a_schedule_become_its_task(cli):
+    [define] = suggested(cli("schedule", "Say hello", "--every", "1h", code=2).stderr)
+    task = cli.json(*shlex.split(define))["task"]
+    assert (task["brief"], task["labels"]) == ({"do": "Say hello"}, {"tessera.format": "text"})
 
 
 def test_an_unknown_option_lists_the_common_ones(cli):

@@ -90,6 +90,11 @@ def test_errors_name_the_right_call(store: Tessera) -> None:
         tessera.Queue()
     with pytest.raises(AttributeError, match=r"tessera\.App"):
         tessera.Pipeline()
+    with pytest.raises(ImportError, match=r"tessera\.App"):
+        from tessera import pipeline  # noqa: F401
+    assert not hasattr(tessera, "pipeline")
+    with pytest.raises(TypeError, match=r"tessera\.open"):
+        Tessera()
 
 
 def test_subclasses_keep_their_attribute_lookup(store: Tessera) -> None:

@@ -124,12 +124,17 @@ class Tessera(
             store.submit(lease.task_id, lease.fencing_token, {"sent": True}, key)
     """
 
-    def __init__(self, door: Door) -> None:
+    def __init__(self, door: Door | str = "") -> None:
         """Wrap a transport. Applications should call `tessera.open` instead.
 
         Args:
             door: The transport that runs the operations.
+
+        Raises:
+            TypeError: `door` is missing, or is the name of a store.
         """
+        if isinstance(door, str):
+            raise TypeError('to open a store, call tessera.open("tessera.db") instead of Tessera()')
         self._transport = door
 
     @property

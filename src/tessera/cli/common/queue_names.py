@@ -61,6 +61,11 @@ def create_if_missing(store: Tessera, name: str) -> None:
             click.echo(f"created a new queue: {name}", err=True)
 
 
+def valid_name(text: str) -> str:
+    """Return a name for a queue or a schedule that resembles `text`."""
+    return "-".join(re.findall("[a-z0-9]+", text.lower()))[:64] or EXAMPLE_QUEUE
+
+
 def queue_hint(store: Tessera, name: str) -> str:
     """Return ": did you mean X?", where X is the existing queue whose name is closest to `name`.
 

@@ -61,7 +61,9 @@ def send(
     except NotFound as error:
         if not error.detail.startswith(("no agent", "no catalog")):
             raise
-        raise NotFound(error.detail + _setup_advice(mail, sender, recipient)) from error
+        advice = _setup_advice(mail, sender, recipient)
+        problem = error.detail.partition(": to create it")[0] if advice else error.detail
+        raise NotFound(problem + advice) from error
     emit({"filename": filename}, filename)
     if wake:
         from tessera.cli.message.wake import announce

@@ -159,10 +159,11 @@ def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
 
 @click.command("cancel")
 @_selection
+@click.option("--all", "is_all", is_flag=True, help="Every unfinished task that matches.")
 @click.option("--reason", metavar="TEXT", help="The reason to record on each task.")
 @options.prints
 @options.takes_store
-def cancel_many(store: Tessera, emit: Any, reason: str | None, **selection: Any) -> None:
+def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **selection: Any) -> None:
     """Cancel tasks by id or by filter.
 
     Their unfinished child tasks are cancelled too, at any depth. Without --state, the filters match every
@@ -177,8 +178,8 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, **selection: Any)
     from tessera.library.user_tasks.cancelling import Canceller
 
     selects = any(value and str(value).strip() for name, value in selection.items() if name != "yes")
-    if reason is None and not selects:
-        everything = command("tasks", "cancel", "--reason", "not needed")
+    if reason is None and not (selects or is_all):
+        everything = command("tasks", "cancel", "--all")
         raise click.UsageError(f"name tasks or give a filter. To cancel every task: {everything}")
     canceller = Canceller(store, DEFAULT_REASON if reason is None else reason)
     continued = {} if selection["task_ids"] or selection["state"] else canceller.continued_tasks()

@@ -84,7 +84,7 @@ def _refuse(names: Collection[str], problem: str) -> None:
     "-f",
     metavar="FILE",
     type=click.Path(exists=True, allow_dash=True),
-    help="Add a task for each row, object, line or checklist item.",
+    help="Add a task for each row, object, line or checklist item; - is stdin.",
 )
 @click.option("--wait", is_flag=True, help="Wait for the answer, and print it.")
 @click.option("--timeout", type=options.SECONDS, metavar="SECONDS", help="The longest time to --wait.")
@@ -164,8 +164,10 @@ def enqueue(
     fields = options.given(**spec)
     if file is None:
         task_ids = [_add(store, fields, creates_queue=creates_queue)]
-        if not wait:
+        if options.wants_json() and not wait:
             emit(models.Enqueued(task_ids[0]))
+        elif not wait:
+            click.echo(task_ids[0])  # without loading the views
     else:
         from tessera.cli.tasks.queue_import import QueueImport
 

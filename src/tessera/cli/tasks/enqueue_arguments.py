@@ -14,7 +14,7 @@ from typing import Any, Final
 import click
 
 from tessera.cli.common import command_lines, options
-from tessera.cli.common.queue_names import EXAMPLE_QUEUE
+from tessera.cli.common.queue_names import EXAMPLE_QUEUE, valid_name
 from tessera.cli.tasks.file_options import TASK_FILES
 from tessera.core import text_tasks
 from tessera.core.names import NAME_PATTERN
@@ -32,7 +32,7 @@ def check_queue(queue: str, *, has_task: bool) -> None:
         return
     if not has_task:
         raise _refusal("the queue's name comes first", EXAMPLE_QUEUE, queue)
-    name = "-".join(re.findall("[a-z0-9]+", queue.lower()))[:64] or EXAMPLE_QUEUE
+    name = valid_name(queue)
     arguments = click.get_current_context().params["arguments"]
     if " " in queue and not arguments:
         raise _refusal("the queue's name comes first", EXAMPLE_QUEUE, "--title", queue)

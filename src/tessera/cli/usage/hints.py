@@ -12,7 +12,7 @@ from tessera.cli.common.command_lines import shown
 from tessera.cli.common.queue_names import EXAMPLE_QUEUE
 from tessera.cli.usage import command_names, help_pages, suggestions
 from tessera.cli.usage.parsing import TOKEN, CommandLine
-from tessera.core import python_examples
+from tessera.core import python_hints
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError, VersionConflict
 
@@ -24,8 +24,8 @@ _MERGE_QUEUE: Final = (
     "Coding agents' branches go through the merge queue. Set it up in a git repository:\n  tessera init\n"
     "`tessera up` then runs it, and `tessera status` shows it."
 )
-_PIPELINE: Final = f"A pipeline is a Python program:\n\n{indent(python_examples.PIPELINE, '  ')}"
-_PYTHON: Final = f"To use a queue from Python:\n\n{indent(python_examples.QUEUE, '  ')}\n\n{_PIPELINE}"
+_PIPELINE: Final = f"A pipeline is a Python program:\n\n{indent(python_hints.PIPELINE, '  ')}"
+_PYTHON: Final = f"To use a queue from Python:\n\n{indent(python_hints.QUEUE, '  ')}\n\n{_PIPELINE}"
 # Advice for words that no command or option stands for.
 _ADVICE: Final = {
     **dict.fromkeys(("version", "-v"), "Show the version:\n  tessera --version"),

@@ -137,6 +137,8 @@ class CommandLine:
             self.options.append(f"--{values.popleft()}")
         elif self._is_state(word):
             self.options += ["--state", word.removeprefix("--")]
+        elif self._guessing and self.name == "enqueue" and typed in ("--stdin", "--lines"):
+            self.options += ["--file", "-", "--format", "lines"]
         elif self._guessing and values:
             self._move(typed, values)
         else:

@@ -12,8 +12,9 @@ from typing import Final
 import click
 
 from tessera.cli.common import options
-from tessera.cli.common.queue_names import EXAMPLE_QUEUE
+from tessera.cli.common.queue_names import EXAMPLE_QUEUE, valid_name
 from tessera.cli.usage.parsing import TOKEN, CommandLine
+from tessera.core import text_tasks
 from tessera.core.names import NAME_PATTERN
 
 EXAMPLE_RECORD_STORE: Final = "notes"
@@ -51,6 +52,8 @@ def completed(line: CommandLine) -> list[str] | None:
     """Return the words of a complete command with the user's arguments, or None if too much is missing."""
     if not fits(line):
         return None
+    if line.name == "schedules define" and not line.has("--brief"):
+        return _schedule_in_words(line)
     if line.name == "up" and not all(map(os.path.exists, line.arguments)):
         return None
     if line.name == "verify" and has_task_id(line):  # receipts are verified for all tasks at once
@@ -76,6 +79,21 @@ def completed(line: CommandLine) -> list[str] | None:
         if type(slot.type) is options.Document and slot.name not in options.JSON_SHAPES:
             arguments[index] = _as_json(value)
     return [*line.path, *arguments, *line.options, *line.tail]
+
+
+def _schedule_in_words(line: CommandLine) -> list[str] | None:
+    """Return the command for a schedule whose name is really its task's words, or None."""
+    words = "".join(line.arguments)
+    if " " not in words or not (line.has("--cron") or line.has("--every")):
+        return None
+    defaults = {
+        "--queue": EXAMPLE_QUEUE,
+        "--kind": text_tasks.DEFAULT_KIND,
+        "--brief": json.dumps({text_tasks.WORDS: words}, ensure_ascii=False),
+        "--label": f"{text_tasks.LABEL}={text_tasks.TEXT}",
+    }
+    added = [word for flag, value in defaults.items() if not line.has(flag) for word in (flag, value)]
+    return [*line.path, valid_name(words), *line.options, *added]
 
 
 def _missing_name(line: CommandLine) -> Sequence[str]:
