@@ -118,6 +118,9 @@ def test_synonyms_run(cli: Cli, url: str) -> None:
         ("enqueue q -f tasks.csv --dry-rn", 2, "enqueue q -f tasks.csv --dry-run"),
         ("cancel --queue q --all", 2, "tasks cancel --queue q --all"),
         ("add --stdin --queue q", 2, "enqueue q --file - --format lines"),
+        ("cancel q --all", 2, "tasks cancel --queue q --all"),
+        ("enqueue q x --ttl 1d", 2, "enqueue q x --cancel-after 1d"),
+        ("claim --name TOKEN", 2, "claim jobs --worker TOKEN"),
         ("put config 1", 2, "records put notes config 1"),
         ("claim --agent ada", 2, "claim jobs --worker ada"),
         ("wait --queue jobs --timeout 0", 2, "claim jobs --wait 0"),
@@ -151,7 +154,7 @@ def test_a_hint_is_a_command_that_works(cli: Cli, store: Tessera, typed: str, co
 
 @pytest.mark.parametrize(
     ("typed", "setting", "value"),
-    [("claim q --lease 5m", "lease_seconds", 300), ("enqueue q x --attempts 5", "max_attempts", 5)],
+    [("claim q --lease 5m", "lease_seconds", 300), ("enqueue q x --retries 4", "max_attempts", 5)],
 )
 def test_a_setting_of_the_queue_is_moved_there(cli, store, typed, setting, value):
     define, again = suggested(cli(*typed.split(), code=2).stderr)
@@ -205,6 +208,10 @@ def test_the_program_in_a_hint_runs(cli, name, printed):
         "tasks list q --queue jobs",
         "tasks cancel --yes --older-than 2d",
         "tasks cancel --force",
+        "tasks cancel --reason x --force",
+        "tasks wait",
+        "enqueue q x --key secret",
+        "work app.py:app --retries 3",
         "tasks dismiss --message x",
         "cancel t_01 --reason a --comment b",
         "requeue --task t_01 --task t_02",

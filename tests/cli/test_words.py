@@ -60,6 +60,12 @@ def test_lines_on_stdin_are_one_task_and_it_says_so(cli, store):
     assert outputs(cli, store, "cat") == ["a\nb", "a", "b"]
 
 
+def test_a_single_word_may_be_the_queue_or_the_task(cli, store):
+    for command in suggested(cli("enqueue", "publish", code=2).stderr):
+        cli(*command)
+    assert [task.queue for task in store.tasks().tasks] == ["publish", "jobs"]
+
+
 def test_a_json_task_with_the_same_input_stays_json(cli, store):
     cli("enqueue", "q", "hello")
     cli("enqueue", "q", "task", '{"do": "hello"}')

@@ -93,6 +93,7 @@ def test_errors_name_the_right_call(store: Tessera) -> None:
     with pytest.raises(ImportError, match=r"tessera\.App"):
         from tessera import pipeline  # noqa: F401
     assert not hasattr(tessera, "pipeline")
+    assert __import__("tessera", fromlist=["pipeline"]) is tessera
     with pytest.raises(TypeError, match=r"tessera\.open"):
         Tessera()
 

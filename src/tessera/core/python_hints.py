@@ -34,7 +34,7 @@ def unknown_name(name: str, known: Collection[str], caller: FrameType | None) ->
     """Return the error for `tessera.NAME` or `from tessera import NAME`, with the name to use instead."""
     problem = f"module 'tessera' has no attribute {name!r}"
     if name.startswith("_") or not name.isidentifier() or find_spec(f"tessera.{name}"):
-        return AttributeError(problem)  # an import statement goes on to load the submodule
+        return AttributeError(problem)  # an import statement then loads the submodule
     from tessera.core.synonyms import meanings
 
     meant = next((meaning.name for meaning in meanings(name) if meaning.name in known), None)
@@ -43,6 +43,16 @@ def unknown_name(name: str, known: Collection[str], caller: FrameType | None) ->
     advice = f"use tessera.{meant}"
     if example := {"open": QUEUE, "App": PIPELINE}.get(meant):
         advice += f", as in:\n\n{example}\n"
-    if caller and caller.f_code.co_name == "_handle_fromlist":  # it would discard an AttributeError's message
+    if _is_import_statement(caller):  # it would discard an AttributeError's message
         return ImportError(f"cannot import name {name!r} from 'tessera': {advice}", name="tessera")
     return AttributeError(f"{problem}: {advice}")
+
+
+def _is_import_statement(caller: FrameType | None) -> bool:
+    """Return False for `getattr`, and for `__import__`, whose `fromlist` may have names that do not exist."""
+    from dis import opname
+
+    if caller is None or caller.f_back is None or caller.f_code.co_name != "_handle_fromlist":
+        return False
+    importer = caller.f_back
+    return opname[importer.f_code.co_code[importer.f_lasti]] == "IMPORT_NAME"

@@ -177,7 +177,8 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **s
     """
     from tessera.library.user_tasks.cancelling import Canceller
 
-    selects = any(value and str(value).strip() for name, value in selection.items() if name != "yes")
+    given = options.given(**selection)
+    selects = any(value is not False and str(value).strip() for name, value in given.items() if name != "yes")
     if reason is None and not (selects or is_all):
         everything = command("tasks", "cancel", "--all")
         raise click.UsageError(f"name tasks or give a filter. To cancel every task: {everything}")

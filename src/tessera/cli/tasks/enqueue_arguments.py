@@ -68,7 +68,11 @@ def text_task(queue: str, arguments: tuple[str, ...], labels: dict[str, str] | N
     else:
         words = ""
     if not words.strip():
-        raise _refusal("the task is missing: describe what should be done", queue, _EXAMPLE_WORDS)
+        error = _refusal("the task is missing: describe what should be done", queue, _EXAMPLE_WORDS)
+        if not arguments and queue != EXAMPLE_QUEUE:
+            as_words = command_lines.with_arguments(EXAMPLE_QUEUE, queue)
+            raise click.UsageError(f"{error.message}\nIf {queue!r} is the task: {as_words}")
+        raise error
     return text_tasks.fields(words, labels)
 
 

@@ -72,17 +72,14 @@ class QueueImport(FileImport):
         table = file.open_table()
         if table is not None and not self._reading.format and self._may_lack_header(table):
             raise click.UsageError(
-                f"cannot tell whether row {table.header_row} of the file is a header or a task.\n"
+                f"row {table.header_row} of the file could be a header or a task.\n"
                 f"If each line is a task: {command_lines.repeated('--format', LINES)}\n"
                 f"If that row names the columns: {command_lines.repeated('--format', RECORDS)}"
             )
         return file.tasks()
 
     def _may_lack_header(self, table: Table) -> bool:
-        name = self._name.lower()
-        has_plain_names = len(table.columns) > 1 and not any(" " in each.name for each in table.columns)
-        may_be_text = name.endswith(".txt") or not (name.endswith(TABLES) or has_plain_names)
-        return may_be_text or table.odd_name is not None
+        return not self._name.lower().endswith(TABLES) or table.odd_name is not None
 
     def _prepare(self, file: TaskFile, first: list[FileTask]) -> None:
         super()._prepare(file, first)

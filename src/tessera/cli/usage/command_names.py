@@ -39,7 +39,7 @@ def translated(root: click.Context, words: Sequence[str]) -> CommandLine:
     line = CommandLine(root, words)
     if not isinstance(line.command, click.Group) or not line.rest or _reversed(line):
         return line
-    if line.rest[0] == "--":
+    if line.path and line.rest[0] == "--":
         return translated(root, [*line.path, *line.rest[1:]])
     certain = [reading for reading in _readings(line) if reading.is_certain]
     return translated(root, certain[0].words) if certain else line

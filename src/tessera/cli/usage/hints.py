@@ -96,8 +96,10 @@ def _for_group(line: CommandLine) -> list[str]:
     if guesses:
         plausible = list(filter(suggestions.is_plausible, guesses))
         return _offers(plausible if plausible and len(line.rest) > 1 else guesses)
+    if reordered := _with_options_last(line):
+        return reordered
     if not line.path:
-        return _with_options_last(line) or [_ALL_COMMANDS]
+        return [_ALL_COMMANDS]
     usual = filter(suggestions.is_plausible, command_names.usual_subcommands(line))
     complete = list(filter(suggestions.completed, usual))
     return [*_offers(complete[:1]), _examples(line)]
@@ -106,7 +108,7 @@ def _for_group(line: CommandLine) -> list[str]:
 def _with_options_last(line: CommandLine) -> list[str]:
     """Return advice for a command's option that was typed before the command."""
     for start in range(1, len(line.rest)) if line.unknown else ():
-        moved = command_names.translated(line.root, [*line.rest[start:], *line.rest[:start]])
+        moved = command_names.translated(line.root, [*line.path, *line.rest[start:], *line.rest[:start]])
         if not moved.tail and suggestions.completed(moved):
             return _offers([moved])
     return []
@@ -116,14 +118,14 @@ def _for_command(line: CommandLine, error: click.UsageError) -> list[str]:
     """Return advice for a command whose options or arguments are wrong."""
     guess = CommandLine(line.root, [*line.path, *line.rest], guessing=True)
     corrected = suggestions.completed(guess)
-    if corrected and corrected != line.words and not (TOKEN in corrected and " " in guess.arguments[0]):
+    if corrected and corrected != line.words and not (guess.takes_lease and " " in guess.arguments[0]):
         return [_suggestion("Did you mean", guess, corrected)]
     paragraphs = [_ADVICE[flag] for flag in line.unknown[:1] if flag in _ADVICE]
     if corrected != line.words:
         paragraphs += _offers(other for other in command_names.mistaken_for(line) if _is_better(other, line))
     if line.takes_lease and not paragraphs:
         paragraphs.append(_FENCING)
-    if guess.unknown and error.ctx:
+    if guess.unknown and error.ctx and (line.takes_lease or not paragraphs):
         paragraphs.append(help_pages.common_options(error.ctx))
     return [*filter(None, paragraphs), _examples(line)]
 
@@ -136,7 +138,7 @@ def _suggestion(heading: str, line: CommandLine, words: list[str]) -> str:
         commands.insert(0, f"{define} &&")
         heading += f" ({line.queue_settings[0]} applies to the whole queue)"
     lines = [_section(heading, commands)]
-    if TOKEN in words:
+    if line.takes_lease and TOKEN in words:
         lines.append(_FENCING)
     if line.name == "heartbeat":
         lines.append("The queue sets a lease's length. To work beyond it, add --renew.")
@@ -147,7 +149,9 @@ def _is_better(other: CommandLine, line: CommandLine) -> bool:
     """Return True if another command has the options that the user typed, or takes the arguments."""
     if line.unknown:
         return not other.unknown
-    return suggestions.is_plausible(other) and suggestions.completed(other) is not None
+    words = suggestions.completed(other)
+    is_made_up = not line.rest and words != other.words
+    return suggestions.is_plausible(other) and words is not None and not is_made_up
 
 
 def _offers(lines: Iterable[CommandLine]) -> list[str]:

@@ -130,14 +130,14 @@ class CommandLine:
             if self.flags[flag].is_flag:
                 self.options.append(f"{flag}{equals}{attached}")
             else:
-                self.options += [flag, values.popleft()] if values else [flag]
+                self.options += [flag, _converted(typed, values.popleft())] if values else [flag]
         elif flag in positions and values and (values[0] == "-" or not values[0].startswith("-")):
             self._named.append((positions[flag], typed, values.popleft()))
         elif typed in _FORMAT_OPTIONS and values and values[0] in _FORMATS and f"--{values[0]}" in self.flags:
             self.options.append(f"--{values.popleft()}")
         elif self._is_state(word):
             self.options += ["--state", word.removeprefix("--")]
-        elif self._guessing and self.name == "enqueue" and typed in ("--stdin", "--lines"):
+        elif self._guessing and self.name == "enqueue" and typed == "--stdin":
             self.options += ["--file", "-", "--format", "lines"]
         elif self._guessing and values:
             self._move(typed, values)
@@ -147,7 +147,7 @@ class CommandLine:
     def _move(self, typed: str, values: deque[str]) -> None:
         """Put an option that the command lacks where it belongs. Never drop one that could be a filter."""
         if self.name in _QUEUE_COMMANDS and (setting := self._meaning(typed, _QUEUE_SETTINGS)):
-            self.queue_settings += [setting, values.popleft()]
+            self.queue_settings += [setting, _converted(typed, values.popleft())]
         elif self.name == "work" and self._meaning(typed, ["--command"]):
             self.tail = ["--", "sh", "-c", values.popleft()]
         elif self.takes_lease and typed in _KNOWN_FROM_LEASE:
@@ -220,6 +220,11 @@ class CommandLine:
         """Return True for `work --queue NAME -- COMMAND`. With an app, that option is a filter instead."""
         is_app = len(self.tail) == 2 and (":" in self.tail[1] or self.tail[1].endswith(".py"))
         return "--queue" in self.options and not self.arguments and not is_app
+
+
+def _converted(typed: str, value: str) -> str:
+    """Convert a number of retries to attempts, which include the first. Keep any other option's value."""
+    return str(int(value) + 1) if typed in ("--retries", "--max-retries") and value.isdecimal() else value
 
 
 def close_spellings(word: str, names: Sequence[str]) -> list[str]:

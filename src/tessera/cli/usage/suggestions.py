@@ -8,6 +8,7 @@ import os
 import re
 from collections.abc import Sequence
 from typing import Final
+from zlib import crc32
 
 import click
 
@@ -19,6 +20,8 @@ from tessera.core.names import NAME_PATTERN
 
 EXAMPLE_RECORD_STORE: Final = "notes"
 EXAMPLES_SHOWN_MAX: Final = 3
+# A command that removes things is suggested only if the user has said which.
+_SELECTORS: Final = frozenset({"--all", "--queue", "--state", "--kind", "--label"})
 _TASK_ID: Final = re.compile(r"(t_|do-)[0-9a-f]+")
 
 
@@ -50,35 +53,48 @@ def is_plausible(line: CommandLine) -> bool:
 
 def completed(line: CommandLine) -> list[str] | None:
     """Return the words of a complete command with the user's arguments, or None if too much is missing."""
-    if not fits(line):
-        return None
-    if line.name == "schedules define" and not line.has("--brief"):
-        return _schedule_in_words(line)
-    if line.name == "up" and not all(map(os.path.exists, line.arguments)):
-        return None
-    if line.name == "verify" and has_task_id(line):  # receipts are verified for all tasks at once
-        return ["verify", *line.options]
-    if line.name == "message read" and not "".join(line.arguments).endswith(".md"):
-        return None
     arguments = [*_missing_name(line), *line.arguments]
-    if line.name == "enqueue" and "--input" in line.options and len(arguments) == 2:
-        return [*line.path, arguments[0], "--title", arguments[1], *line.options]
-    needed = [param for param in line.flags.values() if param.required]
-    if any(set(option.opts).isdisjoint(line.options) for option in needed):
+    if not fits(line) or not _suffice(line, arguments):
         return None
-    if len(arguments) < sum(slot.required for slot in line.slots):
-        return None
-    if line.path[-1] in ("erase", "cancel") and {*line.arguments, *line.options} <= {"--yes"}:
-        return None
-    if line.name == "work" and not (line.tail or "--agent" in line.options or ":" in "".join(arguments)):
-        is_module = len(arguments) == 1 and arguments[0].endswith(".py")
-        return [*line.path, f"{arguments[0]}:app", *line.options] if is_module else None
+    match line.name, arguments:
+        case "schedules define", _ if not line.has("--brief"):
+            return _schedule_in_words(line)
+        case "verify", _ if has_task_id(line):  # receipts are verified for all tasks together
+            arguments = []
+        case "tasks cancel", [queue] if line.has("--all") and not has_task_id(line):
+            arguments = ["--queue", queue]
+        case "enqueue", [queue, words] if line.has("--input"):
+            arguments = [queue, "--title", words]
+        case "work", [module] if module.endswith(".py") and not line.tail:
+            arguments = [f"{module}:app"]
     for index, (slot, value) in enumerate(zip(line.slots, arguments, strict=False)):
         if slot.type is click.INT and not value.isdigit() and value != TOKEN:
             return None
         if type(slot.type) is options.Document and slot.name not in options.JSON_SHAPES:
             arguments[index] = _as_json(value)
     return [*line.path, *arguments, *line.options, *line.tail]
+
+
+def _suffice(line: CommandLine, arguments: list[str]) -> bool:
+    """Return True if the arguments and the line's options give the command all that it needs."""
+    needed = [param for param in line.flags.values() if param.required]
+    if any(set(option.opts).isdisjoint(line.options) for option in needed):
+        return False
+    if len(arguments) < sum(slot.required for slot in line.slots):
+        return False
+    if line.queue_settings and not re.search(NAME_PATTERN, arguments[0]):
+        return False
+    match line.path:
+        case ["up"]:
+            return all(map(os.path.exists, arguments))
+        case ["message", "read"]:
+            return arguments[-1].endswith(".md")
+        case ["work"]:
+            is_app = ":" in arguments[0] or arguments[0].endswith(".py")
+            return is_app or bool(line.tail) or line.has("--agent")
+        case [*_, "erase" | "cancel"]:
+            return bool(arguments) or not _SELECTORS.isdisjoint(line.options)
+    return True
 
 
 def _schedule_in_words(line: CommandLine) -> list[str] | None:
@@ -93,13 +109,15 @@ def _schedule_in_words(line: CommandLine) -> list[str] | None:
         "--label": f"{text_tasks.LABEL}={text_tasks.TEXT}",
     }
     added = [word for flag, value in defaults.items() if not line.has(flag) for word in (flag, value)]
-    return [*line.path, valid_name(words), *line.options, *added]
+    # Different words need different names, because a definition replaces the schedule of its name.
+    name = f"{valid_name(words)[:24]}-{crc32(ascii(words).encode()):x}"
+    return [*line.path, name, *line.options, *added]
 
 
 def _missing_name(line: CommandLine) -> Sequence[str]:
     """Return a name for the queue or record store, if that is the one argument that the user left out."""
     count = len(line.arguments)
-    if line.name in ("enqueue", "claim") and (not count or not re.search(NAME_PATTERN, line.arguments[0])):
+    if line.name in ("enqueue", "claim") and (not count or (count == 1 and " " in line.arguments[0])):
         return [EXAMPLE_QUEUE]
     if line.name == "work" and count == 0 and (line.tail or line.has("--agent")):
         return [EXAMPLE_QUEUE]

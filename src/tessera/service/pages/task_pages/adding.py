@@ -33,7 +33,8 @@ class AddTask(Handlers):
         try:
             task = _task(request, queue, allowed.kinds.get(queue, text_tasks.DEFAULT_KIND))
             if queue not in allowed.kinds:
-                if not new_queue or queue in (await self._attention.summary(request)).health.queues:
+                existing = (await self._attention.summary(request)).health.queues
+                if not (new_queue and allowed.may_create) or queue in existing:
                     raise Forbidden(f"you cannot add a task to the queue {queue}: choose another queue")
                 await self._actions.write(request, "define_queue", models.DefineQueue(name=queue))
             added: models.Enqueued = await self._actions.write(request, "enqueue", task)
