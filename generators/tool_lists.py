@@ -6,8 +6,9 @@ from pathlib import Path
 from typing import get_args
 
 from tessera.mcp import tool_server
+from tessera.team.tools import tool_sets
 
 
 def files() -> dict[Path, str]:
     """Return the list of each tool set, by path."""
-    return {tool_server.list_file(form): tool_server.tool_list(form) for form in get_args(tool_server.Form)}
+    return {tool_server.list_file(form): tool_sets.tool_list(form) for form in get_args(tool_server.Form)}

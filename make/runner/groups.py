@@ -65,7 +65,7 @@ PARTS = {
     "operations": under("tests", "core library system/documents system/operations"),
     "frameworks": ["tests/frameworks"],
     "agents": ["tests/system/agents"],
-    "wakes": under("tests", "bridge messages wake system/cases"),
+    "wakes": under("tests", "bridge messages team wake system/cases"),
     "browser": ["tests/service/browser"],
     "other": ["tests"],
     "swarm": under("tests", "swarm system/forges"),

@@ -9,11 +9,12 @@ from typing import Any
 
 import tessera
 from tessera.core.runtime import runtime_of
-from tessera.mcp import late_calls, tool_server
-from tessera.mcp.agent_session import AgentSession
-from tessera.mcp.holder import Holder
-from tessera.mcp.lease_tokens import LeaseTokens
+from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import Tool
+from tessera.team.leases.agent_session import AgentSession
+from tessera.team.leases.lease_tokens import LeaseTokens
+from tessera.team.sessions.holder import Holder
+from tessera.team.tools import tool_sets
 
 FORMS = ("core", "all", "short", "short-all")
 ENDINGS = {  # each tool's arguments, and the task's state afterwards
@@ -43,7 +44,7 @@ class Agent:
 
     async def call(self, tool: str, **arguments: Any) -> Any:
         """Return a tool's structured result, its text, or its error document."""
-        result = await tool_server.call(self._form, tool, arguments, self._execute)
+        result = await tool_sets.call(self._form, tool, arguments, self._execute)
         if result.is_error:
             return json.loads(result.text)
         return json.loads(bytes(result.structured)) if result.structured else result.text

@@ -16,6 +16,7 @@ from tessera.mcp import tool_server, tool_texts
 from tessera.mcp.short_tools import short_catalog
 from tessera.mcp.tool_catalog import catalog, problem, tool_of
 from tessera.surface import SURFACE
+from tessera.team.tools import tool_sets
 from tests.support import tool_rules
 from tests.support.last_release import released_source
 
@@ -92,7 +93,7 @@ def test_schemas_allow_no_additional_properties(name: str) -> None:
 @pytest.mark.parametrize("form", ["all", "short-all"])
 def test_every_argument_declares_its_type(form: tool_server.Form) -> None:
     """Some clients send an argument without a type as a string."""
-    for tool in json.loads(tool_server.tool_list(form)):
+    for tool in json.loads(tool_sets.tool_list(form)):
         for node in nodes(tool["inputSchema"]):
             for name, field in node.get("properties", {}).items():
                 assert field.keys() & {"type", "enum"}, (tool["name"], name)
@@ -101,7 +102,7 @@ def test_every_argument_declares_its_type(form: tool_server.Form) -> None:
 @pytest.mark.parametrize("form", get_args(tool_server.Form))
 def test_model_apis_accept_every_tool(form: tool_server.Form) -> None:
     assert len(list(tool_rules.refusals("a.b", {"properties": {"a/b": {"type": "array"}}}))) == 4
-    for tool in json.loads(tool_server.tool_list(form)):
+    for tool in json.loads(tool_sets.tool_list(form)):
         assert list(tool_rules.refusals(f"mcp__tessera__{tool['name']}", tool["inputSchema"])) == []
 
 
@@ -144,7 +145,7 @@ def test_internal_error_detail_is_hidden() -> None:
 
 
 def test_an_optional_schema_can_be_null() -> None:
-    (park,) = (tool for tool in json.loads(tool_server.tool_list("all")) if tool["name"] == "park")
+    (park,) = (tool for tool in json.loads(tool_sets.tool_list("all")) if tool["name"] == "park")
 
     assert "null" in park["inputSchema"]["properties"]["input_schema"]["type"]
 

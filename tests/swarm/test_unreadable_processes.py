@@ -17,7 +17,8 @@ from tessera.swarm.git import stale_locks
 from tessera.swarm.processes import hidden_environments, strays
 from tessera.swarm.runners.turns.background import Background
 from tessera.swarm.sandbox import launcher
-from tessera.wake.sessions import codex, codex_hook, own_agent, running_programs
+from tessera.team.sessions import own_agent
+from tessera.wake.sessions import codex, codex_hook, running_programs
 from tessera.wake.system import process_table
 
 Start = Callable[..., int]

@@ -20,6 +20,9 @@ _MOVES: Final = (
     ("", ".features.queue", "limits waits"),
     ("", ".features.user_tasks", "reviews"),
     ("", ".swarm", "demo plans"),
+    (".bridge", ".team", "mailbox"),
+    (".bridge", ".team.sessions", "conversation joined_session joining names"),
+    (".cli.mcp", ".team", "conversations launch"),
     (".core", ".core.credentials", "key_files redaction secret_variables"),
     (".core", ".core.documents", "agent_files csv_rows decoding_errors exact_json json_documents"),
     (".core", ".core.documents", "json_editing lenient model_documents plain_json toml_documents"),
@@ -55,6 +58,10 @@ _MOVES: Final = (
     (".features.queue", ".features.queue.state", "stored_results tasks titles transitions"),
     (".features.triage", ".core.failures", "causes error_lines error_signature"),
     (".features.user_tasks", ".library.user_tasks", "rounds steering"),
+    (".mcp", ".team.leases", "agent_session declines heartbeats held_lease lease_policy lease_tokens news"),
+    (".mcp", ".team.leases", "own_questions"),
+    (".mcp", ".team.sessions", "holder"),
+    (".mcp", ".team.tools", "joined_tools peer_tools"),
     (".service", ".service.callers", "edge_secret key_cache token_buckets"),
     (".service", ".service.claims", "admission admission_limit chained_claims claim_withdrawal fair_queue"),
     (".service", ".service.claims", "notifier waiting waiting_claims"),
@@ -96,6 +103,7 @@ _MOVES: Final = (
     (".wake", ".wake.storage", "transitions"),
     (".wake", ".wake.system", "foreground process_table processes socket"),
     (".wake", ".wake.terminals", "keyboard run_terminal terminal_screen"),
+    (".wake.sessions", ".team.sessions", "own_agent"),
 )
 # The parent, the old module, and the module that now has its contents.
 _MERGES: Final = (

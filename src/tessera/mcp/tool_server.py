@@ -59,7 +59,14 @@ async def call(
         held: True if the calling agent was started by a worker. Tools such as `claim` and `submit` are then
             disabled, because the worker does those steps.
     """
-    tool = None if held and name in held_tools.HIDDEN_TOOLS else _tools(form).get(name)
+    return await call_among(tools(form), name, arguments, execute, held=held)
+
+
+async def call_among(
+    offered: dict[str, Tool], name: str, arguments: dict[str, Any], execute: Execute, *, held: bool = False
+) -> Result:
+    """Call one of the `offered` tools. Raise `Fault` if none has this name."""
+    tool = None if held and name in held_tools.HIDDEN_TOOLS else offered.get(name)
     if tool is None:
         raise Fault(INVALID_PARAMS, "unknown tool; call tools/list for the available tools")
 
@@ -68,20 +75,6 @@ async def call(
         return await execute(tool, arguments)
 
     return await tool.run(arguments, execute_held if held else execute)
-
-
-def tool_list(form: Form) -> str:
-    """Generate the tool list as JSON, one tool per line.
-
-    Generating the list imports every model and operation, which would slow down the server's startup.
-    `make generate` therefore saves the list to a file, and the server reads that file.
-    """
-    from tessera.mcp import peer_tools
-
-    listed = [tool.listed() for tool in _tools(form).values()]
-    if form.startswith("joined"):
-        listed += peer_tools.listed()
-    return "[" + ",\n".join(msgspec.json.encode(tool).decode() for tool in listed) + "]\n"
 
 
 def list_file(form: Form) -> Path:
@@ -97,13 +90,10 @@ def _listed(form: Form, held: bool) -> Raw:
     return Raw(listed.replace(b"\n", b""))  # a stdio message must be a single line
 
 
-def _tools(form: Form) -> dict[str, Tool]:
+def tools(form: Form) -> dict[str, Tool]:
+    """Return a tool set by name. Those of joined agents are in `team/tools`."""
     from tessera.mcp.short_tools import short_catalog
     from tessera.mcp.tool_catalog import catalog
 
     wide = form.endswith("all")
-    if form.startswith("joined"):
-        from tessera.mcp.joined_tools import joined_catalog
-
-        return joined_catalog(wide)
     return short_catalog(wide) if form.startswith("short") else catalog(wide)

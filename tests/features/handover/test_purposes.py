@@ -19,6 +19,7 @@ from tessera.swarm.landing import stages
 from tessera.swarm.permissions.rules import ANSWER_SCHEMA, Request
 from tessera.swarm.runners.permissions import standing_permissions
 from tessera.swarm.runners.permissions.approvals import Approvals
+from tessera.team.tools import tool_sets
 from tests.system.released.questions.scenario import landing_outcomes
 
 pytestmark = pytest.mark.usefixtures("lease")
@@ -46,7 +47,7 @@ def is_accepted(store: Tessera, form: tool_server.Form, name: str, **arguments: 
     async def execute(tool: Tool, arguments: dict[str, Any]) -> Any:
         return store.door.call(tool.row.name, tool.ask(arguments)[1])
 
-    return not asyncio.run(tool_server.call(form, name, arguments, execute)).is_error
+    return not asyncio.run(tool_sets.call(form, name, arguments, execute)).is_error
 
 
 def test_reworded_permissions_and_revocations_hold(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:

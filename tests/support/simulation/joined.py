@@ -10,17 +10,17 @@ from contextlib import closing
 from dataclasses import replace
 from itertools import count
 
-from tessera.bridge.conversation import Conversation, Host
-from tessera.bridge.joined_session import Team
-from tessera.bridge.joining import Joining
 from tessera.bridge.rules import queue_rule
 from tessera.core.limits import SECOND_US
-from tessera.mcp import joined_tools, peer_tools, tool_server
-from tessera.mcp.agent_session import AgentSession
-from tessera.mcp.lease_tokens import LeaseTokens
 from tessera.messages import Mail
+from tessera.team.leases.agent_session import AgentSession
+from tessera.team.leases.lease_tokens import LeaseTokens
+from tessera.team.sessions import own_agent
+from tessera.team.sessions.conversation import Conversation, Host
+from tessera.team.sessions.joined_session import Team
+from tessera.team.sessions.joining import Joining
+from tessera.team.tools import joined_tools, peer_tools, tool_sets
 from tessera.wake.reporting.presence import Member, Presence, Process, Route, RunningBridge
-from tessera.wake.sessions import own_agent
 from tessera.wake.sessions.session import Session
 from tests.support.simulation.loops import ScheduledLoop
 from tests.support.simulation.wakes import Agent, WakeHost
@@ -156,7 +156,7 @@ class Program(Agent, own_agent.Agent):
             return await peer_tools.call(self.holder, tool, arguments)
         if self._joins:
             arguments = joined_tools.with_identity(tool, arguments, self.holder.name, ["q"])
-        return await tool_server.call(self._form, tool, arguments, self._session.execute)
+        return await tool_sets.call(self._form, tool, arguments, self._session.execute)
 
     async def _execute(self, tool, arguments):
         return self.node.store.door.call(tool.row.name, tool.ask(arguments)[1])

@@ -4,10 +4,10 @@ from collections import Counter
 from contextlib import closing
 from random import Random
 
-from tessera.bridge import joining
 from tessera.bridge.ready_work import JOINED_WAKES_MAX
 from tessera.cli.mcp.set_up import CRASHES_MAX
-from tessera.mcp import heartbeats
+from tessera.team.leases import heartbeats
+from tessera.team.sessions import joining
 from tests.support import long_runs
 from tests.support.simulation.cluster import simulated
 from tests.support.simulation.joined import Machine

@@ -192,9 +192,9 @@ def stdio(
 
         serve_delegation(delegate, url, key)
         return
-    from tessera.cli.mcp.launch import Launch
     from tessera.cli.mcp.stdio import serve
     from tessera.mcp.tool_server import form
+    from tessera.team.launch import Launch
 
     chosen = form(wide=tools == "all", short=flags["short"], joined=bool(queues))
     serve(Launch(url, key, chosen, list(queues), name), held=flags["held"])

@@ -25,9 +25,9 @@ from tessera.mcp import stdio, tool_server
 from tessera.mcp.protocol import Result, Server
 
 if TYPE_CHECKING:
-    from tessera.cli.mcp.conversations import Conversations
-    from tessera.cli.mcp.launch import Launch
     from tessera.mcp.tool_catalog import Tool
+    from tessera.team.conversations import Conversations
+    from tessera.team.launch import Launch
 
 log = get_logger("tessera.mcp")
 JOIN_SECONDS: Final = 0.5  # after the start, so that the imports for joining do not delay the handshake
@@ -59,7 +59,7 @@ async def _serve(launch: Launch, held: bool) -> None:
 
     @cache
     def conversations() -> Conversations:
-        from tessera.cli.mcp.conversations import Conversations
+        from tessera.team.conversations import Conversations
 
         return Conversations(launch, lambda key: partial(execute, key))
 

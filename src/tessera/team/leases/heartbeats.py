@@ -15,12 +15,12 @@ from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import Handover, Question
-from tessera.mcp import declines, lease_policy
-from tessera.mcp.held_lease import HeldLease
-from tessera.mcp.holder import Activity, Holder
-from tessera.mcp.lease_policy import Verdict, Work
-from tessera.mcp.news import News
 from tessera.mcp.tool_catalog import Execute, internal
+from tessera.team.leases import declines, lease_policy
+from tessera.team.leases.held_lease import HeldLease
+from tessera.team.leases.lease_policy import Verdict, Work
+from tessera.team.leases.news import News
+from tessera.team.sessions.holder import Activity, Holder
 
 log = get_logger("tessera.mcp")
 CHECK_SECONDS: Final = 2.0

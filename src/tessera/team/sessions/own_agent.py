@@ -14,7 +14,7 @@ from typing import Final
 import psutil
 
 from tessera.core.system.process_errors import PROCESS_ERRORS
-from tessera.mcp.holder import Activity
+from tessera.team.sessions.holder import Activity
 from tessera.wake.sessions import claude, codex, running_programs
 from tessera.wake.sessions.codex_server import ServerError, connected
 from tessera.wake.sessions.session import Session

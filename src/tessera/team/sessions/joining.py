@@ -5,10 +5,10 @@ from __future__ import annotations
 import threading
 from typing import Final
 
-from tessera.bridge.conversation import Host
-from tessera.bridge.joined_session import JoinedSession, Team
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
+from tessera.team.sessions.conversation import Host
+from tessera.team.sessions.joined_session import JoinedSession, Team
 
 log = get_logger("tessera.wake")
 POLL_SECONDS: Final = 1.0

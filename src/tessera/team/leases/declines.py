@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import shortened
-from tessera.mcp.held_lease import HeldLease
 from tessera.mcp.tool_catalog import Execute, internal
+from tessera.team.leases.held_lease import HeldLease
 
 DELAYS_SECONDS: Final = (30, 120)  # after the first and second decline; the third asks the user
 REASON_CHARS_MAX: Final = 500

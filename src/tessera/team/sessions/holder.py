@@ -1,6 +1,6 @@
 """What the stdio server needs to know about the agent that holds its leases.
 
-`bridge/conversation.py` implements this for Claude Code and Codex. Nothing is known about other clients.
+`conversation.py` implements this for Claude Code and Codex. Nothing is known about other clients.
 """
 
 from __future__ import annotations

@@ -8,15 +8,16 @@ from typing import Any, Final
 from tessera.core.errors import InvalidState
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import Empty, Lease
-from tessera.mcp import declines, late_calls
-from tessera.mcp.heartbeats import Heartbeats
-from tessera.mcp.held_lease import HeldLease
-from tessera.mcp.holder import Holder
-from tessera.mcp.lease_tokens import Chain, LeaseTokens
-from tessera.mcp.news import News
-from tessera.mcp.own_questions import OwnQuestions
+from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken
 from tessera.mcp.tool_server import Form
+from tessera.team.leases import declines
+from tessera.team.leases.heartbeats import Heartbeats
+from tessera.team.leases.held_lease import HeldLease
+from tessera.team.leases.lease_tokens import Chain, LeaseTokens
+from tessera.team.leases.news import News
+from tessera.team.leases.own_questions import OwnQuestions
+from tessera.team.sessions.holder import Holder
 
 _PROGRESS: Final = ("progress", "fraction", "checkpoint")
 

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from tessera.core.errors import StaleLease
 from tessera.features.queue.models import Lease
 from tessera.mcp import late_calls
-from tessera.mcp.lease_tokens import Chain, LeaseTokens
 from tessera.mcp.tool_catalog import Execute, Tool, internal
+from tessera.team.leases.lease_tokens import Chain, LeaseTokens
 
 
 class HeldLease:

@@ -4,9 +4,9 @@ from contextlib import closing
 
 import pytest
 
-from tessera.bridge import joining
 from tessera.bridge.ready_work import JOINED_WAKES_MAX
-from tessera.mcp import heartbeats
+from tessera.team.leases import heartbeats
+from tessera.team.sessions import joining
 from tests.support.simulation.joined import Machine
 
 pytestmark = pytest.mark.costly

@@ -14,16 +14,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.bridge import names
-from tessera.bridge.conversation import Conversation, Host
-from tessera.bridge.mailbox import Mailbox
 from tessera.bridge.ready_work import ReadyWork
 from tessera.bridge.recipients import Endpoint
 from tessera.bridge.rules import queue_rule
 from tessera.core.errors import TesseraError
 from tessera.library import Tessera
-from tessera.mcp.peer_tools import ReadMail, SendMail
 from tessera.messages import Mail
+from tessera.team.mailbox import Mailbox
+from tessera.team.sessions import names
+from tessera.team.sessions.conversation import Conversation, Host
+from tessera.team.tools.peer_tools import ReadMail, SendMail
 from tessera.wake import delay_reasons
 from tessera.wake.errors import NoService, WakeError
 from tessera.wake.reporting.presence import Member, Problem, Process

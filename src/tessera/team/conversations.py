@@ -13,33 +13,30 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-import tessera
-from tessera.app import existing
-from tessera.bridge import names
-from tessera.bridge.conversation import Conversation, Host
-from tessera.bridge.joined_session import JoinedSession, Team
-from tessera.bridge.joining import Joining
-from tessera.cli.mcp.config_files import KEY_VARIABLE
-from tessera.cli.mcp.launch import Launch
+from tessera import app
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
-from tessera.mcp import joined_tools, peer_tools, tool_server
-from tessera.mcp.agent_session import AgentSession
-from tessera.mcp.holder import Holder
-from tessera.mcp.lease_tokens import LeaseTokens
 from tessera.mcp.protocol import Result
 from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.messages import Mail
 from tessera.messages.default_catalog import default_catalog
+from tessera.team.launch import Launch
+from tessera.team.leases.agent_session import AgentSession
+from tessera.team.leases.lease_tokens import LeaseTokens
+from tessera.team.sessions import names, own_agent
+from tessera.team.sessions.conversation import Conversation, Host
+from tessera.team.sessions.holder import Holder
+from tessera.team.sessions.joined_session import JoinedSession, Team
+from tessera.team.sessions.joining import Joining
+from tessera.team.tools import joined_tools, peer_tools, tool_sets
 from tessera.wake import paths
 from tessera.wake.client import Client
 from tessera.wake.gita import gita_registry
 from tessera.wake.on_demand import ServiceStarter
 from tessera.wake.reporting import presence
-from tessera.wake.sessions import own_agent
 
 SEARCHES_MAX: Final = 60  # one per second; Claude Code may register itself after it has started its servers
 
@@ -79,7 +76,7 @@ class Conversations:
             if name in peer_tools.TOOLS:
                 return await peer_tools.call(holder, name, arguments)
             arguments = joined_tools.with_identity(name, arguments, holder.name, self._launch.queues)
-        return await tool_server.call(self._launch.form, name, arguments, session.execute)
+        return await tool_sets.call(self._launch.form, name, arguments, session.execute)
 
     def keep_joined(self) -> None:
         """Join the agent's sessions, and wake them until the process exits. Run this in a thread."""
@@ -138,8 +135,8 @@ class Conversations:
 
         def open_store(thread: str) -> Tessera:
             if not is_service(url):
-                existing(url)
-            return tessera.open(url, key=self._key(agent, thread))
+                app.existing(url)
+            return app.open(url, key=self._key(agent, thread))
 
         return Team(
             queues=self._launch.queues,
@@ -155,4 +152,4 @@ class Conversations:
         """Return a conversation's API key: that of the key file, or else that of its own terminal."""
         if self._launch.key or not is_service(self._launch.url):
             return self._launch.key
-        return agent.terminal_variable(thread, KEY_VARIABLE) or None  # None uses this process's variable
+        return agent.terminal_variable(thread, "TESSERA_KEY") or None  # None uses this process's variable

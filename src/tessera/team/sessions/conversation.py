@@ -10,11 +10,11 @@ from typing import Final
 from tessera.bridge.recipients import Endpoint, recipients
 from tessera.bridge.rules import SENDER
 from tessera.core.runtime import Runtime
-from tessera.mcp.holder import Activity, Holder
+from tessera.team.sessions.holder import Activity, Holder
+from tessera.team.sessions.own_agent import Agent
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
 from tessera.wake.reporting.presence import Presence, Process, Route, RunningBridge
-from tessera.wake.sessions.own_agent import Agent
 
 CLIENT_ID: Final = "tessera-mcp"
 

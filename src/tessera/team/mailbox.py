@@ -6,8 +6,8 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import InvalidState, NotFound
-from tessera.mcp.peer_tools import ReadMail, SendMail
 from tessera.messages import Mail
+from tessera.team.tools.peer_tools import ReadMail, SendMail
 
 CHUNK_CHARS: Final = 6_000  # clients truncate longer results
 

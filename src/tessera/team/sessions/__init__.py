@@ -1,0 +1,1 @@
+"""Who an agent is, what it is doing, and how to wake it."""

@@ -1,0 +1,1 @@
+"""The MCP tools of an agent that has joined a queue."""
