@@ -42,5 +42,9 @@ class Holder:
         """Prompt the agent, once for each key. Return False if it cannot be reached now."""
         return False
 
+    def interrupt(self, key: str, text: str) -> bool:
+        """Prompt the agent within its current turn, once for each key. Return False if that is impossible."""
+        return False
+
     def withdraw(self, key: str) -> None:
         """Withdraw a prompt that has not been delivered yet."""

@@ -5,32 +5,30 @@ Why: docs/decisions/messages.md#each-joined-session-has-its-own-bridge
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.bridge.ready_work import ReadyWork
 from tessera.bridge.recipients import Endpoint
-from tessera.bridge.rules import queue_rule
 from tessera.core.errors import TesseraError
 from tessera.library import Tessera
 from tessera.messages import Mail
 from tessera.team.mailbox import Mailbox
+from tessera.team.roster import Roster
 from tessera.team.sessions import names
 from tessera.team.sessions.conversation import Conversation, Host
-from tessera.team.tools.peer_tools import ReadMail, SendMail
+from tessera.team.task_wakes import TaskWakes
 from tessera.wake import delay_reasons
 from tessera.wake.errors import NoService, WakeError
 from tessera.wake.reporting.presence import Member, Problem, Process
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
 
-_MAIL: Final = "You have Tessera mail. Call read_mail. Reply with send_mail only if it needs an answer."
 _SHOWN: Final = {"background": "idle", "ended": "idle"}  # a turn can start
 
 
@@ -64,18 +62,23 @@ class JoinedSession(Conversation):
         super().__init__(host, thread)
         self._team = team
         self._session = session
-        self._mail_lock = threading.Lock()  # or concurrent calls would read the same message
-        self._mail_key: str | None = None
         self._endpoint: Endpoint | None = None
         self._wake_problem: Problem | None = None
         self._is_detached = False  # the user has turned off its wakes
-        self._work: dict[str, ReadyWork] = {}
+        self.store = cache(partial(team.open_store, thread))
+        self.roster = Roster(host, self.store)
+        self._task_wakes = TaskWakes(host, self.store, team.source)
         self._take_name("")
 
     @property
     def name(self) -> str:
         """The session's worker name, wake endpoint and mail address."""
         return self._member.name
+
+    @property
+    def member(self) -> Member:
+        """What the session last reported about itself."""
+        return self._member
 
     @property
     def is_attached(self) -> bool:
@@ -120,28 +123,6 @@ class JoinedSession(Conversation):
         state = "detached" if self._is_detached else shown
         self._report(replace(self._member, endpoint_id=endpoint_id, activity=state, problem=problem))
 
-    def peers(self) -> str:
-        """List the sessions that have joined the store's queues on this machine."""
-        members = self._host.presence.running(Member, self._host.store_id)
-        others = [
-            f"{each.name} | {each.activity} | queues: {', '.join(each.queues)} | {each.directory}"
-            for each in members
-            if each.name != self.name
-        ]
-        return "\n".join([f"You are {self.name}.", *(others or ["No other agent has joined."])])
-
-    def send_mail(self, request: SendMail) -> str:
-        """Send a message. A joined recipient's own MCP server wakes it."""
-        return self._mailbox.send(request)
-
-    def read_mail(self, request: ReadMail) -> str:
-        """Read a message."""
-        with self._mail_lock:
-            text = self._mailbox.read(request)
-        if self._mail_key is not None:
-            self.withdraw(self._mail_key)
-        return text
-
     def _take_name(self, name: str) -> None:
         host = self._host
         team = self._team
@@ -150,7 +131,7 @@ class JoinedSession(Conversation):
             name, host.store_id, team.queues, host.agent.program, team.directory, terminal, host.process
         )
         self._member = names.take(host.presence, member, team.stem)
-        self._mailbox = Mailbox(team.mail, self.name)
+        self.mailbox = Mailbox(team.mail, self.name)
 
     def _name_endpoint(self, session: Session) -> None:
         endpoint = self._own(self._live())
@@ -178,38 +159,13 @@ class JoinedSession(Conversation):
     def _wake_if_needed(self, activity: str) -> Problem | None:
         if self._endpoint is None:
             return None
-        is_idle = activity in ("idle", "unknown")
-        has_mail = is_idle and self._announce_mail()
-        is_free = is_idle and not has_mail and not self.unfinished
+        is_free = activity in ("idle", "unknown") and not self.unfinished
         endpoint_id = self._endpoint["endpoint_id"]
-        members = self._host.presence.running(Member, self._host.store_id)
-        for queue in self._team.queues:
-            present = {
-                each.endpoint_id: each.name for each in members if each.endpoint_id and queue in each.queues
-            }
-            work = self._ready_work(queue, self._endpoint["repos"][0])
-            work.step_for(endpoint_id, present | {endpoint_id: self.name}, is_idle=is_free)
+        self._task_wakes.step(self._member, self._endpoint, is_free=is_free)
         return self._problem(activity, endpoint_id)
 
-    def _announce_mail(self) -> bool:
-        """Wake the session once for its newest unread message. Return True if it was woken just now."""
-        unread = self._mailbox.unread()
-        if not unread or unread[-1] == self._mail_key or not self.wake(unread[-1], _MAIL):
-            return False
-        self._mail_key = unread[-1]
-        return True
-
-    def _ready_work(self, queue: str, repo: str) -> ReadyWork:
-        if queue not in self._work:
-            store = self._team.open_store(self._thread)
-            rule = queue_rule(queue, repo)
-            self._work[queue] = ReadyWork(
-                store, self._team.source, self._host.wakes, rule, self._host.runtime
-            )
-        return self._work[queue]
-
     def _problem(self, activity: str, endpoint_id: str) -> Problem | None:
-        troubles = [trouble for work in self._work.values() if (trouble := work.trouble(endpoint_id))]
+        troubles = self._task_wakes.troubles(endpoint_id)
         if activity == "busy" or not (troubles or activity == "blocked"):
             return None
         if self._session is not None and claude.holds_wake(Path(self._session.home), self.conversation()):

@@ -35,6 +35,11 @@ class Joining:
                 self._sessions[thread] = JoinedSession(self._host, self._team, thread, found)
             return self._sessions[thread]
 
+    def threads(self) -> list[str]:
+        """Return the threads that have joined."""
+        with self._lock:
+            return list(self._sessions)
+
     def run(self) -> None:
         """Wake the sessions until the process exits."""
         while True:

@@ -80,7 +80,7 @@ async def call(peers: Peers, name: str, arguments: dict[str, Any]) -> Result:
 def _run(peers: Peers, request: Model) -> str:
     match request:
         case SendMail():
-            return peers.send_mail(request)
+            return peers.mailbox.send(request)
         case ReadMail():
-            return peers.read_mail(request)
-    return peers.peers()
+            return peers.mailbox.read(request)
+    return peers.roster.peers(peers.member)

@@ -1,0 +1,21 @@
+"""Who sent a task, and whom it is for. Both are stored as labels, so retries and exports keep them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+SENDER: Final = "tessera.from"  # an agent's name
+RECIPIENT: Final = "tessera.to"  # an agent's name, or a program such as `codex`
+ORIGIN: Final = "tessera.origin"  # a digest of the task or conversation that a task was delegated from
+DEPTH: Final = "tessera.depth"  # how many delegations led to a task; children inherit only this label
+
+
+def sender_of(labels: object) -> str | None:
+    """Return the sender of a task with these labels, which may be None or unset."""
+    return labels.get(SENDER) if isinstance(labels, Mapping) else None
+
+
+def recipient_of(labels: object) -> str | None:
+    """Return the recipient of a task with these labels, which may be None or unset."""
+    return labels.get(RECIPIENT) if isinstance(labels, Mapping) else None
