@@ -313,6 +313,11 @@ _ROWS: tuple[Row, ...] = (
         "triage.workers.announce_worker", "AnnounceWorker", "Announced", "/v1/workers/announce", _QUEUE,
         "work", idempotent=True,
     ),
+    Row("triage.agents.joined_agents", "Nothing", "JoinedAgents", "/v1/agents", _ANY, "status", "GET"),
+    Row(
+        "triage.agents.announce_agent", "AnnounceAgent", "Announced", "/v1/agents/announce", _QUEUE, "mcp",
+        idempotent=True,
+    ),
     Row("triage.costs.costs", "AskCosts", "Costs", "/v1/costs", _ANY, "costs", "GET"),
     Row(
         "statistics.report.statistics", "AskStatistics", "Statistics", "/v1/statistics", _ANY, "stats", "GET",

@@ -114,6 +114,13 @@ RECORDS = {
         "claims",
         in_cli_script=False,
     ),
+    "joined_agents": Record({}, set(), in_cli_script=False),
+    "announce_agent": Record(
+        {"name": "a", "queues": ["q"], "program": "codex", "state": "idle", "machine": "m"},
+        _LOOKUP,
+        not_modelled="it changes no task and affects no claim",
+        in_cli_script=False,
+    ),
     "costs": Record({}, _LOOKUP),
     "statistics": Record({}, _LOOKUP),
     "update_statistics": Record(

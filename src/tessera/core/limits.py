@@ -128,6 +128,7 @@ TASKS_SCANNED_MAX: Final = 10_000  # tasks scanned at a time for matches to a fi
 FAILURES_SCANNED_MAX: Final = 5_000
 JOBS_SCANNED_MAX: Final = 50_000  # model jobs scanned to total their cost
 RECLAIM_SECONDS_MAX: Final = 10  # how long a crashed task is kept for its worker, in case that has survived
+AGENT_KEEP_ALIVE_SECONDS: Final = 120  # between the reports of a joined agent whose state is unchanged
 ANNOUNCE_SECONDS: Final = 20  # how often a worker announces itself
 NOTES_SHOWN_MAX: Final = 200  # notes on a task's page, and as many questions
 ALERT_CHARS_MAX: Final = 600  # a question or error quoted in an alert

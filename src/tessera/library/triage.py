@@ -393,6 +393,59 @@ class TriageMethods:
         """
         return self._call("workers", beyond=beyond)
 
+    def joined_agents(self) -> list[models.AgentView]:
+        """List the agents that have joined queues in the last week, on all machines.
+
+        Returns:
+            The agents, sorted by name. One that has not reported for five minutes has the state `gone`.
+        """
+        return self._call("joined_agents").agents
+
+    def announce_agent(
+        self,
+        name: str,
+        queues: list[str],
+        program: str,
+        state: str,
+        machine: str,
+        *,
+        pid: int = 0,
+        directory: str = "",
+        takes_tasks: bool = True,
+        problem: str | None = None,
+    ) -> models.Announced:
+        """Report the state of a joined agent. Its MCP server does this automatically.
+
+        Args:
+            name: The agent's worker name.
+            queues: The queues that it has joined.
+            program: Its program, such as `codex`.
+            state: `busy`, `idle`, `blocked`, `detached`, `unknown` or `gone`.
+            machine: An id that agents have in common if they can mail each other.
+            pid: The process id of its MCP server.
+            directory: Its working directory.
+            takes_tasks: Whether it is meant to be woken for tasks.
+            problem: Why it is not working, as the rest of a sentence about it.
+
+        Returns:
+            The interval after which to repeat an unchanged report.
+
+        Raises:
+            NotFound: A queue does not exist.
+        """
+        return self._call(
+            "announce_agent",
+            name=name,
+            queues=queues,
+            program=program,
+            state=state,
+            machine=machine,
+            pid=pid,
+            directory=directory,
+            takes_tasks=takes_tasks,
+            problem=problem,
+        )
+
     def costs(
         self,
         queue: str | None = None,

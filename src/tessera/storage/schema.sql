@@ -1,4 +1,4 @@
--- Version 43 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 45 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -117,6 +117,9 @@ create index tasks_of_budget on tasks (budget) where budget is not null;
 -- a message, a budget or a limit. That attempt was no failure, so the index can omit delayed starts and most backoffs.
 create index tasks_suspended on tasks (queue, due, lane, attempts, failures, serial)
   where state = 0 and due is not null and attempts > failures;
+-- The claimable tasks of each recipient, who is the last entry of `uses` (see features/queue/limits/recipients.py).
+create index tasks_ready_for on tasks (queue, substr(uses, instr(uses, '"~ *')), priority desc, created_at, task_id)
+  where state = 0 and due is null and instr(uses, '"~ *') > 0;
 
 -- Active leases. A task has a row here exactly while its state is `leased`.
 create table leases (
@@ -372,6 +375,21 @@ create table agents (
   active integer not null,
   primary key (workspace_id, agent_id)
 ) strict;
+-- What each joined agent last reported about itself, for each of its queues (see features/triage/agents.py).
+create table agents (
+  queue integer not null,
+  name text not null,
+  machine text not null,
+  pid integer not null,
+  program text not null,
+  state text not null,
+  directory text not null,
+  takes_tasks integer not null,
+  problem text,
+  seen_at integer not null,
+  primary key (queue, name, machine)
+) strict, without rowid;
+create index agents_seen on agents (seen_at);
 
 -- The role and capabilities that a task requires. A claim reads the first task of each requirement that its agent
 -- meets.
@@ -1154,6 +1172,13 @@ create table removed_owners (
   primary key (task_id, owner)
 ) strict, without rowid;
 create index removed_of_owner on removed_owners (owner, task_id);
+
+-- The tasks whose ending `sender` has not read yet. There is no foreign key, because version 0.6 removes tasks without these rows.
+create table sent_tasks (
+  serial integer primary key,
+  sender text not null
+) strict;
+create index sent_tasks_of_sender on sent_tasks (sender, serial);
 
 -- The built-in buckets. They have no creation time of their own.
 insert into buckets (name, description) values

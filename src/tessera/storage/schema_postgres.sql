@@ -1,4 +1,4 @@
--- Version 43 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 45 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -123,6 +123,9 @@ create index tasks_of_budget on tasks (budget) where budget is not null;
 -- a message, a budget or a limit. That attempt was no failure, so the index can omit delayed starts and most backoffs.
 create index tasks_suspended on tasks (queue, due, lane, attempts, failures, serial)
   where state = 0 and due is not null and attempts > failures;
+-- The claimable tasks of each recipient, who is the last entry of `uses` (see features/queue/limits/recipients.py).
+create index tasks_ready_for on tasks (queue, substr(uses, strpos(uses, '"~ *')), priority desc, created_at, task_id)
+  where state = 0 and due is null and strpos(uses, '"~ *') > 0;
 
 create table leases (
   serial bigint primary key,
@@ -387,6 +390,21 @@ create table agents (
   active bigint not null,
   primary key (workspace_id, agent_id)
 );
+-- What each joined agent last reported about itself, for each of its queues (see features/triage/agents.py).
+create table agents (
+  queue bigint not null,
+  name text collate "C" not null,
+  machine text collate "C" not null,
+  pid bigint not null,
+  program text collate "C" not null,
+  state text collate "C" not null,
+  directory text collate "C" not null,
+  takes_tasks bigint not null,
+  problem text collate "C",
+  seen_at bigint not null,
+  primary key (queue, name, machine)
+);
+create index agents_seen on agents (seen_at);
 
 -- The role and capabilities that a task requires. A claim reads the first task of each requirement that its agent
 -- meets.
@@ -1218,6 +1236,13 @@ create table removed_owners (
   primary key (task_id, owner)
 );
 create index removed_of_owner on removed_owners (owner, task_id);
+
+-- The tasks whose ending `sender` has not read yet. There is no foreign key, because version 0.6 removes tasks without these rows.
+create table sent_tasks (
+  serial bigint primary key,
+  sender text collate "C" not null
+);
+create index sent_tasks_of_sender on sent_tasks (sender, serial);
 
 insert into generation values (0);
 insert into buckets (name, description) values

@@ -1,27 +1,99 @@
-"""The list of a store's agents, as one of them sees it."""
+"""The list of a store's agents, as one of them sees it and reports to it."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
 
+from msgspec.structs import asdict, replace
+
+from tessera.core.errors import NotFound, TesseraError
+from tessera.core.limits import AGENT_KEEP_ALIVE_SECONDS, SECOND_US
+from tessera.core.system import machine_id
+from tessera.core.text.safe_text import shortened
+from tessera.features.triage.agent_list import GONE, AgentList
+from tessera.features.triage.models import AGENT_TEXT_CHARS_MAX, AgentView, HeldTask
 from tessera.library import Tessera
+from tessera.team import known_agents, user_address
 from tessera.team.sessions.conversation import Host
 from tessera.wake.reporting.presence import Member
 
+RETRY_SECONDS: Final = 30
+PEERS_SHOWN_MAX: Final = 50
+_TITLE_CHARS: Final = 100
+
 
 class Roster:
-    """The agents that have joined a store's queues."""
+    """The agents that have joined a store's queues. Only one thread may call `publish`."""
 
     def __init__(self, host: Host, store: Callable[[], Tessera]) -> None:
         self._host = host
         self._store = store
+        self._published: Member | None = None
+        self._due_us = 0  # by the wall clock, which also runs while a laptop sleeps
+
+    def agents(self) -> AgentList:
+        """Return a snapshot of the agents on all machines."""
+        return known_agents.read(self._host.presence, self._host.store_id, self._store)
+
+    def resolve(self, to: str) -> str:
+        """Return the address to store for a task's recipient. Raise `InvalidRequest` if it is ambiguous."""
+        user_address.refuse_tasks(to)
+        return self.agents().resolve(to)
+
+    def absence(self, queue: str, recipient: str | None, sender: str) -> str | None:
+        """Return a sentence on why no agent other than `sender` would take a task, or None if one would."""
+        reason = self.agents().absence(queue, recipient, sender)
+        return reason and f"The task waits, because {reason}."
 
     def peers(self, own: Member) -> str:
-        """Describe the other agents to a model."""
-        members = self._host.presence.running(Member, self._host.store_id)
-        others = [
-            f"{each.name} | {each.activity} | queues: {', '.join(each.queues)} | {each.directory}"
-            for each in members
-            if each.name != own.name
-        ]
-        return "\n".join([f"You are {own.name}.", *(others or ["No other agent has joined."])])
+        """Describe the other agents and the user to a model."""
+        agents = self.agents()
+        others = [each for each in agents.running if each.name != own.name or not agents.is_local(each)]
+        held: dict[str, list[HeldTask]] = {}
+        with suppress(TesseraError):  # mail works without the store
+            held = {worker.worker: worker.tasks for worker in self._store().workers()}
+        lines = [_line(agents, each, held.get(each.name, [])) for each in others[:PEERS_SHOWN_MAX]]
+        if omitted := others[PEERS_SHOWN_MAX:]:
+            lines.append(f"And {len(omitted)} more.")
+        user = f"The user is {user_address.NAME}, and takes mail but no tasks."
+        return "\n".join([f"You are {own.name}.", *(lines or ["No other agent has joined."]), user])
+
+    def publish(self, own: Member) -> None:
+        """Report the agent to the store if it has changed, or if a keep-alive is due."""
+        now_us = self._host.runtime.now_us()
+        is_recent = 0 < self._due_us - now_us <= AGENT_KEEP_ALIVE_SECONDS * SECOND_US
+        before = self._published
+        if own == before and is_recent:
+            return
+        self._published = own
+        self._due_us = now_us + AGENT_KEEP_ALIVE_SECONDS * SECOND_US
+        try:
+            with suppress(NotFound):  # an older service
+                self._announce(own)
+                if before is not None and before.name != own.name:
+                    self._announce(replace(before, activity=GONE))
+        except (TesseraError, OSError):
+            self._due_us = now_us + RETRY_SECONDS * SECOND_US
+
+    def _announce(self, member: Member) -> None:
+        presence = self._host.presence
+        namesakes = [each for each in presence.running(Member) if each.name == member.name]
+        if any(each.process != member.process for each in namesakes):
+            return  # another MCP server has taken over the name
+        machine = machine_id.ensure(presence.directory, self._host.runtime)
+        agent = known_agents.view_of(member, presence, machine)
+        directory = shortened(agent.directory, AGENT_TEXT_CHARS_MAX)
+        problem = agent.problem and shortened(agent.problem, AGENT_TEXT_CHARS_MAX)
+        self._store().announce_agent(**asdict(replace(agent, directory=directory, problem=problem)))
+
+
+def _line(agents: AgentList, agent: AgentView, tasks: list[HeldTask]) -> str:
+    cells = [agent.name, agent.state, f"queues: {', '.join(agent.queues)}", agent.directory]
+    cells += [f"task: {shortened(task.title or task.kind, _TITLE_CHARS)}" for task in tasks]
+    if remark := agents.remark(agent):
+        cells.append(remark)
+    if not agents.is_local(agent):
+        cells.append("on another machine, so it gets no mail")
+    return " | ".join(cells)

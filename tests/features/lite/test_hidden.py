@@ -88,6 +88,7 @@ CALLS: dict[str, Call] = {
     "reclaim": lambda key, queue, task: key.reclaim(task, 1),
     "claimable": lambda key, queue, task: key.claimable(queue),
     "announce_worker": lambda key, queue, task: key.announce_worker("w", [queue], 1),
+    "announce_agent": lambda key, queue, task: key.announce_agent("a", [queue], "codex", "idle", "m"),
     "record_steps": lambda key, queue, task: key.record_steps(task, 1, [{"key": "a", "name": "a"}]),
     "steps": lambda key, queue, task: key.steps(task),
     "put_step_blob": lambda key, queue, task: key.put_step_blob(task, 1, b"1"),

@@ -50,6 +50,7 @@ class Scenario(DataSteps):
         store = self.store
         settings = dict(heartbeat_seconds=1, max_crashes=2)
         self.step("crash budget", lambda: store.define_queue("outage", **settings))
+        self.step("join", lambda: store.announce_agent("a", ["outage"], "codex", "idle", "m"))
         self.step("announce", lambda: store.announce_worker("w", ["outage"], 1))
         self.step("enqueue o1", lambda: store.enqueue(queue="outage", kind="k", brief={}, task_id="o1"))
         self.step("claimable", lambda: store.claimable("outage"))

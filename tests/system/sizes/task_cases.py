@@ -140,6 +140,16 @@ def announce_on_many_queues(fixture: QueueFixture, size: int) -> None:
     assert fixture.store.workers_page().alive == {"announced": True}
 
 
+@case("announce_agent", minimum=1, maximum=QUEUES_PER_CLAIM_MAX, error="queue", slow_from={"d1": 100})
+def join_many_queues(fixture: QueueFixture, size: int) -> None:
+    """An agent can join as many queues as it can claim from."""
+    queues = fixture.names(size)
+    for queue in queues[:QUEUES_PER_CLAIM_MAX]:
+        fixture.with_queue(queue)
+    fixture.store.announce_agent("joined", queues, "codex", "idle", "m")
+    assert [agent.queues for agent in fixture.store.joined_agents()] == [sorted(queues)]
+
+
 @case("submit_batch", **SUBMIT)
 def submit_and_repeat(fixture: QueueFixture, size: int) -> None:
     """Each result starts a dependent of its own, and a repeated batch returns the same receipts."""

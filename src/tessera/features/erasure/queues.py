@@ -52,6 +52,7 @@ _CLEAR: Final = {
     "unique_keys": "clear_unique_keys",
     "budgets": "clear_budgets",
     "workers": "clear_workers",
+    "agents": "clear_agents",
     "retention_periods": "clear_retention_periods",
 }
 

@@ -70,6 +70,7 @@ class QueueContents(Row, frozen=True):
     unique_keys: int
     budgets: int
     workers: int
+    agents: int
     retention_periods: int
 
 

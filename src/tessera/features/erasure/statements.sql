@@ -137,6 +137,7 @@ select
   (select count(*) from unique_keys where queue = :queue) as unique_keys,
   (select count(*) from budgets where queue = :queue and scope = 'queue') as budgets,
   (select count(*) from workers where queue = :queue) as workers,
+  (select count(*) from agents where queue = :queue) as agents,
   (select count(*) from retention_terms where name = :name and what in ('tasks', 'outputs', 'transcripts', 'events')) as retention_periods;
 
 -- name: clear_notes
@@ -188,6 +189,11 @@ delete from budgets where budget in (
 -- Delete a page of a queue's rows in `workers`.
 delete from workers where (worker, queue) in (
   select worker, queue from workers where queue = :queue limit :limit);
+
+-- name: clear_agents
+-- Delete a page of a queue's rows in `agents`.
+delete from agents where (queue, name, machine) in (
+  select queue, name, machine from agents where queue = :queue limit :limit);
 
 -- name: clear_retention_periods
 -- Delete a page of a queue's rows in `retention_terms`.

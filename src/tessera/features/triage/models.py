@@ -23,10 +23,12 @@ from tessera.core.models import (
     Priority,
     Reason,
     State,
+    Worker,
 )
 from tessera.features.queue.limits.models import Budget
-from tessera.features.queue.models import Question, Title
+from tessera.features.queue.models import Question, QueueNames, Title
 
+AGENT_TEXT_CHARS_MAX: Final = 1_000  # an agent's directory or problem
 FILTER_CHARS_MAX: Final = 1_000  # the search text in a task filter
 
 Words = Annotated[str, Meta(max_length=FILTER_CHARS_MAX)]
@@ -433,6 +435,57 @@ class Workers(Answer, frozen=True):
     next: str | None
     alive: dict[str, bool] | UnsetType = UNSET
     """For each worker that announced itself in the last day, whether it did so in the last minute."""
+
+
+class AnnounceAgent(Model, frozen=True):
+    """A joined agent's report of its state."""
+
+    name: Worker
+    """The agent's worker name."""
+    queues: QueueNames
+    program: Name
+    """The agent's program, such as `codex`."""
+    state: Name
+    """`busy`, `idle`, `blocked`, `detached`, `unknown`, or `gone` after it has exited."""
+    machine: Name
+    """An id that agents have in common if they can mail each other."""
+    pid: Annotated[int, Meta(ge=0, lt=2**31)] = 0
+    """The process id of the agent's MCP server, or 0."""
+    directory: Annotated[str, Meta(max_length=AGENT_TEXT_CHARS_MAX)] = ""
+    """The agent's working directory."""
+    takes_tasks: bool = True
+    """Whether the agent is meant to be woken for tasks."""
+    problem: Annotated[str, Meta(max_length=AGENT_TEXT_CHARS_MAX)] | None = None
+    """Why the agent is not working, as the rest of a sentence about it."""
+
+
+class AgentView(Answer, frozen=True):
+    """An agent that has joined queues."""
+
+    name: str
+    """The agent's worker name."""
+    queues: list[str]
+    program: str
+    """The agent's program, such as `codex`."""
+    state: str
+    """`busy`, `idle`, `blocked`, `detached`, `unknown`, or `gone` after it has exited."""
+    machine: str
+    """An id that agents have in common if they can mail each other."""
+    pid: int
+    """The process id of the agent's MCP server, or 0."""
+    directory: str
+    """The agent's working directory."""
+    takes_tasks: bool
+    """Whether the agent is meant to be woken for tasks."""
+    problem: str | None
+    """Why the agent is not working, as the rest of a sentence about it."""
+
+
+class JoinedAgents(Answer, frozen=True):
+    """The agents that have joined queues, on all machines."""
+
+    agents: list[AgentView]
+    """The agents, sorted by name."""
 
 
 class AskCosts(Model, frozen=True):

@@ -165,6 +165,21 @@ class Announcement(Row, frozen=True):
     seen_at: int
 
 
+class AgentRow(Row, frozen=True):
+    """What a joined agent last reported for one of its queues."""
+
+    queue: str
+    name: str
+    machine: str
+    pid: int
+    program: str
+    state: str
+    directory: str
+    takes_tasks: int
+    problem: str | None
+    seen_at: int
+
+
 class ModelUsage(Row, frozen=True):
     """A workflow's calls of one model in one queue. `usages` is a JSON array with the usage of each call."""
 

@@ -273,6 +273,25 @@ delete from workers where seen_at < :before;
 select w.worker, q.name as queue, w.seen_at from workers w cross join queues q on q.queue = w.queue
 where w.seen_at >= :since order by w.seen_at desc limit :limit;
 
+-- name: announce_agent
+-- Record the state of an agent that has joined a queue.
+insert into agents (queue, name, machine, pid, program, state, directory, takes_tasks, problem, seen_at)
+values (:queue, :name, :machine, :pid, :program, :state, :directory, :takes_tasks, :problem, :now)
+on conflict (queue, name, machine) do update set pid = excluded.pid, program = excluded.program, state = excluded.state,
+  directory = excluded.directory, takes_tasks = excluded.takes_tasks, problem = excluded.problem, seen_at = excluded.seen_at;
+
+-- name: forget_agents
+-- Delete the old reports of agents.
+delete from agents where seen_at < :before;
+
+-- name: joined_agents
+-- row: AgentRow
+-- List the reports of agents, latest first. Null `queues` matches all.
+select q.name as queue, a.name, a.machine, a.pid, a.program, a.state, a.directory, a.takes_tasks, a.problem, a.seen_at
+from agents a cross join queues q on q.queue = a.queue
+where a.seen_at >= :since and (:queues::text is null or a.queue in integers(:queues))
+order by a.seen_at desc limit :limit;
+
 -- name: workflow_usage
 -- row: ModelUsage
 -- Add up the model jobs of a task, its requeues and their descendants, by model and queue.

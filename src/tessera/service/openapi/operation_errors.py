@@ -7,6 +7,7 @@ from typing import Final
 
 OPERATION_ERRORS: Final[dict[str, str]] = {
     "alerts": "ScopeDenied",
+    "announce_agent": "Forbidden NotFound",
     "announce_worker": "Forbidden NotFound",
     "answer": "Forbidden InvalidState NotFound ScopeDenied",
     "append_streams": "Forbidden NotFound ScopeDenied StaleLease",

@@ -110,6 +110,11 @@ class Presence:
         self._directory = directory
         self.is_running = is_running
 
+    @property
+    def directory(self) -> Path:
+        """The state directory."""
+        return self._directory
+
     def all(self, kind: type[Entry]) -> Iterator[Entry]:
         """Yield the entries of one kind by name, including those whose process has exited."""
         for path in sorted(self._directory_of(kind).glob("*.json")):

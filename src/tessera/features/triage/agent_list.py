@@ -1,0 +1,118 @@
+"""Find a store's agents by name, and explain why none of them takes a task. Performs no I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import InvalidRequest
+from tessera.features.triage.models import AgentView
+
+GONE: Final = "gone"
+PROGRAMS: Final = ("claude", "codex", "opencode")  # those that can join
+NAMES_SHOWN_MAX: Final = 5
+_PRODUCT_NAMES: Final = {"claude-code": "claude", "codex-cli": "codex", "open-code": "opencode"}
+
+
+class AgentList:
+    """A snapshot of a store's agents, as seen from `machine`. It includes those that have exited."""
+
+    def __init__(self, agents: Iterable[AgentView], machine: str = "") -> None:
+        self.known = sorted(agents, key=lambda agent: agent.name)
+        self.running = [agent for agent in self.known if agent.state != GONE]
+        self._machine = machine
+
+    def is_local(self, agent: AgentView) -> bool:
+        """Return True if the agent shares this machine's mail and wakes."""
+        return agent.machine == self._machine
+
+    def resolve(self, to: str) -> str:
+        """Return the program or full name that `to` stands for. An unknown name is returned as it is.
+
+        A name can be shortened to its end, such as `codex-1`. Running agents are searched first.
+
+        Raises:
+            InvalidRequest: It stands for several agents.
+        """
+        wanted = _normalized(to)
+        if self._is_program(wanted):
+            return wanted
+        if any(agent.name == to for agent in self.known):
+            return to
+        for agents in (self.running, self.known):
+            if names := {agent.name for agent in agents if _is_short_for(wanted, agent.name)}:
+                return only_name(to, names)
+        return to
+
+    def takers(self, queue: str, recipient: str | None = None, sender: str | None = None) -> list[AgentView]:
+        """Return the running agents that are meant to be woken for a task."""
+        return [
+            agent
+            for agent in self._addressed(recipient)
+            if agent.name != sender and agent.takes_tasks and queue in agent.queues
+        ]
+
+    def absence(self, queue: str, recipient: str | None, sender: str | None = None) -> str | None:
+        """Return why no running agent other than `sender` would take a task, or None if one would."""
+        takers = self.takers(queue, recipient, sender)
+        if any(agent.problem is None for agent in takers):
+            return None
+        addressed = self._addressed(recipient)
+        if others := takers or [agent for agent in addressed if agent.name != sender]:
+            return "; ".join(_obstacle(agent, queue) for agent in others[:NAMES_SHOWN_MAX])
+        other = "other " if addressed else ""
+        if recipient is None:
+            return f"no {other}agent is running"
+        if self._is_program(recipient):
+            return f"no {other}{recipient} agent is running"
+        if recipient == sender:
+            return f"{sender} does not take the tasks that it sends"
+        if any(agent.name == recipient for agent in self.known):
+            return f"{recipient} is not running"
+        return f"{recipient} is not running, and is not the full name of any known agent or program"
+
+    def remark(self, agent: AgentView) -> str:
+        """Return what the user should know about an agent, as the rest of a sentence, or ""."""
+        if agent.problem:
+            return redact(agent.problem)
+        if not agent.takes_tasks:
+            return "takes no tasks"
+        if sum(each.name == agent.name for each in self.running) > 1:
+            return "shares its name, and so its tasks, with an agent on another machine"
+        return ""
+
+    def _addressed(self, recipient: str | None) -> Sequence[AgentView]:
+        return [agent for agent in self.running if recipient in (None, agent.name, agent.program)]
+
+    def _is_program(self, name: str) -> bool:
+        return name in PROGRAMS or any(agent.program == name for agent in self.known)
+
+
+def only_name(to: str, matches: set[str]) -> str:
+    """Return the one name that matches `to`. Raise `InvalidRequest` if there are several."""
+    first, *others = names = sorted(matches)
+    if others:
+        shown = ", ".join(names[:NAMES_SHOWN_MAX])
+        raise InvalidRequest(f"to: {to!r} matches {len(names)} agents. Use a full name: {shown}")
+    return first
+
+
+def _normalized(to: str) -> str:
+    name = re.sub(r"[\s_]+", "-", to.strip().removeprefix("@").lower())
+    for product, program in _PRODUCT_NAMES.items():
+        name = re.sub(rf"^{product}(?=(-\d+)?$)", program, name)
+    return name
+
+
+def _is_short_for(short: str, name: str) -> bool:
+    if "." in short:  # `pc.api-codex-1` is not short for `my-pc.api-codex-1`
+        return name == short
+    return short in (name.partition(".")[2], "-".join(name.split("-")[-2:]))
+
+
+def _obstacle(agent: AgentView, queue: str) -> str:
+    if queue not in agent.queues:
+        return f"{agent.name} has not joined the queue {queue}"
+    return f"{agent.name} {redact(agent.problem or 'takes no tasks')}"

@@ -1,0 +1,75 @@
+"""The store's list of joined agents, through which agents on different machines see each other.
+
+They are kept apart from announced workers, which report far more often, and whose slots affect claims.
+"""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Final
+
+from msgspec.structs import asdict
+
+from tessera.core.limits import AGENT_KEEP_ALIVE_SECONDS, SECOND_US
+from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
+from tessera.features.access.grants import Caller
+from tessera.features.queue.models import Announced
+from tessera.features.queue.state import tasks
+from tessera.features.triage.agent_list import GONE
+from tessera.features.triage.models import AgentView, AnnounceAgent, JoinedAgents
+from tessera.features.triage.rows import AgentRow
+from tessera.storage.port import Transaction
+
+AGENT_GONE_SECONDS: Final = 2 * AGENT_KEEP_ALIVE_SECONDS + 60
+AGENT_KEPT_SECONDS: Final = 7 * 86_400
+AGENT_ROWS_MAX: Final = 5_000  # one for each agent and queue
+
+
+def announce_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: AnnounceAgent) -> Announced:
+    """Report the state of an agent that has joined queues.
+
+    Its MCP server calls this after each change, and every two minutes. It has no effect on claims.
+    """
+    fields = asdict(request) | {"takes_tasks": int(request.takes_tasks)}
+    queues = {tasks.accessible_queue(tx, caller, name).queue for name in fields.pop("queues")}
+    runtime.reach("announce_agent.read")
+
+    tx.save_any("forget_agents", [SimpleNamespace(before=tx.now - AGENT_KEPT_SECONDS * SECOND_US)])
+    for queue in sorted(queues):
+        tx.write("announce_agent", **fields, queue=queue, now=tx.now)
+    runtime.reach("announce_agent.written")
+    return Announced(AGENT_KEEP_ALIVE_SECONDS)
+
+
+def joined_agents(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> JoinedAgents:
+    """List the agents that have joined the caller's queues in the last week, sorted by name.
+
+    An agent that has not reported for five minutes has the state `gone`.
+    """
+    rows: list[AgentRow] = tx.all(
+        "joined_agents",
+        since=tx.now - AGENT_KEPT_SECONDS * SECOND_US,
+        queues=tasks.all_covered(tx, caller),
+        limit=AGENT_ROWS_MAX,
+    )
+    by_agent: dict[tuple[str, str], list[AgentRow]] = {}
+    for row in rows:
+        by_agent.setdefault((row.name, row.machine), []).append(row)
+    return JoinedAgents([_view(by_agent[key], tx.now) for key in sorted(by_agent)])
+
+
+def _view(rows: list[AgentRow], now_us: int) -> AgentView:
+    latest = rows[0]
+    is_silent = now_us - latest.seen_at >= AGENT_GONE_SECONDS * SECOND_US
+    return AgentView(
+        name=latest.name,
+        queues=sorted(row.queue for row in rows if row.seen_at == latest.seen_at),  # it has left the others
+        program=latest.program,
+        state=GONE if is_silent else latest.state,
+        machine=latest.machine,
+        pid=latest.pid,
+        directory=latest.directory,
+        takes_tasks=bool(latest.takes_tasks),
+        problem=latest.problem,
+    )

@@ -1,0 +1,44 @@
+"""The user's mailbox, which is created when it is first needed."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from tessera.core.errors import InvalidRequest, InvalidState, NotFound
+from tessera.messages import AgentId, Mail
+from tessera.messages.json_rows import MessageRow
+
+NAME: Final = "operator"  # which also signs wakes
+ID: Final = AgentId("tessera-operator")
+_HOST: Final = "local"
+
+
+def is_user(name: str) -> bool:
+    """Return True if a recipient's name stands for the user."""
+    return name.strip().removeprefix("@").lower() in (NAME, "user")
+
+
+def refuse_tasks(recipient: str) -> None:
+    """Raise `InvalidRequest` if a task's recipient is the user, who would never claim it."""
+    if is_user(recipient):
+        raise InvalidRequest("to: the user takes no tasks. Send mail, or name an agent or a program")
+
+
+def register(mail: Mail) -> AgentId:
+    """Add the user to the catalog if necessary, and return the user's id."""
+    is_taken = False
+    with suppress(NotFound):  # there is no catalog yet
+        is_taken = any(each.agent.local_address == NAME for each in mail.agents().subjects)
+    with suppress(InvalidState):  # the user is already there
+        # An agent's own address must not become ambiguous.
+        mail.add_agent(f"{_HOST}.{ID if is_taken else NAME}", id=str(ID))
+    return ID
+
+
+def unread(mail: Mail) -> list[MessageRow]:
+    """Return the user's unread messages with their bodies, oldest first. Creates nothing."""
+    try:
+        return mail.ls(ID, include_body=True)
+    except NotFound:
+        return []
