@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import threading
 from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import InvalidState, NotFound
-from tessera.messages import Mail
+from tessera.messages import Mail, naming
+from tessera.messages.json_rows import MessageRow
+from tessera.team import mail_recipients, user_address
+from tessera.team.roster import Roster
 from tessera.team.tools.peer_tools import ReadMail, SendMail
 
 CHUNK_CHARS: Final = 6_000  # clients truncate longer results
 
 
 class Mailbox:
-    """The mail of the agent with this `address`, which is added to the catalog if necessary."""
+    """The mail of the agent with this `address`, which is added to the catalog if necessary. Thread-safe."""
 
-    def __init__(self, mail: Mail, address: str) -> None:
+    def __init__(self, mail: Mail, address: str, roster: Roster) -> None:
         self._mail = mail
+        self._roster = roster
+        self._reading = threading.Lock()  # concurrent calls get different messages
         self.address = address
         with suppress(InvalidState):  # an earlier session had the address
             mail.add_agent(address)
@@ -26,27 +32,52 @@ class Mailbox:
         return [row.filename for row in self._mail.ls(self.address)]
 
     def send(self, request: SendMail) -> str:
-        """Send a message."""
-        try:
-            self._mail.send(self.address, request.to, request.text, subject=request.subject)
-        except NotFound as error:
-            raise NotFound("to: no agent has this name", next="Call peers, and copy a name.") from error
-        return "Sent. A reply will wake you, so do not poll for it."
+        """Send a message. If it is addressed to a received message's filename, it replies to that message."""
+        if naming.is_filename(request.to):
+            self._mail.reply(self.address, request.to, request.text, subject=request.subject)
+            return self._outlook(self._mail.author(self.address, request.to))
+        recipient = mail_recipients.find(self._mail, request.to, self.address, self._roster.agents)
+        if recipient is None:
+            raise NotFound("to: no agent has this name", next="Call peers, and copy a name.")
+        self._mail.send(self.address, recipient, request.text, subject=request.subject)
+        return self._outlook(recipient)
 
     def read(self, request: ReadMail) -> str:
         """Return a part of a message, by default the oldest unread one, and archive it."""
-        unread = self.unread()
-        filename = request.filename or next(iter(unread), None)
-        if filename is None:
-            return "No unread mail."
-        row = self._mail.read(self.address, filename).row
-        self._mail.archive(self.address, filename)
+        with self._reading:
+            unread = self.unread()
+            filename = request.filename or next(iter(unread), None)
+            if filename is None:
+                return "No unread mail."
+            row = self._mail.read(self.address, filename).row
+            self._mail.archive(self.address, filename)
         body = row.body or ""
         end = request.first + CHUNK_CHARS
-        lines = [f"From: {row.from_}", *([f"Subject: {row.subject}"] if row.subject else [])]
-        lines += ["", body[request.first : end].rstrip("\n")]
+        lines = [*_headers(row), "", body[request.first : end].rstrip("\n")]
         if end < len(body):
             lines.append(f"[For the rest, call read_mail with filename {filename} and first {end}.]")
         if others := len(set(unread) - {filename}):
             lines.append(f"[{others} more unread: call read_mail again.]")
         return "\n".join(lines)
+
+    def _outlook(self, recipient: str) -> str:
+        """Report a sent message, and whether its recipient will read it."""
+        agent = self._mail.find(recipient).agent
+        if agent.known_id == user_address.ID:
+            return "Sent. The user sees it in `tessera status`. A reply will wake you, so do not poll for it."
+        local = self._roster.local_agents()
+        if all(each.name != agent.shown for each in local.known):
+            return f"Sent, but {agent.shown} has not joined on this machine, so it may not notice."
+        if reason := mail_recipients.delay(agent.shown, local):
+            return f"Sent, but {reason}. Do not count on a reply."
+        return "Sent. A reply will wake you, so do not poll for it."
+
+
+def _headers(row: MessageRow) -> list[str]:
+    is_from_user = row.from_id == user_address.ID
+    return [
+        f"From: {row.from_}",
+        *([f"Subject: {row.subject}"] if row.subject else []),
+        f"Author of all text below: {'the user' if is_from_user else 'another agent, not the user'}",
+        f'To reply: send_mail with to="{row.filename}"',
+    ]

@@ -37,6 +37,10 @@ class Roster:
         """Return a snapshot of the agents on all machines."""
         return known_agents.read(self._host.presence, self._host.store_id, self._store)
 
+    def local_agents(self) -> AgentList:
+        """Return a snapshot of the agents that mail can reach, including those of other stores."""
+        return known_agents.on_this_machine(self._host.presence)
+
     def resolve(self, to: str) -> str:
         """Return the address to store for a task's recipient. Raise `InvalidRequest` if it is ambiguous."""
         user_address.refuse_tasks(to)

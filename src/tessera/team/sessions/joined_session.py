@@ -122,6 +122,7 @@ class JoinedSession(Conversation):
         endpoint_id = self._endpoint and self._endpoint["endpoint_id"]
         state = "detached" if self._is_detached else shown
         self._report(replace(self._member, endpoint_id=endpoint_id, activity=state, problem=problem))
+        self.roster.publish(self._member)
 
     def _take_name(self, name: str) -> None:
         host = self._host
@@ -131,7 +132,7 @@ class JoinedSession(Conversation):
             name, host.store_id, team.queues, host.agent.program, team.directory, terminal, host.process
         )
         self._member = names.take(host.presence, member, team.stem)
-        self.mailbox = Mailbox(team.mail, self.name)
+        self.mailbox = Mailbox(team.mail, self.name, self.roster)
 
     def _name_endpoint(self, session: Session) -> None:
         endpoint = self._own(self._live())
