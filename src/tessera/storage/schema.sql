@@ -375,21 +375,6 @@ create table agents (
   active integer not null,
   primary key (workspace_id, agent_id)
 ) strict;
--- What each joined agent last reported about itself, for each of its queues (see features/triage/agents.py).
-create table agents (
-  queue integer not null,
-  name text not null,
-  machine text not null,
-  pid integer not null,
-  program text not null,
-  state text not null,
-  directory text not null,
-  takes_tasks integer not null,
-  problem text,
-  seen_at integer not null,
-  primary key (queue, name, machine)
-) strict, without rowid;
-create index agents_seen on agents (seen_at);
 
 -- The role and capabilities that a task requires. A claim reads the first task of each requirement that its agent
 -- meets.
@@ -1179,6 +1164,22 @@ create table sent_tasks (
   sender text not null
 ) strict;
 create index sent_tasks_of_sender on sent_tasks (sender, serial);
+
+-- What each joined agent last reported about itself, for each of its queues (see features/triage/agents.py).
+create table joined_agents (
+  queue integer not null,
+  name text not null,
+  machine text not null,
+  pid integer not null,
+  program text not null,
+  state text not null,
+  directory text not null,
+  takes_tasks integer not null,
+  problem text,
+  seen_at integer not null,
+  primary key (queue, name, machine)
+) strict, without rowid;
+create index joined_agents_seen on joined_agents (seen_at);
 
 -- The built-in buckets. They have no creation time of their own.
 insert into buckets (name, description) values

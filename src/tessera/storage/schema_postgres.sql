@@ -390,21 +390,6 @@ create table agents (
   active bigint not null,
   primary key (workspace_id, agent_id)
 );
--- What each joined agent last reported about itself, for each of its queues (see features/triage/agents.py).
-create table agents (
-  queue bigint not null,
-  name text collate "C" not null,
-  machine text collate "C" not null,
-  pid bigint not null,
-  program text collate "C" not null,
-  state text collate "C" not null,
-  directory text collate "C" not null,
-  takes_tasks bigint not null,
-  problem text collate "C",
-  seen_at bigint not null,
-  primary key (queue, name, machine)
-);
-create index agents_seen on agents (seen_at);
 
 -- The role and capabilities that a task requires. A claim reads the first task of each requirement that its agent
 -- meets.
@@ -1243,6 +1228,22 @@ create table sent_tasks (
   sender text collate "C" not null
 );
 create index sent_tasks_of_sender on sent_tasks (sender, serial);
+
+-- What each joined agent last reported about itself, for each of its queues (see features/triage/agents.py).
+create table joined_agents (
+  queue bigint not null,
+  name text collate "C" not null,
+  machine text collate "C" not null,
+  pid bigint not null,
+  program text collate "C" not null,
+  state text collate "C" not null,
+  directory text collate "C" not null,
+  takes_tasks bigint not null,
+  problem text collate "C",
+  seen_at bigint not null,
+  primary key (queue, name, machine)
+);
+create index joined_agents_seen on joined_agents (seen_at);
 
 insert into generation values (0);
 insert into buckets (name, description) values

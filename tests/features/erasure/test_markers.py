@@ -19,7 +19,7 @@ ENGINES = ["sqlite", *(pytest.param(name, marks=pytest.mark.external) for name i
 
 # Every other table must get a marker from `Tenant`. So a new table fails until it is covered or listed.
 WITHOUT_MARKERS = {
-    "what agents report about themselves, which is removed with their queue": "agents",
+    "what agents report about themselves, which is removed with their queue": "joined_agents",
     "only numbers, ids, hashes and the names of queues, kinds, workers and models": """
         migrations meta counts lanes task_deps missing_inputs import_links step_blobs blobs uploads workers
         alert_tasks alert_messages node_roles instructions_shown retention_progress removed_tasks removed_keys

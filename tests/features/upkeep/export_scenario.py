@@ -30,7 +30,7 @@ REBUILT = (
     "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",
     "migrations", "meta", "lanes", "task_groups", "lock_requests", "receipt_nodes", "retention_progress",
     "instructions_shown", "import_links", "uploads", "node_roles", "shared_turns", "workers", "permits",
-    "agents",
+    "joined_agents",
     "places", "inbox", "key_uses",
 )  # fmt: skip
 OMITTED = {

@@ -137,7 +137,7 @@ select
   (select count(*) from unique_keys where queue = :queue) as unique_keys,
   (select count(*) from budgets where queue = :queue and scope = 'queue') as budgets,
   (select count(*) from workers where queue = :queue) as workers,
-  (select count(*) from agents where queue = :queue) as agents,
+  (select count(*) from joined_agents where queue = :queue) as agents,
   (select count(*) from retention_terms where name = :name and what in ('tasks', 'outputs', 'transcripts', 'events')) as retention_periods;
 
 -- name: clear_notes
@@ -191,9 +191,9 @@ delete from workers where (worker, queue) in (
   select worker, queue from workers where queue = :queue limit :limit);
 
 -- name: clear_agents
--- Delete a page of a queue's rows in `agents`.
-delete from agents where (queue, name, machine) in (
-  select queue, name, machine from agents where queue = :queue limit :limit);
+-- Delete a page of a queue's rows in `joined_agents`.
+delete from joined_agents where (queue, name, machine) in (
+  select queue, name, machine from joined_agents where queue = :queue limit :limit);
 
 -- name: clear_retention_periods
 -- Delete a page of a queue's rows in `retention_terms`.

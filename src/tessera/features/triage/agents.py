@@ -18,7 +18,7 @@ from tessera.features.queue.models import Announced
 from tessera.features.queue.state import tasks
 from tessera.features.triage.agent_list import GONE
 from tessera.features.triage.models import AgentView, AnnounceAgent, JoinedAgents
-from tessera.features.triage.rows import AgentRow
+from tessera.features.triage.rows import AgentReport
 from tessera.storage.port import Transaction
 
 AGENT_GONE_SECONDS: Final = 2 * AGENT_KEEP_ALIVE_SECONDS + 60
@@ -47,19 +47,19 @@ def joined_agents(tx: Transaction, runtime: Runtime, caller: Caller, request: No
 
     An agent that has not reported for five minutes has the state `gone`.
     """
-    rows: list[AgentRow] = tx.all(
+    rows: list[AgentReport] = tx.all(
         "joined_agents",
         since=tx.now - AGENT_KEPT_SECONDS * SECOND_US,
         queues=tasks.all_covered(tx, caller),
         limit=AGENT_ROWS_MAX,
     )
-    by_agent: dict[tuple[str, str], list[AgentRow]] = {}
+    by_agent: dict[tuple[str, str], list[AgentReport]] = {}
     for row in rows:
         by_agent.setdefault((row.name, row.machine), []).append(row)
     return JoinedAgents([_view(by_agent[key], tx.now) for key in sorted(by_agent)])
 
 
-def _view(rows: list[AgentRow], now_us: int) -> AgentView:
+def _view(rows: list[AgentReport], now_us: int) -> AgentView:
     latest = rows[0]
     is_silent = now_us - latest.seen_at >= AGENT_GONE_SECONDS * SECOND_US
     return AgentView(

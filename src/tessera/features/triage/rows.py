@@ -165,7 +165,7 @@ class Announcement(Row, frozen=True):
     seen_at: int
 
 
-class AgentRow(Row, frozen=True):
+class AgentReport(Row, frozen=True):
     """What a joined agent last reported for one of its queues."""
 
     queue: str

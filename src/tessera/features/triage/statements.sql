@@ -275,20 +275,20 @@ where w.seen_at >= :since order by w.seen_at desc limit :limit;
 
 -- name: announce_agent
 -- Record the state of an agent that has joined a queue.
-insert into agents (queue, name, machine, pid, program, state, directory, takes_tasks, problem, seen_at)
+insert into joined_agents (queue, name, machine, pid, program, state, directory, takes_tasks, problem, seen_at)
 values (:queue, :name, :machine, :pid, :program, :state, :directory, :takes_tasks, :problem, :now)
 on conflict (queue, name, machine) do update set pid = excluded.pid, program = excluded.program, state = excluded.state,
   directory = excluded.directory, takes_tasks = excluded.takes_tasks, problem = excluded.problem, seen_at = excluded.seen_at;
 
 -- name: forget_agents
 -- Delete the old reports of agents.
-delete from agents where seen_at < :before;
+delete from joined_agents where seen_at < :before;
 
 -- name: joined_agents
--- row: AgentRow
+-- row: AgentReport
 -- List the reports of agents, latest first. Null `queues` matches all.
 select q.name as queue, a.name, a.machine, a.pid, a.program, a.state, a.directory, a.takes_tasks, a.problem, a.seen_at
-from agents a cross join queues q on q.queue = a.queue
+from joined_agents a cross join queues q on q.queue = a.queue
 where a.seen_at >= :since and (:queues::text is null or a.queue in integers(:queues))
 order by a.seen_at desc limit :limit;
 

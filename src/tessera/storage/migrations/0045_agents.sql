@@ -1,5 +1,5 @@
 -- What each joined agent last reported about itself, for each of its queues (see features/triage/agents.py).
-create table agents (
+create table joined_agents (
   queue integer not null,
   name text not null,
   machine text not null,
@@ -12,4 +12,4 @@ create table agents (
   seen_at integer not null,
   primary key (queue, name, machine)
 ) strict, without rowid;
-create index agents_seen on agents (seen_at);
+create index joined_agents_seen on joined_agents (seen_at);
