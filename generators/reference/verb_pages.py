@@ -216,7 +216,10 @@ def _default(row: Row, field: msgspec.structs.FieldInfo) -> str:
         return "required"
     value = field.default if field.default is not msgspec.NODEFAULT else field.default_factory()  # type: Any
     if value is msgspec.UNSET:
-        first = (initial_values(row.request) or _LITE_DEFAULTS)[field.name]
+        initial = initial_values(row.request) or _LITE_DEFAULTS
+        if field.name not in initial:
+            return "`null`"
+        first = initial[field.name]
         return f"`{msgspec.json.encode(first).decode()}` on creation, otherwise unchanged"
     return f"`{msgspec.json.encode(value).decode()}`"
 

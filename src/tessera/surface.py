@@ -332,6 +332,14 @@ _ROWS: tuple[Row, ...] = (
         "tasks handover", "GET",
     ),
     Row(
+        "handover.sent_tasks.sent_tasks", "ListSentTasks", "SentTasks", "/v1/sent-tasks", _ANY,
+        "status", "GET",
+    ),
+    Row(
+        "handover.sent_tasks.mark_sent_tasks", "MarkSentTasks", "MarkedSentTasks", "/v1/sent-tasks/mark",
+        "key for the queue and the task's kind", "mcp", idempotent=True,
+    ),
+    Row(
         "handover.notes.note", "AddNote", "Note", "/v1/notes", "key for the queue and the task's kind",
         "notes add", status=201,
     ),

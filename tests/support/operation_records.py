@@ -66,6 +66,13 @@ RECORDS = {
         not_modelled="tests/features/queue/test_claimable.py compares it with claims, in random histories",
         in_cli_script=False,
     ),
+    "sent_tasks": Record({}, {"invalid_request"}, in_cli_script=False),
+    "mark_sent_tasks": Record(
+        {"sender": "lead", "task_ids": ["t"], "unread": False},
+        {"invalid_request", "forbidden"},
+        not_modelled="it changes no task; tests/features/queue/addresses checks it on each engine",
+        in_cli_script=False,
+    ),
     "claim_batch": Record({"queue": "q", "worker": "w", "limit": 2}, _SCOPED),
     "heartbeat": Record(LEASE, _LEASED),
     "heartbeat_batch": Record({"heartbeats": [LEASE]}, {"invalid_request"}),

@@ -128,12 +128,15 @@ class AsyncVerbs:
         """
         return await self._call("queues", limit=limit, after=after)
 
-    async def backlog(self, name: str, *, outlook: bool = False) -> models.Backlog:
+    async def backlog(
+        self, name: str, *, outlook: bool = False, by_recipient: bool = False
+    ) -> models.Backlog:
         """Count a queue's unfinished tasks.
 
         Args:
             name: The queue's name.
             outlook: Also count `needs_person` and `upcoming`, which show whether a worker should wait.
+            by_recipient: Also count the ready tasks of each recipient, in `recipients`.
 
         Returns:
             The numbers of `ready`, `leased`, `waiting` (for other tasks) and `parked` tasks.
@@ -141,7 +144,9 @@ class AsyncVerbs:
         Raises:
             NotFound: The queue does not exist.
         """
-        return await self._call("backlog", name=name, **{"outlook": True} if outlook else {})
+        return await self._call(
+            "backlog", name=name, **_only_set(outlook=bool(outlook), by_recipient=by_recipient)
+        )
 
     async def enqueue(
         self,
@@ -189,6 +194,9 @@ class AsyncVerbs:
                     person is asked.
                 labels: Pairs that never change, such as `{"tenant": "acme"}`. Children, retries and reruns
                     inherit them. Up to 8.
+                sender: The agent that waits for the result and does not claim the task. Shown as the label
+                    `tessera.from`.
+                recipient: The only agent or program that may claim the task. Shown as the label `tessera.to`.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.
@@ -474,6 +482,7 @@ class AsyncVerbs:
         idempotency_key: str | None = None,
         wait_seconds: float = 0,
         handover: bool = False,
+        addresses: Iterable[str] | None = None,
     ) -> models.Lease | None:
         """Lease the next ready task: highest priority first, then oldest.
 
@@ -490,6 +499,8 @@ class AsyncVerbs:
                 lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             The lease, or None if no task became ready within `wait_seconds`.
@@ -510,6 +521,7 @@ class AsyncVerbs:
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             handover=handover,
+            addresses=addresses,
         )
         return response if isinstance(response, models.Lease) else None
 
@@ -523,6 +535,7 @@ class AsyncVerbs:
         idempotency_key: str | None = None,
         wait_seconds: float = 0,
         handover: bool = False,
+        addresses: Iterable[str] | None = None,
     ) -> models.Lease | models.Empty:
         """Lease the next ready task or, if there is none, return when to try again.
 
@@ -536,6 +549,8 @@ class AsyncVerbs:
                 lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             The lease, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -551,7 +566,7 @@ class AsyncVerbs:
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover),
+            **_only_set(handover=handover, addresses=_listed(addresses)),
         )
 
     async def claim_batch(
@@ -565,6 +580,7 @@ class AsyncVerbs:
         idempotency_key: str | None = None,
         wait_seconds: float = 0,
         handover: bool = False,
+        addresses: Iterable[str] | None = None,
     ) -> list[models.Lease]:
         """Lease several ready tasks in one request.
 
@@ -579,6 +595,8 @@ class AsyncVerbs:
                 request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             The leases. The list is empty if no task became ready within `wait_seconds`.
@@ -595,6 +613,7 @@ class AsyncVerbs:
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             handover=handover,
+            addresses=addresses,
         )
         return response.leases if isinstance(response, models.Leases) else []
 
@@ -609,6 +628,7 @@ class AsyncVerbs:
         idempotency_key: str | None = None,
         wait_seconds: float = 0,
         handover: bool = False,
+        addresses: Iterable[str] | None = None,
     ) -> models.Leases | models.Empty:
         """Lease several ready tasks. If none is ready, return the time to wait before trying again.
 
@@ -623,6 +643,8 @@ class AsyncVerbs:
                 request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -639,7 +661,7 @@ class AsyncVerbs:
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover),
+            **_only_set(handover=handover, addresses=_listed(addresses)),
         )
 
     async def heartbeat(
@@ -715,6 +737,7 @@ class AsyncVerbs:
         effect_classes: list[str] | None = None,
         *,
         limit: int = 1,
+        addresses: Iterable[str] | None = None,
     ) -> list[models.ClaimableTask]:
         """List the tasks that a claim could lease now, without leasing them.
 
@@ -723,6 +746,8 @@ class AsyncVerbs:
             kinds: Only tasks of these kinds.
             effect_classes: Only tasks with these side effects.
             limit: The maximum number of tasks for each queue, up to 100.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             The tasks that no delay, pause, limit or dependency holds back.
@@ -732,7 +757,12 @@ class AsyncVerbs:
         """
         return (
             await self._call(
-                "claimable", queue=queue, kinds=kinds, effect_classes=effect_classes, limit=limit
+                "claimable",
+                queue=queue,
+                kinds=kinds,
+                effect_classes=effect_classes,
+                limit=limit,
+                **_only_set(addresses=_listed(addresses)),
             )
         ).tasks
 
@@ -840,6 +870,7 @@ class AsyncVerbs:
         *,
         idempotency_key: str | None = None,
         handover: bool = False,
+        addresses: Iterable[str] | None = None,
     ) -> ReceiptsAndLeases:
         """Submit up to 100 results and lease the next tasks, in one request and one commit.
 
@@ -857,6 +888,8 @@ class AsyncVerbs:
             idempotency_key: Makes the claim safe to repeat: the same key returns the leases from the first
                 request, except any that have ended. `claim_batch` accepts the same key.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call
@@ -871,7 +904,7 @@ class AsyncVerbs:
             effect_classes=_listed(effect_classes),
             idempotency_key=idempotency_key,
             **_queue_field(queue),
-            **_only_set(handover=handover),
+            **_only_set(handover=handover, addresses=_listed(addresses)),
         )
         results = _with_errors(response.results)
         return ReceiptsAndLeases(results, response.leases, response.retry_after_seconds)
@@ -1588,6 +1621,35 @@ class AsyncVerbs:
             NotFound: The task does not exist.
         """
         return await self._call("handover", task_id=task_id)
+
+    async def sent_tasks(
+        self, sender: str | None = None, limit: int = 100, after: int | None = None
+    ) -> models.SentTasks:
+        """List one page of the tasks whose ending their sender has not read yet, oldest first.
+
+        Args:
+            sender: Only this sender's tasks.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `tasks`, including unfinished ones, and the `next` cursor, which is None on the last page.
+        """
+        return await self._call("sent_tasks", sender=sender, limit=limit, after=after)
+
+    async def mark_sent_tasks(self, sender: str, task_ids: Sequence[str], unread: bool) -> list[str]:
+        """Take tasks off a sender's list of `sent_tasks`, or put them on it.
+
+        Args:
+            sender: The agent whose list changes.
+            task_ids: Up to 1,000 task ids. Unknown ones are skipped.
+            unread: If false, remove ended tasks from the list. If true, move tasks that have any sender to
+                it, for example to take over from an agent that has exited.
+
+        Returns:
+            The ids of the tasks that were added or removed.
+        """
+        return (await self._call("mark_sent_tasks", sender=sender, task_ids=task_ids, unread=unread)).task_ids
 
     async def note(
         self,
@@ -4085,7 +4147,7 @@ class AsyncVerbs:
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 7 includes all data. Earlier formats leave out
+            format: The version of the export format. Format 8 includes all data. Earlier formats leave out
                 some data, so that older programs can read the export.
 
         Returns:

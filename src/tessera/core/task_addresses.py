@@ -19,3 +19,14 @@ def sender_of(labels: object) -> str | None:
 def recipient_of(labels: object) -> str | None:
     """Return the recipient of a task with these labels, which may be None or unset."""
     return labels.get(RECIPIENT) if isinstance(labels, Mapping) else None
+
+
+def with_addresses(labels: Mapping[str, str], sender: str | None, recipient: str | None) -> dict[str, str]:
+    """Return a new task's labels. Addresses in `labels` are dropped, as they belong to another task."""
+    merged = {**labels, SENDER: sender, RECIPIENT: recipient}
+    return {key: value for key, value in merged.items() if value is not None}
+
+
+def inheritable(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return a task's labels without those that describe only its own delegation."""
+    return {key: value for key, value in labels.items() if key not in (SENDER, RECIPIENT, ORIGIN)}

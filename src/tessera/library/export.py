@@ -35,7 +35,7 @@ class ExportMethods:
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 7 includes all data. Earlier formats leave out
+            format: The version of the export format. Format 8 includes all data. Earlier formats leave out
                 some data, so that older programs can read the export.
 
         Returns:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from tessera import models
@@ -66,6 +66,35 @@ class HandoverMethods:
             NotFound: The task does not exist.
         """
         return self._call("handover", task_id=task_id)
+
+    def sent_tasks(
+        self, sender: str | None = None, limit: int = 100, after: int | None = None
+    ) -> models.SentTasks:
+        """List one page of the tasks whose ending their sender has not read yet, oldest first.
+
+        Args:
+            sender: Only this sender's tasks.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `tasks`, including unfinished ones, and the `next` cursor, which is None on the last page.
+        """
+        return self._call("sent_tasks", sender=sender, limit=limit, after=after)
+
+    def mark_sent_tasks(self, sender: str, task_ids: Sequence[str], unread: bool) -> list[str]:
+        """Take tasks off a sender's list of `sent_tasks`, or put them on it.
+
+        Args:
+            sender: The agent whose list changes.
+            task_ids: Up to 1,000 task ids. Unknown ones are skipped.
+            unread: If false, remove ended tasks from the list. If true, move tasks that have any sender to
+                it, for example to take over from an agent that has exited.
+
+        Returns:
+            The ids of the tasks that were added or removed.
+        """
+        return self._call("mark_sent_tasks", sender=sender, task_ids=task_ids, unread=unread).task_ids
 
     def note(
         self,

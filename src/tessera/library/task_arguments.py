@@ -9,6 +9,7 @@ from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest
 
 CANCEL_REASON: Final = "cancelled by its caller"
+_ADDRESSES: Final = ("sender", "recipient")
 _FORMS: Final = 'use enqueue("jobs", "words"), enqueue("jobs", {...}) or enqueue("jobs", "kind", {...})'
 
 
@@ -17,11 +18,11 @@ def task_fields(
 ) -> dict[str, Any]:
     """Return the request for the arguments of `Tessera.enqueue`."""
     if isinstance(spec, str):
-        fields = _with_positional(spec, values, with_brief(keywords))
+        fields = _with_positional(spec, values, with_brief(_without_null_addresses(keywords)))
     elif values:
         raise TypeError(f"the first argument is not the name of a queue: {_FORMS}")
     else:
-        fields = {**(spec or {}), **keywords}
+        fields = _without_null_addresses({**(spec or {}), **keywords})
         if "input" not in fields:
             return fields  # the protocol's own fields have no defaults
         fields = with_brief(fields)
@@ -40,6 +41,13 @@ def _with_positional(queue: str, values: Sequence[Any], keywords: Mapping[str, A
     return {**positional, **keywords}
 
 
+def _without_null_addresses(task: Any) -> Any:
+    """Omit a `sender` or `recipient` of None, which an older service would reject."""
+    if not isinstance(task, Mapping) or ("sender" not in task and "recipient" not in task):
+        return task
+    return {name: value for name, value in task.items() if value is not None or name not in _ADDRESSES}
+
+
 def with_brief(task: Any) -> Any:
     """Rename a task's `input` to `brief`. Leave anything invalid for request validation to reject."""
     if not isinstance(task, Mapping) or "input" not in task:
@@ -53,7 +61,7 @@ def with_briefs(tasks: Any) -> Any:
     """List tasks with each `input` renamed to `brief`. Leave anything invalid for validation to reject."""
     if isinstance(tasks, str) or not isinstance(tasks, Iterable):
         return tasks
-    return [with_brief(task) for task in tasks]
+    return [with_brief(_without_null_addresses(task)) for task in tasks]
 
 
 def brief_or_input(brief: Any, input: Any) -> Any:

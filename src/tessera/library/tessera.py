@@ -256,12 +256,13 @@ class Tessera(
         """
         return self._call("queues", limit=limit, after=after)
 
-    def backlog(self, name: str, *, outlook: bool = False) -> models.Backlog:
+    def backlog(self, name: str, *, outlook: bool = False, by_recipient: bool = False) -> models.Backlog:
         """Count a queue's unfinished tasks.
 
         Args:
             name: The queue's name.
             outlook: Also count `needs_person` and `upcoming`, which show whether a worker should wait.
+            by_recipient: Also count the ready tasks of each recipient, in `recipients`.
 
         Returns:
             The numbers of `ready`, `leased`, `waiting` (for other tasks) and `parked` tasks.
@@ -269,7 +270,7 @@ class Tessera(
         Raises:
             NotFound: The queue does not exist.
         """
-        return self._call("backlog", name=name, **({"outlook": True} if outlook else {}))
+        return self._call("backlog", name=name, **_only_set(outlook=bool(outlook), by_recipient=by_recipient))
 
     # Tasks
 
@@ -319,6 +320,9 @@ class Tessera(
                     person is asked.
                 labels: Pairs that never change, such as `{"tenant": "acme"}`. Children, retries and reruns
                     inherit them. Up to 8.
+                sender: The agent that waits for the result and does not claim the task. Shown as the label
+                    `tessera.from`.
+                recipient: The only agent or program that may claim the task. Shown as the label `tessera.to`.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.
@@ -603,6 +607,7 @@ class Tessera(
         idempotency_key: str | None = None,
         wait_seconds: float = 0,
         handover: bool = False,
+        addresses: Iterable[str] | None = None,
     ) -> models.Lease | None:
         """Lease the next ready task: highest priority first, then oldest.
 
@@ -619,6 +624,8 @@ class Tessera(
                 lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             The lease, or None if no task became ready within `wait_seconds`.
@@ -639,6 +646,7 @@ class Tessera(
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             handover=handover,
+            addresses=addresses,
         )
         return response if isinstance(response, models.Lease) else None
 
@@ -652,6 +660,7 @@ class Tessera(
         idempotency_key: str | None = None,
         wait_seconds: float = 0,
         handover: bool = False,
+        addresses: Iterable[str] | None = None,
     ) -> models.Lease | models.Empty:
         """Lease the next ready task or, if there is none, return when to try again.
 
@@ -665,6 +674,8 @@ class Tessera(
                 lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             The lease, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -680,7 +691,7 @@ class Tessera(
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover),
+            **_only_set(handover=handover, addresses=_listed(addresses)),
         )
 
     def claim_batch(
@@ -694,6 +705,7 @@ class Tessera(
         idempotency_key: str | None = None,
         wait_seconds: float = 0,
         handover: bool = False,
+        addresses: Iterable[str] | None = None,
     ) -> list[models.Lease]:
         """Lease several ready tasks in one request.
 
@@ -708,6 +720,8 @@ class Tessera(
                 request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             The leases. The list is empty if no task became ready within `wait_seconds`.
@@ -724,6 +738,7 @@ class Tessera(
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             handover=handover,
+            addresses=addresses,
         )
         return response.leases if isinstance(response, models.Leases) else []
 
@@ -738,6 +753,7 @@ class Tessera(
         idempotency_key: str | None = None,
         wait_seconds: float = 0,
         handover: bool = False,
+        addresses: Iterable[str] | None = None,
     ) -> models.Leases | models.Empty:
         """Lease several ready tasks. If none is ready, return the time to wait before trying again.
 
@@ -752,6 +768,8 @@ class Tessera(
                 request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -768,7 +786,7 @@ class Tessera(
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover),
+            **_only_set(handover=handover, addresses=_listed(addresses)),
         )
 
     def heartbeat(
@@ -842,6 +860,7 @@ class Tessera(
         effect_classes: list[str] | None = None,
         *,
         limit: int = 1,
+        addresses: Iterable[str] | None = None,
     ) -> list[models.ClaimableTask]:
         """List the tasks that a claim could lease now, without leasing them.
 
@@ -850,6 +869,8 @@ class Tessera(
             kinds: Only tasks of these kinds.
             effect_classes: Only tasks with these side effects.
             limit: The maximum number of tasks for each queue, up to 100.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             The tasks that no delay, pause, limit or dependency holds back.
@@ -858,7 +879,12 @@ class Tessera(
             NotFound: The queue does not exist.
         """
         return self._call(
-            "claimable", queue=queue, kinds=kinds, effect_classes=effect_classes, limit=limit
+            "claimable",
+            queue=queue,
+            kinds=kinds,
+            effect_classes=effect_classes,
+            limit=limit,
+            **_only_set(addresses=_listed(addresses)),
         ).tasks
 
     def announce_worker(self, worker: str, queues: list[str], slots: int) -> models.Announced:
@@ -963,6 +989,7 @@ class Tessera(
         *,
         idempotency_key: str | None = None,
         handover: bool = False,
+        addresses: Iterable[str] | None = None,
     ) -> ReceiptsAndLeases:
         """Submit up to 100 results and lease the next tasks, in one request and one commit.
 
@@ -980,6 +1007,8 @@ class Tessera(
             idempotency_key: Makes the claim safe to repeat: the same key returns the leases from the first
                 request, except any that have ended. `claim_batch` accepts the same key.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+            addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
+                `sender`.
 
         Returns:
             A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call
@@ -994,7 +1023,7 @@ class Tessera(
             effect_classes=_listed(effect_classes),
             idempotency_key=idempotency_key,
             **_queue_field(queue),
-            **_only_set(handover=handover),
+            **_only_set(handover=handover, addresses=_listed(addresses)),
         )
         results = _with_errors(response.results)
         return ReceiptsAndLeases(results, response.leases, response.retry_after_seconds)

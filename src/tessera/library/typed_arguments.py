@@ -46,6 +46,8 @@ class TaskFields(TypedDict, total=False):
     budget_usd: float | None
     budget_tokens: int | None
     labels: Mapping[str, str]
+    sender: str | None
+    recipient: str | None
 
 
 class ScheduleSettings(TypedDict, total=False):

@@ -87,7 +87,7 @@ class LoopTransport(ThreadedTransport):
         if waitable.seconds(request):
             return await super().call(verb, ask, body)
         if isinstance(request, SubmitAndClaim):  # other workers may be waiting, and nothing records that
-            request = BehindWaitingClaims(*structs.astuple(request))
+            request = BehindWaitingClaims(**structs.asdict(request))
         if verb in CLAIMS:
             self._writes.forget_changes()
         try:

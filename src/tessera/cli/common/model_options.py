@@ -84,6 +84,8 @@ TASK_HELP: Final = {
     "budget_tokens": "The tokens that a durable task, its children and their retries may use "
     "before a person is asked.",
     "labels": 'Pairs that never change, such as {"tenant": "acme"}. Up to 8.',
+    "sender": "The agent that waits for the result and does not claim the task.",
+    "recipient": "The only agent or program that may claim the task.",
 }
 SCHEDULE_HELP: Final = {
     "name": "The name.",

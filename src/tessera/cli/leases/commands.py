@@ -36,6 +36,13 @@ PARTS: Final = (
     type=options.EFFECT,
     help="Claim only tasks of this effect class. Repeatable.",
 )
+@click.option(
+    "--as",
+    "addresses",
+    multiple=True,
+    metavar="NAME",
+    help="Also claim tasks for this agent or program, and none that it sent. Repeatable.",
+)
 @click.option("--limit", type=int, metavar="N", help="Claim up to N tasks (at most 100) and print a list.")
 @click.option(
     "--wait",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from tessera.core import text_tasks
+from tessera.core import task_addresses, text_tasks
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import LABELS_PER_TASK_MAX
 
@@ -46,9 +46,14 @@ def decode(text: str | None) -> dict[str, str]:
     return labels
 
 
+def value_of(text: str | None, key: str) -> str | None:
+    """Return the value of one label of a text, or None if it has no such label."""
+    return decode(text).get(key) if text and key in text else None
+
+
 def extended(inherited: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
     """Add a task's own labels to those that it inherits. Raise `InvalidRequest` if one differs."""
-    inherited = text_tasks.without_mark(inherited)
+    inherited = task_addresses.inheritable(text_tasks.without_mark(inherited))
     labels = {**inherited, **own}
     if changed := [key for key, value in inherited.items() if labels[key] != value]:
         raise InvalidRequest(f"labels: {changed[0]} is inherited and cannot change: use another key")

@@ -303,3 +303,7 @@ delete from permits where coalesce(ended_at, held_until, started_at) <= :since
 -- name: remove_places_of_removed
 -- Delete the places that removed tasks held in the lines for limits.
 delete from places where not exists (select 1 from tasks t where t.serial = places.serial);
+
+-- name: remove_sent_of_removed
+-- Take the tasks that version 0.6 removed off their senders' lists.
+delete from sent_tasks where not exists (select 1 from tasks t where t.serial = sent_tasks.serial);

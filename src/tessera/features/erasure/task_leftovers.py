@@ -15,7 +15,7 @@ from tessera.core.runtime import Runtime
 from tessera.features.alerts import removed_tasks as alerts
 from tessera.features.erasure.models import EraseTasks
 from tessera.features.inbox.rows import InboxRow
-from tessera.features.queue.limits import resources
+from tessera.features.queue.limits import recipients, resources
 from tessera.features.queue.limits.rows import LimitStateRow
 from tessera.features.queue.limits.rules import MINUTE_US, recent_starts
 from tessera.features.queue.rows import TaskRow
@@ -52,7 +52,8 @@ class ResourceRows:
 
 def _is_idle(row: LimitStateRow, now: int) -> bool:
     is_paused = (row.paused_until or 0) > now
-    return not (row.leased or row.alone or row.inside or is_paused or recent_starts(row.started, now))
+    is_locked = row.alone and not row.resource.startswith(recipients.RESOURCE_PREFIX)
+    return not (row.leased or is_locked or row.inside or is_paused or recent_starts(row.started, now))
 
 
 def undeliverable(tx: Transaction, request: EraseTasks) -> list[InboxRow]:
@@ -93,7 +94,7 @@ def erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> bo
     if stuck:
         tx.save_all("remove_inbox_row", stuck)
     alerts.remove_quotes(tx, quoting)
-    for statement in ("remove_permits_of_removed", "remove_places_of_removed"):
+    for statement in ("remove_permits_of_removed", "remove_places_of_removed", "remove_sent_of_removed"):
         tx.save_any(statement, [SimpleNamespace(since=tx.now - MINUTE_US)])
     runtime.reach("erase_tasks.written")
     return bool(stuck or quoting)

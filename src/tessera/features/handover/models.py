@@ -9,10 +9,12 @@ from msgspec import Meta
 from tessera.core import limits
 from tessera.core.models import (
     NULL,
+    After,
     AfterId,
     Answer,
     Document,
     KnownId,
+    LabelValue,
     Limit,
     Model,
     Name,
@@ -163,3 +165,60 @@ class Overview(Answer, frozen=True):
 
     tasks: list[TaskLine]
     next: str | None
+
+
+class ListSentTasks(Model, frozen=True):
+    """A request for the tasks whose ending their sender has not read yet."""
+
+    sender: LabelValue | None = None
+    """Only this sender's tasks."""
+    limit: Limit = limits.PAGE_DEFAULT
+    after: After | None = None
+
+
+class SentTask(Answer, frozen=True):
+    """A task that is unfinished, or whose ending its sender has not read yet."""
+
+    task_id: str
+    queue: str
+    title: str
+    sender: str
+    """The agent that waits for the result. After a takeover, it differs from the label `tessera.from`."""
+    labels: dict[str, str]
+    """The task's labels."""
+    state: str
+    wait_reason: str | None
+    worker: str | None
+    """The worker that holds the task, or else the last one that submitted a result."""
+    since: str
+    """When the task entered its state."""
+    question_id: str | None
+    question: str | None
+    """The latest open question of an unfinished task."""
+    reason: str | None
+    """Why the task was cancelled, or else its last error. Null once it is done."""
+
+
+class SentTasks(Answer, frozen=True):
+    """A page of sent tasks. `next` is the cursor of the next page, or null on the last page."""
+
+    tasks: list[SentTask]
+    next: int | None
+
+
+class MarkSentTasks(Model, frozen=True):
+    """A request to take tasks off a sender's list, or to put them on it."""
+
+    sender: LabelValue
+    """The agent whose list changes."""
+    task_ids: Annotated[list[KnownId], Meta(max_length=limits.PAGE_MAX)]
+    """The tasks to mark."""
+    unread: bool
+    """If false, remove ended tasks from the list. If true, move tasks that have any sender to it."""
+
+
+class MarkedSentTasks(Answer, frozen=True):
+    """The outcome of changing a sender's list."""
+
+    task_ids: list[str]
+    """The tasks that this request added or removed."""

@@ -104,3 +104,23 @@ from json_each(:serials) j cross join tasks t on t.serial = j.value
 -- row: OptionalText
 -- Get an API key's name.
 select name as value from keys where key_id = :key_id;
+
+-- name: sent_page
+-- row: SentRow
+-- List the tasks on all senders' lists, oldest first. `queues` and `kinds` are JSON arrays, or null for all.
+select s.serial, s.sender from sent_tasks s
+where s.serial > :after and (
+  select 1 from tasks t cross join lanes l on l.lane = t.lane
+  where t.serial = s.serial and (:queues::text is null or t.queue + 0 in integers(:queues))
+    and (:kinds::text is null or l.kind in texts(:kinds))) = 1
+order by s.serial limit :limit;
+
+-- name: sent_page_of
+-- row: SentRow
+-- List the tasks on one sender's list, oldest first. `queues` and `kinds` are JSON arrays, or null for all.
+select s.serial, s.sender from sent_tasks s
+where s.sender = :sender and s.serial > :after and (
+  select 1 from tasks t cross join lanes l on l.lane = t.lane
+  where t.serial = s.serial and (:queues::text is null or t.queue + 0 in integers(:queues))
+    and (:kinds::text is null or l.kind in texts(:kinds))) = 1
+order by s.serial limit :limit;

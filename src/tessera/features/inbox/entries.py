@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from tessera.core.runtime import Runtime
@@ -40,6 +40,8 @@ def entries(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskBatc
     for task_id, spec in zip(planned.task_ids, request.tasks, strict=True):
         if task_id in new:
             new.remove(task_id)
-            payload = msgspec.json.encode(spec).decode()
+            # Version 0.6 may deliver the task, and rejects these fields even if they are null.
+            stored = replace(spec, sender=spec.sender or UNSET, recipient=spec.recipient or UNSET)
+            payload = msgspec.json.encode(stored).decode()
             rows.append(dict(task_id=task_id, payload=payload, key_id=caller.key_id, created_at=tx.now))
     return Entries(planned.task_ids, rows, frozenset(spec.queue for spec in request.tasks))

@@ -57,7 +57,7 @@ def plan(tx: Transaction, runtime: Runtime, rows: Sequence[InboxRow]) -> tuple[N
     ]
     calls = {task.task_id: (task.kind, label_text.decode(task.labels)) for task in holders}
     for index, (row, spec) in enumerate(specs.items()):
-        call = spec.kind, spec.labels
+        call = spec.kind, enqueue.labels_of(spec)
         if index in errors:
             rejected.append(_failed(row, errors[index]))
         elif planned.task_ids[index] != row.task_id:

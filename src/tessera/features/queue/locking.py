@@ -46,7 +46,8 @@ def _add_locks(locks: Locks, planner: Planner, operation: str, request: Any) -> 
 def _is_plain(spec: TaskSpec) -> bool:
     """Return True if a new task has no timer, and nothing that relates it to other tasks."""
     is_related = spec.depends_on or spec.uses or spec.alone or spec.unique_key is not None
-    return not (is_related or spec.delay_seconds or spec.cancel_after_seconds)
+    has_address = spec.sender or spec.recipient
+    return not (is_related or has_address or spec.delay_seconds or spec.cancel_after_seconds)
 
 
 def _enqueue_in_parts(enqueue: Callable[[TaskBatch], EnqueuedBatch], batch: TaskBatch) -> EnqueuedBatch:
@@ -85,5 +86,6 @@ D1 = Hints(
     # `save_task` checks candidates when it writes them. The other results only had to be true when read.
     may_change=_CANDIDATES
     | _SKIP_CHECKS
+    | {"next_ready_for"}
     | {"earliest_due", "slot_clock", "next_groups", "held_in_lanes", "budget_named", "label_budgets"},
 )

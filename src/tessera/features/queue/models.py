@@ -25,6 +25,7 @@ from tessera.core.models import (
     IdempotencyKey,
     KnownId,
     Labels,
+    LabelValue,
     Limit,
     Model,
     Name,
@@ -44,6 +45,7 @@ from tessera.core.purposes import Purpose, Subject
 
 KINDS_PER_CLAIM_MAX: Final = 1_000
 QUEUES_PER_CLAIM_MAX: Final = 100
+ADDRESSES_PER_CLAIM_MAX: Final = 8
 PER_MINUTE_MAX: Final = 1_000_000
 PAUSE_SECONDS_MAX: Final = 30 * DAY_SECONDS
 CHILDREN_PER_FAN_OUT_MAX: Final = 10_000
@@ -121,6 +123,8 @@ class AskBacklog(QueueRef, frozen=True):
 
     outlook: bool = False
     """Also count `needs_person` and `upcoming`, which show whether a worker should wait."""
+    by_recipient: bool = False
+    """Also count `recipients`."""
 
 
 class Backlog(Answer, frozen=True):
@@ -143,9 +147,12 @@ class Backlog(Answer, frozen=True):
     needs_person: int | UnsetType = UNSET
     """The number of tasks that are parked, wait for a parked task in any queue, or are in a paused queue."""
     upcoming: dict[str, int] | UnsetType = UNSET
-    """Counts by kind of the other ready or waiting tasks that the caller may claim, exact up to 1,000."""
+    """Counts by kind of the other ready or waiting tasks that the caller may claim, exact up to 1,000.
+    Tasks with a recipient are left out."""
     suspended: int = 0
     """How many of the `ready` tasks sleep, or wait for a message, their budget or a step's limit."""
+    recipients: dict[str, int] | UnsetType = UNSET
+    """Counts by recipient of the `ready` tasks that have one and are not delayed."""
 
 
 class DefineLimit(Model, frozen=True):
@@ -368,6 +375,10 @@ class TaskSpec(Model, frozen=True):
     """The tokens that a durable task, its children and their retries may use before a person is asked."""
     labels: Labels = {}
     """Pairs that never change, such as `{"tenant": "acme"}`. Children, retries and reruns inherit them."""
+    sender: LabelValue | UnsetType | None = UNSET
+    """The agent that waits for the result and does not claim the task. Shown as the label `tessera.from`."""
+    recipient: LabelValue | UnsetType | None = UNSET
+    """The only agent or program that may claim the task. Shown as the label `tessera.to`."""
 
 
 class TaskBatch(Model, frozen=True):
@@ -513,7 +524,16 @@ EffectClasses = Annotated[list[EffectClass], Meta(max_length=len(names.EFFECT_CL
 ClaimLimit = Annotated[int, Meta(ge=1, le=limits.CLAIMS_PER_BATCH_MAX)]
 
 
-class Claim(Model, frozen=True):
+class _Claimant(Model, frozen=True, kw_only=True):
+    """Fields that are keyword-only, so that they do not shift the positional fields of subclasses."""
+
+    addresses: Annotated[list[LabelValue], Meta(max_length=ADDRESSES_PER_CLAIM_MAX)] | UnsetType | None = (
+        UNSET
+    )
+    """The worker's names. It also gets tasks with such a `recipient`, but none with such a `sender`."""
+
+
+class Claim(_Claimant, frozen=True):
     """A worker's request to lease a task.
 
     Set either `queue` or `queues`. Several queues are served in proportion to their weights. `kinds`
@@ -538,7 +558,7 @@ class ClaimBatch(Claim, frozen=True):
     limit: ClaimLimit = 1
 
 
-class ListClaimable(Model, frozen=True):
+class ListClaimable(_Claimant, frozen=True):
     """A request for the tasks that a claim could lease now."""
 
     queue: Name | None = None
@@ -891,7 +911,7 @@ class Submitted(Answer, frozen=True):
     results: list[Receipt | dict[str, Any]]
 
 
-class SubmitAndClaim(Model, frozen=True):
+class SubmitAndClaim(_Claimant, frozen=True):
     """Several results to submit, and a request to lease up to `limit` tasks afterwards.
 
     Set either `queue` or `queues`. `idempotency_key` identifies the claim; each submit has its own key.

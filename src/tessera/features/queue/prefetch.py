@@ -18,6 +18,7 @@ from tessera.core.rows import Text
 from tessera.features.access import grants
 from tessera.features.queue.claiming import similar_claims
 from tessera.features.queue.claiming.submit_and_claim import BehindWaitingClaims, without_claim
+from tessera.features.queue.limits import recipients
 from tessera.features.queue.limits.rows import GroupedRow
 from tessera.features.queue.models import (
     Claim,
@@ -220,7 +221,7 @@ def _postgres_claim_reads(planner: Planner, calls: Calls, *, after_submits: bool
         if key is not None and _queue_names(request) == names:
             yield planner.read("tasks_claimed_under", claim_key=key, key_id=caller.key_id, queues=numbers)
     yield Read("earliest_due", (queue.queue,))
-    if queue.paused or (claim_filter := _claim_filter(calls)) is None:
+    if queue.paused or calls[0][1].addresses or (claim_filter := _claim_filter(calls)) is None:
         return
     kinds, effects, limit = claim_filter
     lanes = planner.recall("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects)
@@ -270,7 +271,10 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
         yield from (Read("earliest_due", (queue,)), Read("slot_clock", (queue,)))
         matching = planner.read("lanes_matching", queue=queue, kinds=kinds, effects=effects)
         lanes = ColumnOf(matching, "value")
-        if row.limited:
+        if addresses := similar_claims.addresses(calls[0][1]):
+            yield matching
+            yield from _d1_address_reads(planner, queue, lanes, addresses, limit)
+        elif row.limited:
             yield from (matching, Read("limits_of", (queue,)), Read("queue_states", (queue,)))
             yield Read("shared_rules", ())
             yield planner.read("next_grouped", queue=queue, lanes=lanes)
@@ -285,6 +289,18 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
             for name in ("children_of", "dependencies_of", "inputs_of"):
                 yield Read(name, (ColumnOf(candidates, "serial"),))
             yield Read("id_of", (ColumnOf(candidates, "parent"),))
+
+
+def _d1_address_reads(
+    planner: Planner, queue: int, lanes: ColumnOf, addresses: Sequence[str], limit: int
+) -> Iterator[Read]:
+    """Yield the further queries of a claim with addresses, which always checks the queue's limits."""
+    yield from (Read("limits_of", (queue,)), Read("queue_states", (queue,)), Read("shared_rules", ()))
+    yield planner.read("next_groups", lanes=lanes, skip=None, limit=limit)
+    for key in map(recipients.index_key, addresses):
+        yield planner.read("next_ready_for", queue=queue, key=key, lanes=lanes, limit=limit)
+    for priority in (-PRIORITY_MAX - 1, 0):
+        yield planner.read("resources_with_more", queue=queue, above=priority)
 
 
 def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:

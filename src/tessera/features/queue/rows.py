@@ -542,3 +542,10 @@ class Member(Row, frozen=True):
     state: int
     updated_at: int
     dependencies: int
+
+
+class SentRow(Row, frozen=True):
+    """A task whose ending `sender` has not read yet."""
+
+    serial: int
+    sender: str

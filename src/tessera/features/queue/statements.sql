@@ -263,7 +263,7 @@ from counts c where c.queue = :queue;
 -- name: outlook
 -- row: OutlookRow
 -- For each lane of a queue, count the tasks that are parked or wait for a parked task, at any distance and in any queue.
--- Also count its other ready or waiting tasks, up to `limit`.
+-- Also count its other ready or waiting tasks that have no recipient, up to `limit`.
 with recursive blocked (serial, parent, lane) as (
   select t.serial, t.parent, t.lane
   from queues q cross join tasks t on t.queue = q.queue and t.state = 2 and t.wait_reason = 2
@@ -274,7 +274,7 @@ with recursive blocked (serial, parent, lane) as (
 )
 select l.kind, l.effect, coalesce(c.blocked, 0) as blocked,
   (select count(*) from (select 1 from tasks t where t.lane = l.lane and t.state in (0, 2)
-     and t.serial not in (select serial from blocked) limit :limit) u) as upcoming
+     and instr(coalesce(t.uses, ''), '"~ *') = 0 and t.serial not in (select serial from blocked) limit :limit) u) as upcoming
 from lanes l left join (select lane, count(*) as blocked from blocked group by lane) c on c.lane = l.lane
 where l.queue = :queue;
 
@@ -987,3 +987,22 @@ values (:requirement, :queue, :role_id, :capabilities);
 -- List the keys in `keys` (a JSON array) that a task has recorded.
 select s.key as value from json_each(:keys) j
   cross join steps s on s.serial = (select serial from tasks where task_id = :task_id) and s.key = j.value;
+
+-- name: add_sent_tasks
+-- Put tasks on their senders' lists, unless they are on one. `rows` is a JSON array of [task id, sender].
+insert into sent_tasks (serial, sender)
+select (select t.serial from tasks t where t.task_id = j.value ->> 0), j.value ->> 1 from json_rows(:rows) j where true
+on conflict (serial) do nothing;
+
+-- name: replace_sent_tasks
+-- Replace requeued tasks on their senders' lists with their successors in `task_ids` (a JSON array).
+update sent_tasks set serial = t.serial from tasks t where t.task_id in texts(:task_ids) and sent_tasks.serial = t.requeued_from + 0;
+
+-- name: remove_sent_tasks
+-- Take the tasks in `serials` (a JSON array) off their senders' lists.
+delete from sent_tasks where serial in integers(:serials);
+
+-- name: sent_among
+-- row: SentRow
+-- Get the tasks in `serials` (a JSON array) that are on a sender's list.
+select serial, sender from sent_tasks where serial in integers(:serials) order by serial;

@@ -340,19 +340,22 @@ group by w.serial, t.state, t.attempts order by w.serial;
 -- name: outlook
 -- row: OutlookRow
 -- For each lane of a queue, count the tasks that are parked or wait for a parked task, at any distance and in any queue.
--- Also count its other ready or waiting tasks, up to `limit`.
-with recursive blocked (serial, parent, lane) as (
-  select t.serial, t.parent, t.lane from queues q join lateral (
-    select serial, parent, lane from tasks where queue = q.queue and state = 2 and wait_reason = 2 offset 0) t on true
+-- Also count its other ready or waiting tasks that have no recipient, up to `limit`.
+with recursive blocked (serial, parent, lane, uses) as (
+  select t.serial, t.parent, t.lane, t.uses from queues q join lateral (
+    select serial, parent, lane, uses from tasks where queue = q.queue and state = 2 and wait_reason = 2 offset 0) t on true
   union
-  select t.serial, t.parent, t.lane from blocked x
+  select t.serial, t.parent, t.lane, t.uses from blocked x
     join lateral (select dependent from task_deps where dependency = x.serial union all select x.parent) d on true
-    join lateral (select serial, parent, lane, state from tasks where serial = d.dependent limit 1) t on t.state = 2
+    join lateral (select serial, parent, lane, uses, state from tasks where serial = d.dependent limit 1) t on t.state = 2
 )
 select l.kind, l.effect, coalesce(c.blocked, 0) as blocked,
   (select count(*) from (select from tasks t where t.lane = l.lane and t.state in (0, 2)
-     limit coalesce(c.blocked, 0) + :limit) u) - coalesce(c.blocked, 0) as upcoming
-from lanes l left join (select lane, count(*) as blocked from blocked group by lane) c on c.lane = l.lane
+     and strpos(coalesce(t.uses, ''), '"~ *') = 0
+     limit coalesce(c.unaddressed, 0) + :limit) u) - coalesce(c.unaddressed, 0) as upcoming
+from lanes l left join (
+  select lane, count(*) as blocked, count(*) filter (where strpos(coalesce(uses, ''), '"~ *') = 0) as unaddressed
+  from blocked group by lane) c on c.lane = l.lane
 where l.queue = :queue;
 
 -- name: original_children

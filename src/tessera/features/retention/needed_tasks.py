@@ -48,7 +48,8 @@ class NeededTasks:
     def outputs(self, tasks: Sequence[EndedTask]) -> set[int]:
         """Return the serials (row ids) of the tasks whose outputs must be kept.
 
-        An output must be kept while the task's outcome may still be passed to a parent or dependent task.
+        An output must be kept while the task's outcome may still be passed to a parent or dependent task,
+        and until its sender has read it.
         """
         lineages = self.lineages
         lineages.load(task.serial for task in tasks)
@@ -57,6 +58,8 @@ class NeededTasks:
             self._tx.all("still_waiting", serials=json_text(serials)) if serials else []
         )
         needed = {lineages.origin(waiter.serial) for waiter in waiting if self._may_run(waiter)}
+        unread = self._tx.all("sent_among", serials=json_text(serials)) if serials else []
+        needed |= {lineages.origin(row.serial) for row in unread}
         return {task.serial for task in tasks if lineages.origin(task.serial) in needed}
 
     def tasks(self, tasks: Sequence[EndedTask]) -> set[int]:

@@ -102,6 +102,7 @@ class TaskRowCounts(Row, frozen=True):
     group_members: int
     task_messages: int
     task_labels: int
+    sent_tasks: int
     budgets: int
     dependents: int
     dependencies: int

@@ -123,6 +123,7 @@ select (select count(*) from json_each(:serials) j cross join briefs b on b.seri
   (select count(*) from json_each(:serials) j cross join task_messages b on b.serial = j.value) as task_messages,
   (select count(*) from task_labels b
    where b.serial in (select value from json_each(:serials))) as task_labels,
+  (select count(*) from sent_tasks b where b.serial in integers(:serials)) as sent_tasks,
   (select count(*) from json_each(:serials) j cross join tasks b on b.serial = j.value
    where b.budget is not null or exists (select 1 from budgets n where n.name = b.task_id)) as budgets,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependency = j.value) as dependents,

@@ -73,6 +73,7 @@ select (select count(*) from json_array_elements_text(cast(:serials as json)) j 
    where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as task_messages,
   (select count(*) from task_labels b
    where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as task_labels,
+  (select count(*) from sent_tasks b where b.serial in integers(:serials)) as sent_tasks,
   (select count(coalesce(b.budget, (select n.budget from budgets n where n.name = b.task_id limit 1))) from tasks b
    where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as budgets,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b

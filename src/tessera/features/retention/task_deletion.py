@@ -29,6 +29,7 @@ _TASK_TABLES: Final = {
     "steps": "remove_steps", "step_blobs": "remove_step_blobs",
     "task_waits": "remove_task_waits", "group_members": "remove_group_members",
     "task_messages": "remove_task_messages", "task_labels": "remove_task_labels",
+    "sent_tasks": "remove_sent_tasks",
     "results": "remove_results", "dependents": "remove_dependents", "dependencies": "remove_dependencies",
 }  # fmt: skip
 

@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
@@ -97,6 +97,8 @@ def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None
         raise InvalidRequest(f"task: {error.detail}") from error
     if spec.task_id is not None or spec.depends_on:
         raise InvalidRequest("task: a scheduled task cannot have `task_id` or `depends_on`: omit them")
+    if spec.sender is not UNSET or spec.recipient is not UNSET:
+        raise InvalidRequest("task: a scheduled task cannot have a `sender` or `recipient`: omit them")
     return replace(spec, task_id=task_id, depends_on=[] if depends_on is None else [depends_on])
 
 

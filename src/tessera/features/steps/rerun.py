@@ -14,6 +14,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import IdempotencyConflict, InvalidState, NotFound
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
+from tessera.core.task_addresses import RECIPIENT, SENDER
 from tessera.core.text import label_text
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
@@ -97,6 +98,8 @@ def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
         budget_usd=budget.usd if budget else None,
         budget_tokens=budget.tokens if budget else None,
         labels=label_text.decode(task.labels),
+        sender=label_text.value_of(task.labels, SENDER),
+        recipient=label_text.value_of(task.labels, RECIPIENT),
     )
 
 

@@ -27,6 +27,7 @@ from tessera.core.models import (
     Key,
     KnownId,
     Labels,
+    LabelValue,
     Model,
     Name,
     Prefix,
@@ -55,7 +56,8 @@ from tessera.features.steps.models import (
 )
 from tessera.features.transcripts.models import EntryText, ExitCode, Label, StoredKind
 
-FORMAT: Final = 7
+FORMAT: Final = 8
+ADDRESSES_FORMAT: Final = 8  # added senders and recipients, whose labels an earlier release would ignore
 TURNS_FORMAT: Final = 7  # added the `JSON_SETTINGS` of queues, such as `turns_by`
 MEANINGS_FORMAT: Final = 6  # added labels, the purposes of questions and the kinds of notes
 # An export has the lowest format that holds its data, so that earlier releases can read it if possible.
@@ -154,6 +156,7 @@ class TaskEntry(Model, frozen=True, tag="task"):
     progress: TaskProgress | UnsetType = UNSET
     waits: TaskWaits | UnsetType = UNSET
     labels: Labels | UnsetType = UNSET
+    unread_by: LabelValue | UnsetType = UNSET  # the sender that has not read the task's ending yet
 
 
 class ResultEntry(Model, frozen=True, tag="result"):

@@ -29,6 +29,7 @@ from tessera.features.queue.state import removed_tasks, tasks
 from tessera.features.schedules.models import Missed, Overlap
 from tessera.features.upkeep import export_files, export_steps, export_tasks, task_extras
 from tessera.features.upkeep.entries import (
+    ADDRESSES_FORMAT,
     LATER_PARTS,
     MEANINGS_FORMAT,
     TURNS_FORMAT,
@@ -69,7 +70,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
     page ends after about 4 MiB. Tasks that belong to a workspace (a separate tenant) are never exported.
 
-    `format` is the version of the export format. Use the latest, 7, for a complete export. Use an earlier
+    `format` is the version of the export format. Use the latest, 8, for a complete export. Use an earlier
     version only if an older Tessera must import the data.
     """
     grants.require_admin(caller)
@@ -112,6 +113,8 @@ class _Reader:
         self.format_needed = self._format_needed() if request.what == "notes" else UNSET
 
     def _format_needed(self) -> int | UnsetType:
+        if self._tx.one("has_addresses", queues=self._numbers):
+            return ADDRESSES_FORMAT
         settings = queue_settings.json_by_queue(self._tx)
         if any(settings.get(queue) for queue in self._names):
             return TURNS_FORMAT

@@ -15,6 +15,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL, raw
 from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
 from tessera.core.states import DEAD, ENDED, INPUT, STATES, WAIT_REASONS, WAITING
+from tessera.core.task_addresses import recipient_of, sender_of
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.queue.leasing import handover
@@ -23,6 +24,7 @@ from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import briefs, removed_tasks, stored_results, tasks, titles
 from tessera.features.queue.waits import suspensions
 from tessera.features.upkeep.entries import (
+    ADDRESSES_FORMAT,
     LATER_PARTS,
     MEANINGS_FORMAT,
     TURNS_FORMAT,
@@ -44,6 +46,7 @@ from tessera.features.upkeep.rows import ExportedLeaf, ExportedLink, ExportedNot
 from tessera.storage.port import Transaction
 
 _DEPENDENCY, _INHERITED, _OUTSIDE = range(3)  # the roles of an ExportedLink
+_ADDRESSES_NEED_FORMAT: Final = "its addresses need export format 8: upgrade the client, or export again"
 LABELS_NEED_FORMAT: Final = "labels need export format 6: upgrade the client, or export again"
 _DAMAGED: Final = "is damaged in the exported store: run `tessera verify` there"
 
@@ -81,6 +84,8 @@ class TaskPage:
         self._jobs = _by_task(tx.all("exported_jobs", serials=serials))
         self._edits = _by_task(tx.all("exported_edits", serials=serials) if format > 1 else ())
         self._waits = suspensions.of_tasks(tx, (row.serial for row in rows))
+        sent = tx.all("sent_among", serials=serials) if format >= ADDRESSES_FORMAT else ()
+        self._unread_by = {part.serial: part.sender for part in sent}
         emptied = [
             row.task_id for row in rows if any(not part.output for part in self._results.get(row.serial, ()))
         ]
@@ -91,6 +96,9 @@ class TaskPage:
         task = self._task(row)
         if row.labels and self._format < MEANINGS_FORMAT:
             self._left_out[row.task_id] = LABELS_NEED_FORMAT
+            return []
+        if (sender_of(task.labels) or recipient_of(task.labels)) and self._format < ADDRESSES_FORMAT:
+            self._left_out[row.task_id] = _ADDRESSES_NEED_FORMAT
             return []
         waits = self._waits.get(row.serial)
         if waits is not None:
@@ -148,6 +156,7 @@ class TaskPage:
             uses=resources.named(row.uses, resources.TOGETHER),
             alone=resources.named(row.uses, resources.ALONE),
             labels=label_text.decode(row.labels) or UNSET,
+            unread_by=self._unread_by.get(row.serial, UNSET),
             unique_key=details.unique_key if has_key else None,
             unique_seconds=details.after_end / SECOND_US
             if has_key and details.after_end is not None

@@ -37,7 +37,7 @@ from tessera.features.queue.finishing import failures
 from tessera.features.queue.limits import resources, task_groups, turns
 from tessera.features.queue.parking import schema_text
 from tessera.features.queue.rows import KeyHolder, QueueRow, TaskRow
-from tessera.features.queue.state import briefs, removed_tasks, tasks, titles
+from tessera.features.queue.state import briefs, removed_tasks, sent_lists, tasks, titles
 from tessera.features.queue.waits import suspensions
 from tessera.features.statistics.rows import UncountedChange
 from tessera.features.upkeep.entries import Entry, RecordEntry, TaskEntry, TaskProgress, references
@@ -100,6 +100,7 @@ class Tasks:
         self.to_hold: set[QueueRow] = set()  # queues that receive tasks and that no import has paused yet
         self._epoch: int = plan.tx.one("epoch").value
         self._holders = self._key_holders([entry for entry in entries if isinstance(entry, TaskEntry)])
+        self._unread_by: dict[str, str] = {}  # by task id
         self._keys: dict[tuple[int, str], dict[str, object]] = {}
 
     def get(self, task_id: str | None) -> TaskRow | ImportedTask | None:
@@ -171,6 +172,8 @@ class Tasks:
         self._link(entry, row, later)
         self._take_key(entry, row)
         self.new[task_id] = row
+        if entry.unread_by:
+            self._unread_by[task_id] = entry.unread_by
         if queue.paused < HELD:
             self.to_hold.add(queue)
         return True
@@ -184,6 +187,7 @@ class Tasks:
             self._plan.add("hold_unique_key", **row)
         unlimited = task_groups.unlimited(self._tx, self.new.values())
         self._plan.then(partial(task_groups.limit, self._tx, unlimited))
+        self._plan.then(partial(sent_lists.add, self._tx, self._unread_by))
         self._plan.then(self._announce)
 
     def _announce(self) -> None:

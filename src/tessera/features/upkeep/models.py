@@ -197,8 +197,8 @@ class ExportEntries(Model, frozen=True):
     """Comma-separated queue names. Default: all queues."""
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None
-    format: Annotated[int, Meta(ge=1, le=7)] = 1
-    """7 for a complete export. Earlier formats omit what their readers would reject."""
+    format: Annotated[int, Meta(ge=1, le=8)] = 1
+    """8 for a complete export. Earlier formats omit what their readers would reject."""
 
 
 class Exported(Answer, frozen=True):

@@ -136,11 +136,12 @@ select 'resource ' || resource as thing,
   'has stored lease counts ' || kept || ' (shared, exclusive, nested), but the actual counts are ' || counted as says
 from (
   select s.resource, s.leased || ', ' || s.alone || ', ' || s.inside as kept,
-    coalesce(u.leased, 0) || ', ' || coalesce(u.alone, 0) || ', ' || coalesce(u.inside, 0) as counted
+    coalesce(u.leased, 0) || ', ' || case when s.resource like ' *%' then s.alone else coalesce(u.alone, 0) end
+      || ', ' || coalesce(u.inside, 0) as counted
   from limit_states s left join (
     select t.queue, substr(j.value, 2) as resource, count(*) filter (where substr(j.value, 1, 1) = '+') as leased,
       count(*) filter (where substr(j.value, 1, 1) = '!') as alone,
-      count(*) filter (where substr(j.value, 1, 1) = '/') as inside
+      count(*) filter (where substr(j.value, 1, 1) in ('/', '~')) as inside
     from tasks t cross join json_each(t.uses) j where t.state = 1 and t.uses is not null
     group by t.queue, substr(j.value, 2)) u on u.queue = s.queue and u.resource = s.resource
   where s.resource <> ''
@@ -151,7 +152,7 @@ from (
 -- Ready tasks that no claim would find, because their group is missing or marked as empty.
 select 'task ' || t.task_id as thing, 'is ready, but cannot be claimed because its task group is missing or marked empty' as says
 from tasks t
-where t.state = 0 and t.due is null and t.uses is not null and not exists (
+where t.state = 0 and t.due is null and t.uses is not null and instr(t.uses, '"~ *') = 0 and not exists (
   select 1 from task_groups g
   where g.lane = t.lane and g.priority = t.priority and g.uses = t.uses and (g.held is null or g.held <> ''));
 
@@ -455,6 +456,14 @@ union all
 select 1 from task_labels where lane in (select lane from lanes where queue in (select value::bigint from json_each(:queues)))
 union all
 select 1 from removed_label_costs where queue in (select value::bigint from json_each(:queues))
+limit 1;
+
+-- name: has_addresses
+-- row: Scalar
+-- A row if the given queues (a JSON array of numbers) have a task with a sender or a recipient. `>` follows `=`.
+select 1 as value from task_labels
+where (label between 'tessera.from=' and 'tessera.from>' or label between 'tessera.to=' and 'tessera.to>')
+  and lane in (select lane from lanes where queue in integers(:queues))
 limit 1;
 
 -- name: exported_notes

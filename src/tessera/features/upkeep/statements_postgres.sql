@@ -236,11 +236,12 @@ select 'resource ' || resource as thing,
   'has stored lease counts ' || kept || ' (shared, exclusive, nested), but the actual counts are ' || counted as says
 from (
   select s.resource, s.leased || ', ' || s.alone || ', ' || s.inside as kept,
-    coalesce(u.leased, 0) || ', ' || coalesce(u.alone, 0) || ', ' || coalesce(u.inside, 0) as counted
+    coalesce(u.leased, 0) || ', ' || case when s.resource like ' *%' then s.alone else coalesce(u.alone, 0) end
+      || ', ' || coalesce(u.inside, 0) as counted
   from limit_states s left join (
     select t.queue, substr(j.value, 2) as resource, count(*) filter (where substr(j.value, 1, 1) = '+') as leased,
       count(*) filter (where substr(j.value, 1, 1) = '!') as alone,
-      count(*) filter (where substr(j.value, 1, 1) = '/') as inside
+      count(*) filter (where substr(j.value, 1, 1) in ('/', '~')) as inside
     from tasks t join lateral json_array_elements_text(cast(t.uses as json)) j (value) on true
     where t.state = 1 and t.uses is not null
     group by t.queue, substr(j.value, 2)) u on u.queue = s.queue and u.resource = s.resource

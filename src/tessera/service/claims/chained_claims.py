@@ -69,7 +69,7 @@ class ChainedClaims:
         if permit is None:
             return Chained(without_claim(params), None)
         if any(self._has_waiters(name) for name in params.queues or [params.queue or ""]):
-            params = BehindWaitingClaims(*structs.astuple(params))
+            params = BehindWaitingClaims(**structs.asdict(params))
         return Chained(params, permit)
 
     def end(self, chained: Chained, outcome: Any) -> None:

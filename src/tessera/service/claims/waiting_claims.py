@@ -19,6 +19,7 @@ from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import WAITERS_TICK_SECONDS
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
+from tessera.features.queue.claiming import similar_claims
 from tessera.features.queue.models import Claim, Empty
 from tessera.storage.port import CommitSummary
 
@@ -26,7 +27,8 @@ ATTEMPTS_PER_WAITER_GROUP_MAX: Final = 24  # concurrent attempts within one grou
 WAITER_GROUPS_PER_TICK: Final = 64  # groups of identical waiting claims that are retried per tick
 
 AttemptClaim = Callable[[], Awaitable[Any]]
-Group = tuple[tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None]  # queues, kinds, effects
+# Queues, kinds, effect classes and addresses.
+Group = tuple[tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None, tuple[str, ...]]
 
 
 class Waiter(Struct, eq=False):
@@ -205,7 +207,7 @@ def _queues(params: Claim) -> tuple[str, ...]:
 
 
 def _group_of(caller: Caller, params: Claim) -> Group:
-    """Return a claim's queues, task kinds and effect classes (allowed side effects), as a dictionary key.
+    """Return a claim's queues, task kinds, effect classes and addresses, as a dictionary key.
 
     Claims with equal keys accept the same tasks.
     """
@@ -214,6 +216,7 @@ def _group_of(caller: Caller, params: Claim) -> Group:
         tuple(sorted(set(_queues(params)))),
         None if kinds is None else tuple(kinds),
         None if effects is None else tuple(effects),
+        similar_claims.addresses(params),
     )
 
 

@@ -73,6 +73,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "limits": "Forbidden NotFound",
     "list_objects": "Forbidden NotFound",
     "list_records": "Forbidden",
+    "mark_sent_tasks": "Forbidden",
     "match_reflex": "Forbidden",
     "note": "Forbidden NotFound",
     "notes": "Forbidden NotFound",

@@ -31,7 +31,7 @@ RETRY_SHARED_SECONDS: Final = 2  # suggested retry delay of a queue that awaits 
 SUSPECTS_SKIPPED_MAX: Final = 1_024  # how far a claim searches past crashed tasks that it may not take
 
 _LAPSE = attrgetter("lapse")
-Scan = tuple[int, str | None, str | None]  # queue number, then kinds and effect classes as JSON (None: any)
+Scan = tuple[int, Filters]  # the first item is a queue's number
 
 
 class LimitCapacity(Struct):
@@ -59,12 +59,17 @@ class LimitCapacity(Struct):
                 single
                 and queue.limited == 1
                 and not shared.rules
+                and not filters.addresses
                 and (start := first_start(self.tx, queue, filters))
             ):
                 self._fast_starts[start.task.serial] = start
                 return [start.task]
             startable = self._by_queue[queue.queue] = StartableTasks(self.tx, queue, shared)
         return startable.first(filters, limit, demand, taken)
+
+    def own_tasks(self, queue: QueueRow, filters: Filters) -> frozenset[int]:
+        """Return the serials of the tasks that `first` skipped because the claiming agent has sent them."""
+        return self._by_queue[queue.queue].own_tasks(filters) if filters.addresses else frozenset()
 
     def admits(self, task: TaskRow) -> bool:
         """Return True if the cross-queue limits still allow `task` to start.
@@ -145,9 +150,9 @@ class CandidateTasks(Struct):
         return found[:limit]
 
     def _first(self, queue: QueueRow, filters: Filters, limit: int, demand: int) -> list[TaskRow]:
-        if queue.limited:
+        if queue.limited or filters.addresses:
             return self._first_within_limits(queue, filters, limit, demand)
-        scan = (queue.queue, *filters)
+        scan = (queue.queue, filters)
         if scan not in self._scans:
             self._read(scan, demand)
         while True:
@@ -163,12 +168,11 @@ class CandidateTasks(Struct):
 
     def skipped_locked(self, queue: QueueRow, filters: Filters) -> bool:
         """Return True if ready tasks were skipped because another transaction has locked them."""
-        kinds, effects = filters
-        taken = json_text(sorted(self.taken))
-        if kinds is None and effects is None:
+        taken = json_text(sorted(self.taken | self.capacity.own_tasks(queue, filters)))
+        if filters.has_all_lanes:
             found = self.tx.one("passed_over", queue=queue.queue, taken=taken)
         else:
-            lanes = self.tx.one("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects).value
+            lanes = filters.lanes(self.tx, queue.queue)
             found = self.tx.one("passed_over_in_lanes", lanes=lanes, taken=taken)
         return bool(found.value)
 
@@ -205,12 +209,12 @@ class CandidateTasks(Struct):
         Tasks that were assigned earlier in this transaction (`self.taken`) are not saved as leased yet. The
         query may return them again, so it asks for that many extra rows.
         """
-        queue, kinds, effects = scan
+        queue, filters = scan
         limit = count + len(self.taken)
-        if kinds is None and effects is None:
+        if filters.has_all_lanes:
             found = self.tx.all("next_ready", queue=queue, limit=limit)
         else:
-            lanes = self.tx.one("lanes_matching", queue=queue, kinds=kinds, effects=effects).value
+            lanes = filters.lanes(self.tx, queue)
             found = self.tx.all("next_ready_in_lanes", lanes=lanes, limit=limit)
         self._scans[scan] = deque(found), len(found) < limit
         if found:

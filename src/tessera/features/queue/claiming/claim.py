@@ -154,7 +154,11 @@ def preview(
     else:
         queues = [tasks.accessible_queue(tx, caller, request.queue)]
     claim = ClaimBatch(
-        worker="", kinds=request.kinds, effect_classes=request.effect_classes, limit=request.limit
+        worker="",
+        kinds=request.kinds,
+        effect_classes=request.effect_classes,
+        addresses=request.addresses,
+        limit=request.limit,
     )
     filters = _filters(caller, claim)
     candidates = CandidateTasks(tx, [(caller, claim)], LimitCapacity(tx))
@@ -190,7 +194,14 @@ def _decide(
     Return the newly assigned tasks, or `Empty` if no task is available. If the claim repeats an earlier
     request, return the existing leases instead.
     """
-    signature = (caller, request.queue, request.queues, request.kinds, request.effect_classes)
+    signature = (
+        caller,
+        request.queue,
+        request.queues,
+        request.kinds,
+        request.effect_classes,
+        request.addresses,
+    )
     if group.last_checked is None or group.last_checked[0] != signature:
         group.last_checked = signature, _checked_sources(tx, runtime, caller, request, group.schedules)
     queues, filters = group.last_checked[1]
@@ -255,7 +266,7 @@ def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sourc
 
 def _filters(caller: Caller, request: Claim) -> Filters:
     kinds, effects = grants.may_claim(caller, request)
-    return _json_or_none(kinds), _json_or_none(effects)
+    return Filters(_json_or_none(kinds), _json_or_none(effects), similar_claims.addresses(request))
 
 
 def _choose(
@@ -284,7 +295,7 @@ def _choose(
         chosen = [(next(remaining[index]), queues[index]) for index in order]
     taken = []
     for task, queue in chosen:
-        if queue.limited:
+        if queue.limited or filters.addresses:
             if len(queues) > 1 and not candidates.capacity.admits(task):
                 continue
             candidates.capacity.take(task)

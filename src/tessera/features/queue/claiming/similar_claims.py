@@ -14,7 +14,13 @@ def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
         tuple(request.queues or ()),
         tuple(request.kinds or ()),
         tuple(request.effect_classes or ()),
+        addresses(request),
     )
+
+
+def addresses(request: Claim) -> tuple[str, ...]:
+    """Return the distinct addresses of a claim request, in order."""
+    return tuple(sorted(set(request.addresses))) if request.addresses else ()
 
 
 def claim_of(request: SubmitAndClaim) -> ClaimBatch:
@@ -28,6 +34,7 @@ def claim_of(request: SubmitAndClaim) -> ClaimBatch:
         idempotency_key=request.idempotency_key,
         handover=request.handover,
         limit=request.limit,
+        addresses=request.addresses,
     )
 
 

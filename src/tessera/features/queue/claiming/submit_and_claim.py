@@ -60,7 +60,8 @@ def submit_and_lease(
     claims = [(caller, similar_claims.claim_of(request)) for caller, request in requests]
     numbers = {planned.before.queue for planned in submits.ended}
     limited = [number for number in numbers if tx.one("queue_numbered", queue=number).limited]
-    if limited or _changes_candidates(submits, claims) or _may_share(tx, claims):
+    frees_resources = any(planned.before.uses for planned in submits.ended)
+    if limited or frees_resources or _changes_candidates(submits, claims) or _may_share(tx, claims):
         submits.write(tx, runtime)
         for number in limited:
             tx.ready(number)  # a waiting claim may get one of the freed slots

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tessera.core import task_addresses
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, TesseraError
 from tessera.core.limits import DETAIL_CHARS_MAX, SECOND_US
@@ -220,6 +221,11 @@ def queue_for(tx: Transaction, caller: Caller, spec: TaskSpec) -> QueueRow:
     return queue
 
 
+def labels_of(spec: TaskSpec) -> dict[str, str]:
+    """Return the labels that a task gets, including those for its sender and recipient."""
+    return task_addresses.with_addresses(spec.labels, spec.sender or None, spec.recipient or None)
+
+
 def _planned(
     tx: Transaction, runtime: Runtime, caller: Caller, spec: TaskSpec, brief: str, known: _BatchState
 ) -> NewTask | NamedTask:
@@ -249,7 +255,7 @@ def _planned(
             return NamedTask(holder.serial, holder.task_id, queue.queue, holder.state, queue.name, None)
     depends_on, pending_deps = _dependencies(caller, spec, known) if spec.depends_on else ((), 0)
     uses = resources.encode(spec.uses, spec.alone) if spec.uses or spec.alone else None
-    labels = label_text.encode(spec.labels) if spec.labels else None
+    labels = label_text.encode(labels_of(spec)) if spec.labels or spec.sender or spec.recipient else None
     task = NewTask(
         task_id=spec.task_id or runtime.new_id("t_"),
         queue=queue.queue,

@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.core import task_addresses
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.names import EFFECT_RANK, LITE
@@ -187,7 +188,8 @@ def _child(
 
 
 def _labels(parent: TaskRow, child: Child) -> str | None:
-    return label_text.encode(label_text.extended(label_text.decode(parent.labels), child.labels))
+    own = task_addresses.with_addresses(child.labels, sender=None, recipient=None)
+    return label_text.encode(label_text.extended(label_text.decode(parent.labels), own))
 
 
 def _uses(parent: TaskRow, child: Child) -> str | None:

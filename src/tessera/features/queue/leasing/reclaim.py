@@ -48,7 +48,7 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     if task.cancel_at is not None and task.cancel_at <= tx.now:
         raise Overdue(partial(overdue.settle_task, task.serial))
     capacity = LimitCapacity(tx)
-    may_start = not queue.limited or capacity.try_take(queue, task)
+    may_start = not (queue.limited or task.uses) or capacity.try_take(queue, task)
     if may_start is None:
         raise Unavailable("another request is using the task's resources: try again", definite=True)
     if not may_start or (lapse.expires_at == lapse.hard_expires_at and not request.after_deadline):

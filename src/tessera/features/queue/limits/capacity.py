@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import NEVER_US
-from tessera.features.queue.limits import resources
+from tessera.features.queue.limits import recipients, resources
 from tessera.features.queue.limits.reservations import LAST, Reservations, in_parts
 from tessera.features.queue.limits.resources import INSIDE, TOGETHER, USED_INSIDE
 from tessera.features.queue.limits.rows import GroupRow, LimitStateRow
@@ -137,6 +137,7 @@ class Capacity:
         A group is a set of tasks that need the same resources. Call `read(groups)` first. Resources that
         block many groups are added to `self.skipped`, which later SQL queries use as a filter.
         """
+        groups = [group for group in groups if not recipients.is_addressed(group.uses)]
         holds = [self.hold(group) for group in groups]
         blocking = Counter(hold for hold in holds if hold is not None)
         for hold, number in blocking.most_common(SKIPPED_MAX - len(self.skipped)):

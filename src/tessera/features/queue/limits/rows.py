@@ -241,3 +241,10 @@ class PermitCounts(Row, frozen=True):
     resource: str
     running: int
     waiting: int
+
+
+class RecipientCount(Row, frozen=True):
+    """The number of ready tasks under one `recipients.index_key`."""
+
+    key: str
+    tasks: int

@@ -20,7 +20,9 @@ from msgspec import Struct, structs
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import GROUPS_RECHECKED, NEVER_US, PRIORITY_MAX
 from tessera.core.runtime import Runtime
-from tessera.features.queue.limits import reservations, resources
+from tessera.core.task_addresses import SENDER
+from tessera.core.text import label_text
+from tessera.features.queue.limits import recipients, reservations, resources
 from tessera.features.queue.limits.capacity import QUEUE, Capacity, Hold, used_by
 from tessera.features.queue.limits.reservations import LAST
 from tessera.features.queue.limits.resources import ALONE, INSIDE, TOGETHER, USED_INSIDE
@@ -34,10 +36,30 @@ from tessera.storage.port import Overdue, Transaction
 
 GROUPS_RECHECKED_MORE: Final = 100  # further groups to recheck if the first ones were not enough
 
-Filters = tuple[str | None, str | None]  # kinds and effect classes as JSON (None: any)
 _STATES = msgspec.json.Decoder(list[LimitStateRow])
 _BUSY_GROUPS_MAX: Final = 16  # groups that a claim skips because other transactions locked their resources
 _SCANS_MAX: Final = 3  # scans to fill a batch, once at least one task is found
+
+
+class Filters(Struct, frozen=True):
+    """The tasks that a claim accepts. `kinds` and `effects` are JSON arrays, or None for any."""
+
+    kinds: str | None
+    effects: str | None
+    addresses: tuple[str, ...] = ()
+
+    @property
+    def has_all_lanes(self) -> bool:
+        """True if the claim accepts every kind and effect class."""
+        return self.kinds is None and self.effects is None
+
+    def lanes(self, tx: Transaction, queue: int) -> str:
+        """Return the matching lanes of a queue, as a JSON array."""
+        return tx.one("lanes_matching", queue=queue, kinds=self.kinds, effects=self.effects).value
+
+    def is_own(self, task: TaskRow) -> bool:
+        """Return True if the claiming agent has sent `task`, and therefore must not get it."""
+        return bool(self.addresses) and label_text.value_of(task.labels, SENDER) in self.addresses
 
 
 class GroupUpdate(Struct, frozen=True):
@@ -78,15 +100,12 @@ def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | N
     is a limit on the whole queue, on a task kind, or across queues. Return None if the fast path cannot
     decide, in which case the caller must run the full search.
     """
-    kinds, effects = filters
-    lanes = tx.one("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects).value
+    lanes = filters.lanes(tx, queue.queue)
     first: GroupedRow | None = tx.one("next_grouped", queue=queue.queue, lanes=lanes)
     if first is not None and not first.is_second:
-        return _start(tx, queue, first)
-    if (
-        kinds is not None
-        or effects is not None
-        or (first is None and tx.all("next_groups", lanes=lanes, skip=None, limit=1))
+        return None if recipients.is_addressed(first.uses) else _start(tx, queue, first)
+    if not filters.has_all_lanes or (
+        first is None and tx.all("next_groups", lanes=lanes, skip=None, limit=1)
     ):
         return None
     ungrouped = tx.all("next_ready", queue=queue.queue, limit=1)
@@ -127,6 +146,7 @@ class Scan(Struct, frozen=True):
         whole: True if the search reached every group.
         cut: For each group that was only partly read, the last task read.
         floor: The priority at which the search stopped. Unread groups have this priority or a lower one.
+        own: The serials of those `tasks` that the claiming agent has sent.
     """
 
     tasks: list[TaskRow]
@@ -134,6 +154,7 @@ class Scan(Struct, frozen=True):
     whole: bool
     cut: Sequence[TaskRow] = ()
     floor: int = -PRIORITY_MAX
+    own: frozenset[int] = frozenset()
 
 
 class Reopening(Struct, frozen=True):
@@ -176,7 +197,7 @@ class Closing(Struct, frozen=True):
 
 
 class StartableTasks:
-    """Finds the tasks that may start now, in one queue that has limits or locks.
+    """Finds the tasks that may start now, in one queue with limits or locks, or for a claim with addresses.
 
     An instance lives for one transaction, and counts the tasks claimed in that transaction against the
     limits.
@@ -190,6 +211,7 @@ class StartableTasks:
         self._groups: dict[int, GroupRow] = {}
         self._group_of: dict[tuple[int, int, str], int] = {}
         self._served: set[int] = set()
+        self._has_skipped_busy = False  # another transaction had locked the resources of an addressed task
         self._taken: list[TaskRow] = []
         self._scans: dict[Filters, Scan] = {}
         self._scanned_lanes: set[str] = set()  # JSON arrays of the lanes that were scanned
@@ -206,7 +228,7 @@ class StartableTasks:
         """
         if self._queue.limited == reservations.LOCKING and filters not in self._scans:
             self._capacity.reservations.note_claim(
-                msgspec.json.decode(self._matching(*filters), type=set[int])
+                msgspec.json.decode(filters.lanes(self._tx, self._queue.queue), type=set[int])
             )
         if self._shared.rules and filters not in self._scans:
             self._watch_shared(filters)
@@ -215,10 +237,11 @@ class StartableTasks:
             scan = self._scans.get(filters)
             if scan is None or scans:
                 depth = wanted + len(taken) if scan is None else 4 * scan.depth
-                scan = self._scans[filters] = self._scan(filters, depth, wanted + len(taken))
+                needed = wanted + len(taken) + (4 * len(scan.own) if scan else 0)
+                scan = self._scans[filters] = self._scan(filters, depth, needed)
             found, whole = self._fitting(scan, limit, taken)
             scans += 1
-            if len(found) == limit or whole or (found and scans == _SCANS_MAX):
+            if len(found) == limit or whole or (found and scans >= _SCANS_MAX and not scan.own):
                 break
         self._reopen_more(filters, found[-1].priority if found else -PRIORITY_MAX - 1)
         return found
@@ -239,17 +262,21 @@ class StartableTasks:
         """Count a claimed task against the limits on its queue, kind and resources."""
         self._start(task, self._capacity.usages)
         if task.uses is not None:
-            self._served.add(self._group_number(task))
             self._taken.append(task)
+            if not recipients.is_addressed(task.uses):
+                self._served.add(self._group_number(task))
+
+    def own_tasks(self, filters: Filters) -> frozenset[int]:
+        """Return the serials of the tasks that `first` skipped because the claiming agent has sent them."""
+        return self._scans[filters].own
 
     def try_take(self, task: TaskRow) -> bool | None:
         """Count a task that no search has found against its limits.
 
         Return False if they block it, and None if another transaction has locked its resources.
         """
-        uses = task.uses or "[]"
         capacity = self._capacity
-        names = capacity.read([GroupRow(0, task.lane, task.priority, uses, 0, reservations.rank(task))])
+        names = capacity.read([_group_of_one(task)])
         if any(("", name) not in capacity.usages for name in names):
             return None
         if is_admitted := self.admits(task):
@@ -280,7 +307,7 @@ class StartableTasks:
         """Return True if this search missed tasks because another transaction had locked their rows."""
         seen = json_text(sorted(self._groups))
         skip = self._capacity.skip()
-        return any(
+        return self._has_skipped_busy or any(
             self._tx.one("groups_passed_over", lanes=lanes, seen=seen, skip=skip).value
             for lanes in self._scanned_lanes
         )
@@ -325,7 +352,9 @@ class StartableTasks:
         for number, group in sorted(self._groups.items()):
             hold = self._capacity.hold(group)
             held = None
-            if hold is not None:
+            if recipients.is_addressed(group.uses):  # opened by version 0.6
+                held = ""
+            elif hold is not None:
                 self._capacity.usages["", hold.resource].recheck_at(hold.until)
                 if hold.key == hold.resource:
                     held = hold.key
@@ -411,7 +440,7 @@ class StartableTasks:
         """Read the first few claimable tasks that match `filters`.
 
         Tasks that need the same resources form a group. Read up to `needed` tasks from each of the first
-        `depth` groups. The tasks that need no resources are read separately.
+        `depth` groups. The tasks that need no resources or have a recipient are read separately.
         """
         tx = self._tx
         queue = self._queue.queue
@@ -424,6 +453,8 @@ class StartableTasks:
             ungrouped = tx.all("next_ready", queue=queue, limit=depth)
         else:
             ungrouped = tx.all("next_ready_in_lanes", lanes=lanes, limit=depth)
+        if addressed := recipients.next_ready(tx, queue, lanes, filters.addresses, depth):
+            ungrouped = sorted(ungrouped + addressed, key=reservations.rank)[:depth]
         groups = self._free_groups(lanes, depth)
         floors = [found[-1].priority for found in (ungrouped, groups) if len(found) >= depth]
         # If there are enough groups, those with the lowest priority take turns, one task each.
@@ -438,8 +469,18 @@ class StartableTasks:
                 last = {self._group_number(task): task for task in tasks}
                 cut += [task for number, task in last.items() if read[number] == each]
                 grouped += tasks
+        if addressed:
+            ungrouped = self._with_usage_loaded(ungrouped)
         ordered = _merged(ungrouped, self._round_robin(grouped))
-        return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX))
+        own = frozenset(task.serial for task in ordered if filters.is_own(task))
+        return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX), own)
+
+    def _with_usage_loaded(self, tasks: list[TaskRow]) -> list[TaskRow]:
+        """Load the resources of tasks that are in no group. Omit those whose rows are locked elsewhere."""
+        loaded = {group.uses for group in self._without_busy(list(map(_group_of_one, tasks)))}
+        usable = [task for task in tasks if task.uses is None or task.uses in loaded]
+        self._has_skipped_busy |= len(usable) < len(tasks)
+        return usable
 
     def _group_number(self, task: TaskRow) -> int:
         """Return the id of the task group that contains `task`. `_free_groups` must have fetched it."""
@@ -535,20 +576,17 @@ class StartableTasks:
                 if hold.key == name or first[hold.key] <= rank:
                     yield Reopening(self._queue.queue, hold.key, rank, lanes)
 
-    def _matching(self, kinds: str | None, effects: str | None) -> str:
-        return self._tx.one("lanes_matching", queue=self._queue.queue, kinds=kinds, effects=effects).value
-
     def _lanes(self, filters: Filters) -> tuple[str, bool]:
         """Choose the lanes to take tasks from. Return `(JSON array of lane ids, is_whole_queue)`.
 
         A lane is a subdivision of a queue, by task kind and allowed side effects. A lane is chosen if it
         matches `filters` and its kind is neither paused nor at its limit.
         """
-        lanes = self._matching(*filters)
+        lanes = filters.lanes(self._tx, self._queue.queue)
         blocked = self._capacity.blocked_kinds()
         if not blocked:
-            return lanes, filters == (None, None)
-        without = self._matching(json_text(blocked), None)
+            return lanes, filters.has_all_lanes
+        without = Filters(json_text(blocked), None).lanes(self._tx, self._queue.queue)
         numbers = {*msgspec.json.decode(lanes, type=list[int])}
         return json_text(sorted(numbers - {*msgspec.json.decode(without, type=list[int])})), False
 
@@ -562,7 +600,7 @@ class StartableTasks:
         for task in scan.tasks:
             if len(found) == limit:
                 break
-            if task.serial not in taken and self._may_start(task, tried):
+            if task.serial not in taken and task.serial not in scan.own and self._may_start(task, tried):
                 higher = (last for last in scan.cut if last.priority > task.priority)
                 if task.priority < scan.floor or any(self._may_start(last, tried) for last in higher):
                     return found, False  # an unread task may have a higher priority
@@ -636,6 +674,10 @@ class StartableTasks:
                     _reopen, [structs.replace(reopening, limit=limit // len(chosen)) for reopening in chosen]
                 )
             )
+
+
+def _group_of_one(task: TaskRow) -> GroupRow:
+    return GroupRow(0, task.lane, task.priority, task.uses or "[]", 0, reservations.rank(task))
 
 
 def _merged(ungrouped: list[TaskRow], grouped: list[TaskRow]) -> list[TaskRow]:

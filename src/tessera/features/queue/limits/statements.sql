@@ -34,7 +34,8 @@ where queue = :queue and limited = 2
 
 -- name: add_limit_state
 -- Create the usage row of a queue, kind or resource, unless it exists.
-insert into limit_states (queue, resource, kind) values (:queue, :resource, :kind)
+-- A recipient's row is locked (see `recipients.py`).
+insert into limit_states (queue, resource, kind, alone) values (:queue, :resource, :kind, :resource like ' *%')
 on conflict (queue, resource, kind) do nothing;
 
 -- name: queue_states
@@ -52,7 +53,7 @@ select s.* from json_each(:resources) j
 -- row: LimitStateRow
 -- List a queue's resources that are in use or paused, by name. For a shared resource, any queue counts.
 select * from limit_states s
-where queue = :queue and resource > :after and (leased > 0 or alone > 0 or paused_until > :now or (
+where queue = :queue and resource > :after and resource not like ' *%' and (leased > 0 or alone > 0 or paused_until > :now or (
   exists (select 1 from shared_limits l
     where l.resource in (s.resource, substr(s.resource, 1, length(l.resource) - 1) || '*'))
   and exists (select 1 from limit_states o
@@ -846,3 +847,19 @@ from (
     where q.serial in integers(:serials) and q.purpose = 'budget' and coalesce(q.answered_at, 0) = 0) a
   cross join tasks t on t.serial = a.heir) h
 where questions.question = h.question;
+
+-- name: next_ready_for
+-- row: TaskRow
+-- Get a recipient's next ready tasks in `lanes` (a JSON array). `key` comes from `recipients.index_key`.
+select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
+  null::bigint as expires_at, null::bigint as hard_expires_at
+from tasks t cross join lanes l on l.lane = t.lane + 0
+where t.queue = :queue and t.state = 0 and t.due is null and instr(t.uses, '"~ *') > 0
+  and substr(t.uses, instr(t.uses, '"~ *')) = :key and t.lane + 0 in integers(:lanes)
+order by t.priority desc, t.created_at, t.task_id limit :limit;
+
+-- name: ready_by_recipient
+-- row: RecipientCount
+-- Count a queue's ready tasks that have a recipient and no delay.
+select substr(uses, instr(uses, '"~ *')) as key, count(*) as tasks from tasks
+where queue = :queue and state = 0 and due is null and instr(uses, '"~ *') > 0 group by 1 order by 1;

@@ -1,7 +1,9 @@
 -- name: add_limit_state
 -- rows: as arrays
 -- Create the usage row of a queue, kind or resource, unless it exists.
-insert into limit_states (queue, resource, kind) select :queue, :resource, :kind from given_rows j where true
+-- A recipient's row is locked (see `recipients.py`).
+insert into limit_states (queue, resource, kind, alone)
+select :queue, :resource, :kind, :resource like ' *%' from given_rows j where true
 on conflict (queue, resource, kind) do nothing;
 
 -- name: mark_group

@@ -1,9 +1,10 @@
 -- name: add_limit_state
 -- rows: as arrays
 -- Create the usage row of a queue, kind or resource, unless it exists. `on conflict` alone would wait for its writers.
+-- A recipient's row is locked (see `recipients.py`).
 with added as (
-  insert into limit_states (queue, resource, kind)
-  select distinct queue, resource, kind
+  insert into limit_states (queue, resource, kind, alone)
+  select distinct queue, resource, kind, (resource like ' *%')::int
   from unnest(:queue::bigint[], :resource::text[], :kind::text[]) v (queue, resource, kind)
   where (select 1 from limit_states s where s.queue = v.queue and s.resource = v.resource and s.kind = v.kind) is null
   order by 1, 2, 3

@@ -21,7 +21,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from tessera.core.limits import GROUPS_RECHECKED
-from tessera.features.queue.limits import reservations, resources, shared_usage
+from tessera.features.queue.limits import recipients, reservations, resources, shared_usage
 from tessera.features.queue.limits.resources import ALONE, INSIDE, TOGETHER, USED_INSIDE
 from tessera.features.queue.rows import QueueRow
 from tessera.storage.port import Transaction
@@ -91,7 +91,7 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
     for task in new:
         if resources.has_lock(task.uses):
             needed[task.queue] = reservations.LOCKING
-        elif task.uses is not None:
+        elif task.uses is not None and not recipients.is_only_entry(task.uses):
             needed.setdefault(task.queue, 1)
     if not needed:
         return []
@@ -130,16 +130,18 @@ def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
     A task that uses a resource, such as `account:acme`, cannot be claimed until it is indexed.
 
     Call this whenever a task becomes claimable. Call it again if a claimable task's queue, kind or priority
-    changes.
+    changes. Tasks with a recipient have their own index, and reserve no locks: the recipient may be absent.
     """
+    grouped = []
     opened: dict[tuple[object, ...], OpenGroup] = {}
     for task in tasks:
-        if task.uses is not None:
+        if task.uses is not None and not recipients.is_addressed(task.uses):
+            grouped.append(task)
             group = task.queue, task.kind, task.effect, task.priority, task.uses
             opened.setdefault(group, OpenGroup(*group, task.created_at))
     if opened:
         tx.save_all("open_groups", list(opened.values()))
-        reservations.request(tx, tasks)
+        reservations.request(tx, grouped)
 
 
 def freed(tx: Transaction, tasks: Iterable[reservations.Requesting]) -> None:

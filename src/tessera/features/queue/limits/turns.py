@@ -15,8 +15,10 @@ from typing import Final
 import msgspec
 
 from tessera.core.canonical_json import json_text
+from tessera.core.task_addresses import RECIPIENT
 from tessera.core.text import label_text
 from tessera.features.queue import queue_settings
+from tessera.features.queue.limits import recipients
 from tessera.features.queue.limits.resources import INSIDE
 from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
@@ -25,11 +27,17 @@ _PREFIX: Final = f"{INSIDE} "  # no name of a user's resource starts with a spac
 
 
 def uses_in(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | None) -> str | None:
-    """Return the `uses` column of a task that enters `queue`. Tasks without the label count as one tenant."""
+    """Return the `uses` column of a task that enters `queue`, with the tenant and recipient in its labels.
+
+    Tasks without the queue's label count as one tenant.
+    """
     key = queue_settings.get(tx, queue, "turns_by") if queue.limited else None
-    if key is None and uses is None:
+    recipient = label_text.value_of(labels, RECIPIENT) if labels else None
+    if key is None and uses is None and recipient is None:
         return None
-    entries = [entry for entry in _entries(uses) if not entry.startswith(_PREFIX)]
+    entries = [entry for entry in _entries(uses) if not entry.startswith((_PREFIX, recipients.ENTRY_PREFIX))]
+    if recipient is not None:
+        entries.append(recipients.ENTRY_PREFIX + recipient)
     if key is not None:
         value = label_text.decode(labels).get(key, "")
         entries.append(_PREFIX + _digest(f"{key}={value}"))

@@ -6,6 +6,7 @@ from msgspec import Struct, structs
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import NEVER_US, SECOND_US
+from tessera.features.queue.limits import recipients
 from tessera.features.queue.limits.resources import ALONE, INSIDE, USED_INSIDE
 from tessera.features.queue.limits.rows import LimitStateRow
 from tessera.features.queue.limits.rules import Rule, Rules, Starts, recent_starts
@@ -74,7 +75,8 @@ class Usage:
 
     def _opens_in_queue_at(self, mark: str, now: int) -> int:
         if mark == USED_INSIDE:
-            return NEVER_US if self.alone else 0
+            is_locked = self.alone and not self.row.resource.startswith(recipients.RESOURCE_PREFIX)
+            return NEVER_US if is_locked else 0
         if self.row.paused_until is not None and now < self.row.paused_until:
             return self.row.paused_until
         if self.alone or (mark == ALONE and (self.leased or self.inside)):

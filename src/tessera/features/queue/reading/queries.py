@@ -21,7 +21,7 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue.define_queue import shown
 from tessera.features.queue.leasing import leases
-from tessera.features.queue.limits import stalled, waiting
+from tessera.features.queue.limits import recipients, stalled, waiting
 from tessera.features.queue.models import (
     AskBacklog,
     AskCounts,
@@ -162,7 +162,7 @@ def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts
 
 
 def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBacklog) -> Backlog:
-    """Count a queue's unfinished tasks. Without `outlook`, only suspended tasks add to the cost."""
+    """Count a queue's unfinished tasks. Without options, only suspended tasks add to the cost."""
     queue = task_rows.accessible_queue(tx, caller, request.name)
     row: BacklogRow = tx.one("backlog", queue=queue.queue, now=tx.now, parked_max=PARKED_COUNTED_MAX)
     held_back = waiting.held_back(tx, queue)
@@ -176,6 +176,7 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
         held_back,
         needs or UNSET,
         suspended=row.suspended,
+        recipients=recipients.ready_counts(tx, queue) if request.by_recipient else UNSET,
     )
     if not request.outlook:
         return counts

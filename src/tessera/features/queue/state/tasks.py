@@ -21,10 +21,10 @@ from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
-from tessera.features.queue.limits import reservations, task_groups
+from tessera.features.queue.limits import recipients, reservations, task_groups
 from tessera.features.queue.models import TaskView
 from tessera.features.queue.rows import JobRow, ListedTask, NamedTask, QueueRow, TaskRow
-from tessera.features.queue.state import briefs, event_log, label_index, lineages, removed_tasks
+from tessera.features.queue.state import briefs, event_log, label_index, lineages, removed_tasks, sent_lists
 from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -243,6 +243,8 @@ def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
         reservations.withdraw(tx, [before])
     if after.queue != before.queue:
         label_index.save(tx, [after])
+        if recipients.is_addressed(after.uses):
+            task_groups.added(tx, [after])
         tx.count(before.queue, None, before.state, -1)
         tx.count(after.queue, None, after.state)
     if after.state == READY and after.due is None:
@@ -296,7 +298,9 @@ def add_all(
         return
     tx.save_all("insert_task", new)
     tx.save_all("insert_brief", new)
-    label_index.save(tx, new)
+    if labelled := [task for task in new if task.labels]:
+        label_index.save(tx, labelled)
+        sent_lists.add_new(tx, labelled)
     unique: list[NewTask] = []
     using: list[NewTask] = []
     counted: dict[tuple[int, int], int] = {}

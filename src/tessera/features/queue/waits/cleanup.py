@@ -15,10 +15,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.core import task_addresses
 from tessera.core.canonical_json import json_text, step_hash
 from tessera.core.limits import SECOND_US, STEP_OVERHEAD_BYTES, TITLE_CHARS_MAX
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import DEAD, LEASED
+from tessera.core.text import label_text
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import briefs, removed_tasks, tasks
 from tessera.features.queue.state.transitions import NewTask
@@ -71,6 +73,8 @@ def write(tx: Transaction, planned: Sequence[Cleanup], reason: str, key_id: str 
 def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, title: str) -> NewTask:
     # A running worker learns of the cancellation from its next heartbeat.
     stopped_at = tx.now + tasks.queue_of(tx, row).heartbeat_seconds * SECOND_US
+    labels = label_text.decode(row.labels)
+    labels.pop(task_addresses.SENDER, None)  # the sender does not wait for a clean-up
     return NewTask(
         task_id=task_id,
         queue=row.queue,
@@ -84,7 +88,7 @@ def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, 
         not_before=stopped_at if row.state == LEASED else None,
         requirement=row.requirement,
         uses=row.uses,
-        labels=row.labels,
+        labels=label_text.encode(labels),
         traceparent=brief.traceparent,
     )
 
