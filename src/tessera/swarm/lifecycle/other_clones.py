@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.limits import WORKER_CHARS_MAX
+from tessera.core.system.host_name import host_name
 from tessera.library import Tessera
 from tessera.swarm.config import FILE
 from tessera.swarm.lifecycle import tasks as landing_tasks
@@ -22,7 +23,10 @@ _HASH_CHARS: Final = 8  # at the end of a worker name that was too long
 
 def worker_name(name: str, root: Path) -> str:
     """Append the host name and checkout path to `name`, so that no two swarms share a worker name."""
-    full = f"{name}@{platform.node()}:{root}"
+    return _shortened(f"{name}@{host_name()}:{root}")
+
+
+def _shortened(full: str) -> str:
     if len(full) <= WORKER_CHARS_MAX:
         return full
     return full[: WORKER_CHARS_MAX - _HASH_CHARS] + hashlib.sha256(full.encode()).hexdigest()[:_HASH_CHARS]
@@ -39,7 +43,9 @@ def location_of(worker: str) -> str | None:
 
 def is_own(worker: str, root: Path) -> bool:
     """Return True if `worker` is the name of a `tessera up` worker for this machine and checkout."""
-    return worker == worker_name(worker.partition("@")[0], root)
+    name = worker.partition("@")[0]
+    # Version 0.6 uses the current host name.
+    return worker in (worker_name(name, root), _shortened(f"{name}@{platform.node()}:{root}"))
 
 
 def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str]:

@@ -1,0 +1,68 @@
+"""A name for this machine that outlasts changes of its host name, which on a Mac follows the network.
+
+The host name is stored at first use. Each machine has its own file, because several may share a home.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import platform
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from tessera.core.system.atomic_write import atomic_write
+
+_HOST_NAMESPACE: Final = "pid:[4026531836]"  # a constant of Linux
+_START_FIELD: Final = 19  # of /proc/PID/stat, counted from the end of the program's name
+
+
+def host_name(environ: Mapping[str, str] = os.environ) -> str:
+    """Return the host name that this machine had at first use, or the current one if it cannot be stored."""
+    with suppress(OSError, UnicodeError, RuntimeError):
+        if machine := system_id():
+            state = Path(environ.get("XDG_STATE_HOME", ""))
+            if not state.is_absolute():
+                state = Path(environ.get("HOME") or Path.home(), ".local", "state")
+            return _stored(state / "tessera" / "hosts" / hashlib.sha256(machine).hexdigest()[:16])
+    return platform.node()
+
+
+def _stored(path: Path) -> str:
+    with suppress(FileNotFoundError):
+        if name := path.read_text(encoding="utf-8").strip():
+            return name
+    name = platform.node()
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with atomic_write(path) as file:
+        file.write(f"{name}\n".encode())
+    return name
+
+
+@cache
+def system_id() -> bytes:
+    """Return what tells this machine from others, or nothing if that is unknown."""
+    return (sys.platform == "darwin" and _hardware_uuid()) or _linux_id()
+
+
+def _linux_id() -> bytes:
+    namespace = os.readlink("/proc/self/ns/pid")
+    if namespace == _HOST_NAMESPACE:
+        return Path("/etc/machine-id").read_bytes().strip()
+    # The containers of one image share its machine id, so each run of a container counts as a machine.
+    boot = Path("/proc/sys/kernel/random/boot_id").read_bytes()
+    started = Path("/proc/1/stat").read_bytes().rpartition(b")")[2].split()[_START_FIELD]
+    return boot + namespace.encode() + started
+
+
+def _hardware_uuid() -> bytes:
+    import ctypes
+
+    uuid = ctypes.create_string_buffer(16)
+    one_second = (ctypes.c_long * 2)(1, 0)
+    read = getattr(ctypes.CDLL(None), "gethostuuid", None)
+    return uuid.raw if read is not None and read(uuid, one_second) == 0 else b""
