@@ -17,6 +17,8 @@ def recipients(live: list[Endpoint], repo: str, wanted: str | None) -> list[Endp
     Raises `Unavailable` if there are none, and `AmbiguousEndpoint` if the rule does not allow a choice.
     """
     found = [each for each in live if repo in each["repos"]]
+    if wanted in (None, ANY):
+        found = [each for each in found if states.MAIL_ONLY not in each.get("target", ())]
     if wanted is None:
         found = [each for each in found if each["kind"] != states.FOUND_KIND] or found
     elif wanted != ANY:

@@ -22,6 +22,7 @@ SENTENCES: Final[dict[str, str]] = {
     states.BUSY: "The agent is in the middle of a turn and will get the wake when the turn ends.",
     states.BLOCKED: "The agent is waiting for an answer from its user and will get the wake afterwards.",
     "session_not_found": "The agent's process is running, but its session cannot be found.",
+    states.IN_BACKGROUND: "The conversation has moved to the background, where only joined agents are woken.",
     "no_inbox": "The agent does not accept messages from other programs. Run `tessera wake doctor`.",
     "no_prompt": "There is no prompt at the cursor. If the program has none, use `wake attach --promptless`.",
     "not_at_prompt": "The cursor is not at a prompt. The program is probably busy.",

@@ -27,9 +27,12 @@ from tessera.wake.errors import (
 PROTOCOL: Final = "0.1"
 REQUIRED: Final = ("bounded_delivery_ack_v1", "idempotent_send_v1")
 DRY_RUN: Final = "send_dry_run_v1"
+JOINED: Final = "joined_sessions_v1"
+INTERRUPT: Final = "interrupt_v1"
+INTERRUPT_METADATA: Final = {"tessera": INTERRUPT}  # marks a prompt that does not wait for the end of a turn
 CAPABILITIES: Final = (
     *REQUIRED, "endpoint_rebind_v1", "history_paging_v1", "subscribe_v1", "activity_v1", "sessions_v1",
-    DRY_RUN, "withdraw_v1", "alias_v1",
+    DRY_RUN, "withdraw_v1", "alias_v1", INTERRUPT, JOINED,
 )  # fmt: skip
 
 Name = Annotated[str, Meta(min_length=1, max_length=limits.NAME_CHARS_MAX)]

@@ -34,6 +34,7 @@ DELIVERY: Final[dict[tuple[str | None, str], frozenset[str]]] = {
     (FAILED, PENDING): frozenset({"retried"}),
 }
 
+MAIL_ONLY: Final = "mail_only"  # In the target of a session that gets only the wakes that name it.
 FOUND_KIND: Final = "session"  # Endpoint kind for a session that the service discovered.
 LIVE: Final = "live"
 STALE: Final = "stale"  # Its connection or agent is unreachable but may return.
@@ -65,6 +66,7 @@ EVENT_TYPES: Final = tuple(
 USER_TYPING: Final = "user_typing"
 DRAFT: Final = "draft"
 BUSY: Final = "busy"
+IN_BACKGROUND: Final = "in_background"
 BLOCKED: Final = "blocked"
 # Waiting for a user or for the end of a turn never counts as an attempt.
 HUMAN: Final = frozenset({USER_TYPING, DRAFT, BUSY, BLOCKED})

@@ -8,7 +8,11 @@ from typing import Any, Final
 import click
 
 # Skill directories, relative to the project or the home directory. opencode reads both.
-SKILLS: Final = {"claude": Path(".claude/skills"), "codex": Path(".agents/skills")}
+SKILLS: Final = {
+    "claude": Path(".claude/skills"),
+    "codex": Path(".agents/skills"),
+    "opencode": Path(".opencode/skills"),
+}
 
 
 @click.command()

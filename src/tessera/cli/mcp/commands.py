@@ -48,7 +48,7 @@ def mcp() -> None:
 
 
 @mcp.command()
-@click.argument("client", type=click.Choice(["claude", "codex"]))
+@click.argument("client", type=click.Choice(["claude", "codex", "opencode"]))
 @click.option(
     "--queue",
     "queues",
@@ -62,7 +62,8 @@ def mcp() -> None:
     "path",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="The file to change.  [default without --queue: ./.mcp.json or ~/.codex/config.toml]",
+    help="The file to change.  [default without --queue: ./.mcp.json, ~/.codex/config.toml or "
+    "./opencode.json]",
 )
 @click.option(
     "--skill", is_flag=True, help="Install the worker guide as a project skill instead of the tools."
@@ -87,7 +88,7 @@ def install(
     tools: str,
     **flags: bool,
 ) -> None:
-    """Add Tessera's tools to Claude Code or Codex, or remove them.
+    """Add Tessera's tools to Claude Code, Codex or opencode, or remove them.
 
     With --queue, also define the queue, and give this repository one store. Agents that you then start in
     the repository join the queue, and are woken for its tasks. Nothing else has to be started. --remove

@@ -1,4 +1,4 @@
-"""Edit the MCP server configuration of Claude Code (JSON) and Codex (TOML).
+"""Edit the MCP server configuration of Claude Code and opencode (JSON), and of Codex (TOML).
 
 API keys are never written. An entry only names the variable or file that holds the key.
 """
@@ -33,15 +33,19 @@ Entry = dict[str, Any]
 def default_path(client: str, environ: Mapping[str, str]) -> Path:
     """Return the path of an MCP client's configuration file.
 
-    Claude Code uses a file in the project. Codex uses a file that belongs to the user.
+    Claude Code and opencode use a file in the project. Codex uses a file that belongs to the user.
     """
     if client == "claude":
         return Path(".mcp.json").absolute()
+    if client == "opencode":
+        return Path("opencode.json").absolute()
     return CODEX.config_directory(environ) / "config.toml"
 
 
 def start_command(client: str, name: str) -> str:
     """Return the command that starts a client with permission to use the tools of the server `name`."""
+    if client == "opencode":
+        return "opencode --port 0"  # no setting makes it listen for wakes
     return f"claude --allowedTools mcp__{name}" if client == "claude" else "codex"
 
 
@@ -75,6 +79,8 @@ def servers_in(client: str, path: Path, project: Path | None = None) -> Mapping[
     """Return the servers in a configuration file, or in a project's section of it, by name."""
     if client == "codex":
         return table(_toml(text_of(path), path), _TABLE)
+    if client == "opencode":
+        return table(json_object(path), "mcp")
     section = () if project is None else ("projects", str(project))
     return table(json_object(path), *section, "mcpServers")
 
@@ -99,6 +105,8 @@ def _entry(client: str, arguments: list[str], url: str, key_file: str | None) ->
     if client == "codex":
         server |= {"env_vars": [KEY_VARIABLE]} if needs_variable else {}
         return {**server, "startup_timeout_sec": START_SECONDS, "tool_timeout_sec": TOOL_SECONDS}
+    if client == "opencode":  # it passes on its whole environment
+        return {"type": "local", "command": [program(), *server["args"]], "timeout": TOOL_SECONDS * 1_000}
     if needs_variable:
         server["env"] = {KEY_VARIABLE: f"${{{KEY_VARIABLE}:-}}"}
     return server
@@ -115,6 +123,8 @@ def text_with(client: str, path: Path, name: str, entry: Entry | None, project: 
         raise InvalidRequest("the server name must be 1 to 64 letters, digits, _ or -")
     if client == "codex":
         return _codex(path, name, entry)
+    if client == "opencode":
+        return _opencode(path, name, entry)
     typed = None if entry is None else {"type": "stdio", **entry}
     return _claude(path, name, typed) if project is None else _claude_project(path, str(project), name, typed)
 
@@ -139,6 +149,13 @@ def _claude(path: Path, name: str, entry: Entry | None) -> str:
     if entry is None and "mcpServers" not in after and _WAS_EMPTY.search(text_of(path)):
         after["mcpServers"] = {}
     return with_json(path, after)
+
+
+def _opencode(path: Path, name: str, entry: Entry | None) -> str:
+    settings = json_object(path)
+    after = _with(settings, "mcp", name, entry, path)
+    is_emptied = after != settings and after.keys() == {"$schema"}  # which opencode adds by itself
+    return "{}\n" if is_emptied else with_json(path, after)
 
 
 def _codex(path: Path, name: str, entry: Entry | None) -> str:

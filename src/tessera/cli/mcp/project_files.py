@@ -1,6 +1,6 @@
-"""Where Claude Code and Codex keep the MCP servers of one project, and how to edit those files.
+"""Where agent programs keep the MCP servers of one project, and how to edit those files.
 
-Claude Code has a section for each repository in its own settings, which covers all worktrees. Codex reads
+Claude Code has a section for each repository in its own settings, which covers all worktrees. The others read
 only a file in the checkout, so each worktree needs a copy, which is excluded from git.
 """
 
@@ -18,15 +18,14 @@ from tessera.core.documents.agent_files import text_of
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository
 
-CODEX_FILE: Final = Path(".codex", "config.toml")
-_EXCLUDED: Final = f"# Written by `tessera mcp install codex`\n/{CODEX_FILE}\n"
+CHECKOUT_FILES: Final = {"codex": Path(".codex/config.toml"), "opencode": Path(".opencode/opencode.json")}
 
 
 def files(client: str, repository: Repository, environ: Mapping[str, str]) -> list[Path]:
     """Return the files that configure a client for a repository."""
     if client == "claude":
         return [Path(environ.get("CLAUDE_CONFIG_DIR") or Path.home(), ".claude.json")]
-    return [checkout / CODEX_FILE for checkout in checkouts(repository)]
+    return [checkout / CHECKOUT_FILES[client] for checkout in checkouts(repository)]
 
 
 def checkouts(repository: Repository) -> list[Path]:
@@ -59,11 +58,12 @@ def exclude_file(repository: Repository) -> Path:
     return repository.state.parent / "info" / "exclude"
 
 
-def exclude_text(repository: Repository, *, excludes: bool) -> str:
-    """Return the private ignore rules, with or without the one for Codex's file."""
+def exclude_text(client: str, repository: Repository, *, excludes: bool) -> str:
+    """Return the private ignore rules, with or without the one for a client's file."""
+    rule = f"# Written by `tessera mcp install {client}`\n/{CHECKOUT_FILES[client]}\n"
     text = text_of(exclude_file(repository))
     if not excludes:
-        return text.replace(_EXCLUDED, "")
-    if _EXCLUDED in text:
+        return text.replace(rule, "")
+    if rule in text:
         return text
-    return text + ("\n" if text and not text.endswith("\n") else "") + _EXCLUDED
+    return text + ("\n" if text and not text.endswith("\n") else "") + rule

@@ -90,12 +90,9 @@ def install(request: Request, queues: list[str], url: str, key_file: str | None,
     steps = [*_store_steps(repository, url, key, queues), *registration]
     for path in paths:
         steps += _edit(path, partial(project_files.text_with, client, path, repository, name, entry))
-    if (
-        client == "codex"
-        and not request.settings
-        and not (repository.main / project_files.CODEX_FILE).exists()
-    ):
-        steps += _exclusion(repository, excludes=True)
+    own_file = project_files.CHECKOUT_FILES.get(client)
+    if own_file and not request.settings and not (repository.main / own_file).exists():
+        steps += _exclusion(client, repository, excludes=True)
     _ask(steps, request)
     set_up_record.write(repository, after)
     _run(steps)
@@ -125,8 +122,8 @@ def remove(request: Request) -> None:
     steps: list[_Step] = []
     for path in paths:
         steps += _edit(path, partial(project_files.text_with, client, path, repository, name, None))
-    if all(each.client != "codex" for each in others):
-        steps += _exclusion(repository, excludes=False)
+    if client in project_files.CHECKOUT_FILES and all(each.client != client for each in others):
+        steps += _exclusion(client, repository, excludes=False)
     if before.registered and not others:
         registry = gita_registry.registry_path()
         steps += _edit(registry, partial(gita_entries.without_repository, registry, repository.main))
@@ -189,8 +186,8 @@ def _store_steps(repository: Repository, url: str, key: str | None, queues: list
     return steps
 
 
-def _exclusion(repository: Repository, *, excludes: bool) -> list[_Step]:
-    text = partial(project_files.exclude_text, repository, excludes=excludes)
+def _exclusion(client: str, repository: Repository, *, excludes: bool) -> list[_Step]:
+    text = partial(project_files.exclude_text, client, repository, excludes=excludes)
     return _edit(project_files.exclude_file(repository), text)
 
 
@@ -203,7 +200,8 @@ def _edit(path: Path, new_text: Callable[[], str]) -> list[_Step]:
     def write() -> None:
         text = new_text()
         if text in ("", "{}\n") and not path.is_symlink():
-            agent_files.remove(path, path.parent.parent if path.parent.name == ".codex" else path.parent)
+            has_own_directory = path.parent.name in (".codex", ".opencode")
+            agent_files.remove(path, path.parent.parent if has_own_directory else path.parent)
         else:
             agent_files.write(path, text)
 

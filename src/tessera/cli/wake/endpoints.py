@@ -211,21 +211,25 @@ def alias(client: Client, emit: Any, name: str, endpoint: str | None, repo: str 
 @click.command()
 @click.argument("endpoint_id", metavar="ENDPOINT")
 @click.option("--reason", metavar="TEXT", help="Reason to record in the log.")
+@click.option("--undo", is_flag=True, help="Wake a joined agent for tasks again.")
 @common.prints
 @common.takes_socket
-def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None) -> None:
+def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None, undo: bool) -> None:
     """Stop sending wake-up prompts to a registered session.
 
     ENDPOINT is an id or name from `tessera wake endpoints`. Undelivered prompts are kept. To move a prompt
     to another session, use `tessera wake retry`, or send the prompt again with the same --key.
 
+    An agent that has joined a queue is no longer woken for tasks, but still gets mail and the prompts that
+    name it. That lasts when its conversation is cleared or resumed, until you pass --undo.
+
     \b
     Example:
       tessera wake detach e_0123456789abcdef
     """
-    from tessera.wake.addressing import id_of
+    from tessera.team.sessions import detaching
 
-    response = client.call("detach", endpoint_id=id_of(client, endpoint_id), reason=reason)
+    response = detaching.undo(client, endpoint_id) if undo else detaching.detach(client, endpoint_id, reason)
     emit(response, f"{response['state']}, {response['pending']} waiting")
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 from tessera.bridge.recipients import Endpoint, recipients
 from tessera.bridge.rules import SENDER
 from tessera.core.runtime import Runtime
 from tessera.team.sessions.holder import Activity, Holder
-from tessera.team.sessions.own_agent import Agent
+from tessera.team.sessions.programs.agent import Agent
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
 from tessera.wake.reporting.presence import Presence, Process, Route, RunningBridge
@@ -49,6 +49,9 @@ class Conversation(Holder):
     def conversation(self) -> str:
         return self._host.agent.conversation(self._thread)
 
+    def earlier_conversations(self) -> list[str]:
+        return self._host.agent.earlier_conversations()
+
     def activity(self, conversation: str) -> Activity:
         return self._host.agent.activity(conversation)
 
@@ -63,21 +66,24 @@ class Conversation(Holder):
         return False
 
     def wake(self, key: str, text: str) -> bool:
-        with suppress(WakeError):
-            if own := self._own(self._live()):
-                self._host.wakes.call(
-                    "send",
-                    **SENDER | self._identified(key),
-                    target_repo=own["repos"][0],
-                    endpoint_id=own["endpoint_id"],
-                    body=text,
-                )
-                return True
-        return False
+        return self._send(key, text) is not None
 
     def withdraw(self, key: str) -> None:
         with suppress(WakeError):
             self._host.wakes.call("withdraw", **self._identified(key))
+
+    def _send(self, key: str, text: str, **options: object) -> dict[str, Any] | None:
+        """Return the wake service's response, or None if the agent cannot be reached."""
+        with suppress(WakeError):
+            if own := self._own(self._live()):
+                return self._host.wakes.call(
+                    "send",
+                    **SENDER | self._identified(key) | options,
+                    target_repo=own["repos"][0],
+                    endpoint_id=own["endpoint_id"],
+                    body=text,
+                )
+        return None
 
     def _identified(self, key: str) -> dict[str, str]:
         process = self._host.process
@@ -88,7 +94,7 @@ class Conversation(Holder):
         return live
 
     def _own(self, live: list[Endpoint]) -> Endpoint | None:
-        session = f"{self._host.agent.program} {self.conversation()}"
+        session = self._host.agent.session_name(self._thread)
         return next((each for each in live if each.get("session") == session), None)
 
 

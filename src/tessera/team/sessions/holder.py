@@ -1,6 +1,6 @@
 """What the stdio server needs to know about the agent that holds its leases.
 
-`conversation.py` implements this for Claude Code and Codex. Nothing is known about other clients.
+`conversation.py` implements this for the known agent programs. Nothing is known about other clients.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from collections.abc import Collection
 from typing import Literal
 
 # `blocked`: a dialog waits for the user. `background`: the turn has ended, but a command that it started is
-# still running. `ended`: the conversation was cleared or closed.
-Activity = Literal["busy", "blocked", "background", "idle", "ended", "unknown"]
+# still running. `ended`: the conversation was cleared or closed. `moved`: it continues in another process.
+Activity = Literal["busy", "blocked", "background", "idle", "ended", "moved", "unknown"]
 
 
 class Holder:
@@ -29,6 +29,10 @@ class Holder:
     def conversation(self) -> str:
         """Return the id of the current conversation, or an empty string if it is unknown."""
         return ""
+
+    def earlier_conversations(self) -> list[str]:
+        """Return the ids that the current conversation had before it moved to this process."""
+        return []
 
     def activity(self, conversation: str) -> Activity:
         """Return what the agent is doing in a conversation."""

@@ -1,4 +1,4 @@
-"""A session that has joined queues. Its MCP server wakes it for tasks and mail, and reports its state.
+"""A session that has joined queues. Its MCP server wakes it for tasks, and reports its state.
 
 Why: docs/decisions/messages.md#each-joined-session-has-its-own-bridge
 """
@@ -6,13 +6,10 @@ Why: docs/decisions/messages.md#each-joined-session-has-its-own-bridge
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
 from typing import Final
-
-from msgspec.structs import replace
 
 from tessera.bridge.recipients import Endpoint
 from tessera.core.errors import TesseraError
@@ -22,14 +19,17 @@ from tessera.team.mailbox import Mailbox
 from tessera.team.roster import Roster
 from tessera.team.sessions import names
 from tessera.team.sessions.conversation import Conversation, Host
+from tessera.team.sessions.membership import Membership
 from tessera.team.task_wakes import TaskWakes
 from tessera.wake import delay_reasons
 from tessera.wake.errors import NoService, WakeError
-from tessera.wake.reporting.presence import Member, Problem, Process
+from tessera.wake.protocol import INTERRUPT, INTERRUPT_METADATA, JOINED
+from tessera.wake.reporting.presence import Member, Problem, Process, Registration, Stake
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
 
 _SHOWN: Final = {"background": "idle", "ended": "idle"}  # a turn can start
+_SENDING_TOOLS: Final = ("delegate", "send_mail")
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,27 +58,49 @@ class JoinedSession(Conversation):
     has_joined = True
 
     def __init__(self, host: Host, team: Team, thread: str, session: Session | None) -> None:
-        """Take a name. `session` is None for a run that has no terminal, and so cannot be woken."""
+        """Take a name. `session` is None for a conversation that cannot be woken."""
         super().__init__(host, thread)
         self._team = team
         self._session = session
         self._endpoint: Endpoint | None = None
-        self._wake_problem: Problem | None = None
-        self._is_detached = False  # the user has turned off its wakes
+        self._wake_problem = host.agent.problem(thread) if session is None else None
+        self._is_unregistered = False  # a client of the wake service has detached its endpoint
+        self._names_elsewhere: set[str] | None = None
         self.store = cache(partial(team.open_store, thread))
         self.roster = Roster(host, self.store)
         self._task_wakes = TaskWakes(host, self.store, team.source)
-        self._take_name("")
+        unnamed = Member(
+            "",
+            host.store_id,
+            team.queues,
+            host.agent.program,
+            team.directory,
+            None,
+            host.process,
+            thread=thread,
+        )
+        self._membership = Membership(host.presence, unnamed, team.stem)
+        self._take_name()
 
     @property
     def name(self) -> str:
         """The session's worker name, wake endpoint and mail address."""
-        return self._member.name
+        return self.member.name
 
     @property
     def member(self) -> Member:
         """What the session last reported about itself."""
-        return self._member
+        return self._membership.member
+
+    @property
+    def is_present(self) -> bool:
+        """False while the conversation is closed, or has moved to another process."""
+        return self.member.process != names.NO_PROCESS
+
+    @property
+    def has_name(self) -> bool:
+        """False if another session has taken over the name. `attach` then takes a new one."""
+        return self._membership.has_name
 
     @property
     def is_attached(self) -> bool:
@@ -86,83 +108,156 @@ class JoinedSession(Conversation):
         return self._endpoint is not None
 
     def is_woken_for(self, queues: Collection[str]) -> bool:
-        is_reachable = self._session is not None and not self._is_detached
-        return (is_reachable and set(queues) <= set(self._team.queues)) or super().is_woken_for(queues)
+        return all(map(self.member.serves, queues or self._team.queues)) or super().is_woken_for(queues)
+
+    def wake(self, key: str, text: str) -> bool:
+        return self.is_present and self.has_name and super().wake(key, text)
+
+    def interrupt(self, key: str, text: str) -> bool:
+        session = self._session
+        if session is None or not session.address or not self.has_name:
+            return False
+        response = self._send(key, text, metadata=INTERRUPT_METADATA, require=[INTERRUPT])
+        return response is not None and "differs" not in response  # from an ordinary wake with this key
+
+    def note_call(self, tool: str) -> None:
+        """Prepare for a tool call, which must use the current name and strengthens the right to it."""
+        agent = self._host.agent
+        agent.note_call(self._thread)
+        self._membership.report()
+        if self._needs_name():
+            self._follow(agent.sessions().get(self._thread))
+        stake = Stake.SENDER if tool in _SENDING_TOOLS else Stake.KNOWN
+        if stake > self.member.stake:
+            self._membership.report(stake=stake)
 
     def attach(self, session: Session | None) -> None:
-        """Follow the session into or out of its terminal. Start the wake service if necessary."""
-        before, self._session = self._session, session
-        self._endpoint = self._wake_problem = None
-        self._is_detached = False
+        """Register the session as it is now. Start the wake service if necessary."""
+        self._endpoint = None
+        self._is_unregistered = False
+        self._follow(session)
         if session is None:
-            if before is not None:  # it is no longer listed, but its terminal keeps the name
-                self._report(replace(self._member, process=Process(0, "")))
             return
-        if before is None:
-            self._take_name(self.name)
         try:
             self._name_endpoint(session)
         except NoService:
             self._wake_problem = Problem("is waiting for the wake service to start", "tessera wake doctor")
             self._team.start_wakes()
         except WakeError as error:
-            self._wake_problem = Problem(f"cannot be woken: {error.detail}", "tessera wake doctor")
+            self._wake_problem = _cannot_be_woken(error.detail)
+
+    def leave(self) -> None:
+        """Stop listing the session. Its terminal, if it has one, keeps the name."""
+        if self.is_present:
+            self._membership.report(process=names.NO_PROCESS)
 
     def step(self) -> None:
-        """Wake the session if it is idle and has mail or claimable tasks, and report its state."""
+        """Wake the session if it is idle and has claimable tasks, and report its state."""
+        if self.is_present:
+            self._avoid_namesakes()
+            self._wake_and_report()
+        self.roster.publish(self.member)
+
+    def _wake_and_report(self) -> None:
         activity = self.activity(self.conversation())
         shown = _SHOWN.get(activity, activity)
+        self._membership.report()
         try:
             problem = self._wake_problem or self._wake_if_needed(shown)
         except WakeError as error:
             self._endpoint = None
-            problem = Problem(f"cannot be woken: {error.detail}", "tessera wake doctor")
+            problem = _cannot_be_woken(error.detail)
         except TesseraError as error:
             problem = Problem(f"cannot get tasks or mail ({error.detail}). If that lasts, restart it")
         endpoint_id = self._endpoint and self._endpoint["endpoint_id"]
-        state = "detached" if self._is_detached else shown
-        self._report(replace(self._member, endpoint_id=endpoint_id, activity=state, problem=problem))
-        self.roster.publish(self._member)
+        state = "detached" if self._is_unregistered or self.member.is_mail_only else shown
+        self._membership.report(endpoint_id=endpoint_id, activity=state, problem=problem)
 
-    def _take_name(self, name: str) -> None:
-        host = self._host
-        team = self._team
-        terminal = None if self._session is None else Process(self._session.pid, self._session.started)
-        member = Member(
-            name, host.store_id, team.queues, host.agent.program, team.directory, terminal, host.process
+    def _follow(self, session: Session | None) -> None:
+        """Leave, or take the name that the session's conversation should now have."""
+        self._session = session
+        self._wake_problem = self._host.agent.problem(self._thread) if session is None else None
+        if session is None and self._wake_problem is None:
+            self.leave()
+        elif self._needs_name():
+            self._take_name()
+        elif session is None:
+            self._membership.report(is_wakeable=False)
+
+    def _needs_name(self) -> bool:
+        member = self.member
+        is_unchanged = (member.conversation, member.terminal) == (self.conversation(), self._terminal())
+        return not (is_unchanged and self.is_present and self.has_name)
+
+    def _terminal(self) -> Process | None:
+        session = self._session
+        return self.member.terminal if session is None else Process(session.pid, session.started)
+
+    def _take_name(self) -> None:
+        session = self._session
+        before = self.name
+        self._membership.take_name(
+            self.earlier_conversations(),
+            self._names_elsewhere or (),
+            process=self._host.process,
+            terminal=self._terminal(),
+            conversation=self.conversation(),
+            registration=session
+            and Registration(session.home, session.session_id, session.place == "editor"),
+            is_wakeable=session is not None and not session.trouble,
+            problem=self._wake_problem,
         )
-        self._member = names.take(host.presence, member, team.stem)
-        self.mailbox = Mailbox(team.mail, self.name, self.roster)
+        if self.name != before:
+            self.mailbox = Mailbox(self._team.mail, self.name, self.roster)
+
+    def _avoid_namesakes(self) -> None:
+        """Before the store first hears of the session, give up a name that another machine or home uses."""
+        if self._names_elsewhere is not None:
+            return
+        agents = self.roster.agents()
+        self._names_elsewhere = {each.name for each in agents.running if not agents.is_local(each)}
+        if self.name in self._names_elsewhere:
+            self._take_name()
+            self.attach(self._session)
 
     def _name_endpoint(self, session: Session) -> None:
         endpoint = self._own(self._live())
         if endpoint is None:
             self._explain_missing_endpoint(session)
-            return
-        if self.name not in endpoint["aliases"]:
+        elif self.name not in endpoint["aliases"]:
             self._host.wakes.call("alias", name=self.name, endpoint_id=endpoint["endpoint_id"])
         self._endpoint = endpoint
+        self._membership.report(is_wakeable=self._wake_problem is None)
 
     def _explain_missing_endpoint(self, session: Session) -> None:
         found = self._host.wakes.call("sessions")["sessions"]
         own = next((each for each in found if each["session_id"] == session.session_id), None)
-        if session.trouble:
-            reason = delay_reasons.explained(session.trouble)
+        if trouble := session.trouble or (own and own["trouble"]):
+            version = f" It is version {session.version}." if session.version else ""
+            reason = (delay_reasons.explained(trouble) + version).removesuffix(".")
         elif own is None:
-            reason = "the wake service does not find it"
+            reason = self._why_not_found()
         elif own["repo"] is None:
             reason = "its repository is not in gita's list, so run `tessera mcp install` with --queue again"
         else:
-            self._is_detached = own["endpoint_id"] is None
+            self._is_unregistered = own["endpoint_id"] is None
             return
-        self._wake_problem = Problem(f"cannot be woken: {reason}", "tessera wake doctor")
+        self._wake_problem = _cannot_be_woken(reason)
+
+    def _why_not_found(self) -> str:
+        service = self._host.wakes.call("ping")
+        if JOINED in service["capabilities"]:
+            return "the wake service does not find it"
+        return (
+            f"the wake service is an older version. Stop its process, {service['pid']}, and a new one starts"
+        )
 
     def _wake_if_needed(self, activity: str) -> Problem | None:
-        if self._endpoint is None:
+        if self._endpoint is None or self.member.is_mail_only or not self.has_name:
             return None
         is_free = activity in ("idle", "unknown") and not self.unfinished
         endpoint_id = self._endpoint["endpoint_id"]
-        self._task_wakes.step(self._member, self._endpoint, is_free=is_free)
+        self._task_wakes.step(self.member, self._endpoint, is_free=is_free)
         return self._problem(activity, endpoint_id)
 
     def _problem(self, activity: str, endpoint_id: str) -> Problem | None:
@@ -175,7 +270,6 @@ class JoinedSession(Conversation):
             return Problem("is waiting for your answer to a dialog in its terminal")
         return Problem(f"{troubles[0]}. Look for an error or a usage limit in its terminal, then prompt it")
 
-    def _report(self, member: Member) -> None:
-        with suppress(OSError):  # a full disk must not stop the wakes
-            if member != self._member and names.update(self._host.presence, self._member, member):
-                self._member = member
+
+def _cannot_be_woken(reason: str) -> Problem:
+    return Problem(f"cannot be woken: {reason}", "tessera wake doctor")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import platform
 import threading
 from pathlib import Path
 from typing import Final
@@ -11,6 +10,7 @@ from typing import Final
 from tessera import app
 from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import Runtime
+from tessera.core.system.host_name import host_name
 from tessera.library import Tessera
 from tessera.messages import Mail
 from tessera.messages.default_catalog import default_catalog
@@ -20,13 +20,14 @@ from tessera.team.sessions.conversation import Conversation, Host
 from tessera.team.sessions.holder import Holder
 from tessera.team.sessions.joined_session import Team
 from tessera.team.sessions.joining import Joining
+from tessera.team.sessions.programs.agent import Agent
 from tessera.wake import paths
 from tessera.wake.client import Client
 from tessera.wake.gita import gita_registry
 from tessera.wake.on_demand import ServiceStarter
 from tessera.wake.reporting import presence
 
-SEARCHES_MAX: Final = 60  # one per second; Claude Code may register itself after it has started its servers
+SEARCHES_MAX: Final = 15  # one per second; Claude Code may register itself after it has started its servers
 
 
 class OwnSessions:
@@ -47,9 +48,11 @@ class OwnSessions:
         """Join the agent's sessions, and wake them until the process exits. Run this in a thread."""
         for _ in range(SEARCHES_MAX):
             if self._find_host(or_unknown=False) is not None:
-                assert self._joining is not None
-                self._joining.run()
+                break
             self._runtime.sleep(1)
+        self._find_host(or_unknown=True)
+        assert self._joining is not None
+        self._joining.run()
 
     def identify(self, thread: str) -> tuple[Host, Holder, str | None]:
         """Return the surroundings, the conversation and the API key of a tool call."""
@@ -62,16 +65,16 @@ class OwnSessions:
         with self._finding:
             if self._host is not None:
                 return self._host
-            agent = own_agent.find(self._launch.name, self._launch.instance)
+            agent = own_agent.find(self._launch.name, self._launch.instance, joins=bool(self._launch.queues))
             if agent is None and not or_unknown:
                 return None
-            host = self._host_of(agent or own_agent.Agent())
+            host = self._host_of(agent or Agent())
             if self._launch.queues:
                 self._joining = Joining(host, self._team(host.agent))
             self._host = host
             return host
 
-    def _host_of(self, agent: own_agent.Agent) -> Host:
+    def _host_of(self, agent: Agent) -> Host:
         environ = agent.environ
         return Host(
             agent=agent,
@@ -82,7 +85,7 @@ class OwnSessions:
             runtime=self._runtime,
         )
 
-    def _team(self, agent: own_agent.Agent) -> Team:
+    def _team(self, agent: Agent) -> Team:
         url = self._launch.url
         here = Path.cwd()
         registry = gita_registry.Registry(gita_registry.registry_path(agent.environ), self._runtime)
@@ -97,12 +100,12 @@ class OwnSessions:
             source=url if "://" in url else os.path.realpath(url),
             open_store=open_store,
             mail=Mail(default_catalog(agent.environ), runtime=self._runtime),
-            stem=names.stem(platform.node(), registry.name_of(here) or here.name, agent.program),
+            stem=names.stem(host_name(agent.environ), registry.name_of(here) or here.name, agent.program),
             directory=str(here),
             start_wakes=ServiceStarter(agent.environ, self._runtime),
         )
 
-    def _key(self, agent: own_agent.Agent, thread: str) -> str | None:
+    def _key(self, agent: Agent, thread: str) -> str | None:
         """Return a conversation's API key: that of the key file, or else that of its own terminal."""
         if self._launch.key or not is_service(self._launch.url):
             return self._launch.key

@@ -2,22 +2,28 @@
 
 A prompt is sent only while the session is idle, so that it starts a new agent turn. Until then the prompt
 stays in the durable store, where it cannot be lost if the agent program exits. A prompt that the session may
-already have received is never sent again.
+already have received is never sent again. Only an interrupt is also sent during a turn.
 
 Why: docs/decisions/messages.md#native-channels-first
 """
 
 from __future__ import annotations
 
+from typing import Final
+
+from tessera.core.canonical_json import json_text
 from tessera.wake import states
 from tessera.wake.endpoints.hook import owner_liveness
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.message_text import frame
+from tessera.wake.protocol import INTERRUPT_METADATA
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.sessions.session import Session
 from tessera.wake.states import Result
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
+
+INTERRUPTING: Final = json_text(INTERRUPT_METADATA)  # as it is stored
 
 
 class SessionEndpoint:
@@ -55,6 +61,8 @@ class SessionEndpoint:
             return "session_not_found"
         if session.trouble:
             return session.trouble
+        if session.status == "busy" and message.metadata == INTERRUPTING:
+            return None
         return {"busy": states.BUSY, "blocked": states.BLOCKED}.get(session.status)
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
@@ -72,7 +80,8 @@ class SessionEndpoint:
             return Result(states.NOT_READY, "lease_lost")
         # The transcript acknowledges the wake. A shell command would stop the agent at a permission prompt.
         text = frame(message.message_id, message.sender_repo, message.body, asks=False)
-        result = await program.deliver(session, message.message_id, text)
+        send = program.interrupt if message.metadata == INTERRUPTING else program.deliver
+        result = await send(session, message.message_id, text)
         if result.outcome == states.WRITTEN:
             await gate.typed()
         return result

@@ -1,7 +1,8 @@
 """The files in which joined agents and bridges say that they are running, and what they serve.
 
-`status`, `logs` and the doctors read them to explain why a task waits. An entry counts only while the process
-that wrote it runs, so nothing has to be cleaned up after a crash or a reboot.
+`status`, `logs` and the doctors read them to explain why a task waits, and the wake service to learn of
+joined sessions. An entry counts only while the process that wrote it runs, so nothing has to be cleaned up
+after a crash or a reboot.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import hashlib
 import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, suppress
+from enum import IntEnum
 from pathlib import Path
 from typing import TypeVar
 
@@ -39,6 +41,23 @@ class Problem(Struct, frozen=True):
 
     reason: str
     command: str = ""
+    needs_user: bool = True  # False if it is as intended, as for `claude -p`
+
+
+class Stake(IntEnum):
+    """How much a conversation would lose with its name."""
+
+    NONE = 0
+    KNOWN = 1  # it has used the tools, or has been cleared or resumed
+    SENDER = 2  # results or replies come back to the name
+
+
+class Registration(Struct, frozen=True):
+    """Which session the wake service is to look up in a member's `terminal` process."""
+
+    home: str
+    session_id: str
+    has_siblings: bool = False  # the process can have other sessions at the same time
 
 
 class Member(Struct, frozen=True):
@@ -49,11 +68,17 @@ class Member(Struct, frozen=True):
     queues: list[str]
     program: str
     directory: str
-    terminal: Process | None  # None for a run that cannot be woken, such as `claude -p`
+    terminal: Process | None  # the process that shows it; None for a run such as `claude -p`
     process: Process  # its MCP server
     endpoint_id: str | None = None
     activity: str = "unknown"  # busy, idle, blocked, or detached by the user
     problem: Problem | None = None
+    thread: str = ""  # tells the sessions of one MCP server apart
+    conversation: str | None = None  # "" if it is unknown; None if version 0.6 wrote the entry
+    registration: Registration | None = None
+    stake: Stake = Stake.SENDER  # version 0.6 cannot change its name
+    is_wakeable: bool = True
+    is_mail_only: bool = False
 
     @property
     def processes(self) -> list[Process]:
@@ -62,7 +87,8 @@ class Member(Struct, frozen=True):
 
     def serves(self, queue: str) -> bool:
         """Return True if the session is meant to be woken for a queue."""
-        return queue in self.queues and self.terminal is not None and self.activity != "detached"
+        is_reachable = self.terminal is not None and self.is_wakeable
+        return queue in self.queues and is_reachable and not self.is_mail_only and self.activity != "detached"
 
 
 class Route(Struct, frozen=True):
@@ -107,19 +133,21 @@ class Presence:
     """The entries in the wake service's state directory. `is_running` can be replaced in a simulation."""
 
     def __init__(self, directory: Path, is_running: Callable[[Process], bool] = Process.is_running) -> None:
-        self._directory = directory
+        self.directory = directory
         self.is_running = is_running
-
-    @property
-    def directory(self) -> Path:
-        """The state directory."""
-        return self._directory
 
     def all(self, kind: type[Entry]) -> Iterator[Entry]:
         """Yield the entries of one kind by name, including those whose process has exited."""
         for path in sorted(self._directory_of(kind).glob("*.json")):
             with suppress(OSError, msgspec.MsgspecError):
                 yield msgspec.json.decode(path.read_bytes(), type=kind)
+
+    def member(self, name: str) -> Member | None:
+        """Return the entry of the last session that had a name, or None."""
+        path = self._directory_of(Member) / f"{name}.json"
+        with suppress(OSError, msgspec.MsgspecError):
+            return msgspec.json.decode(path.read_bytes(), type=Member)
+        return None
 
     def running(self, kind: type[Entry], store: str | None = None) -> list[Entry]:
         """Return the entries whose processes are running, for one store or for all."""
@@ -128,7 +156,7 @@ class Presence:
 
     def save(self, entry: Member | RunningBridge) -> None:
         """Write an entry, replacing the one with its name."""
-        make_private(self._directory)
+        make_private(self.directory)
         self._directory_of(type(entry)).mkdir(exist_ok=True)
         with atomic_write(self._path(entry), sync=False) as file:
             file.write(msgspec.json.encode(entry))
@@ -139,11 +167,11 @@ class Presence:
 
     def lock(self) -> AbstractContextManager[int]:
         """Keep other processes from choosing or changing a member's name."""
-        make_private(self._directory)
-        return locked(self._directory / "members.lock", mode=0o600)
+        make_private(self.directory)
+        return locked(self.directory / "members.lock", mode=0o600)
 
     def _directory_of(self, kind: type[Member | RunningBridge]) -> Path:
-        return self._directory / ("members" if kind is Member else "bridges")
+        return self.directory / ("members" if kind is Member else "bridges")
 
     def _path(self, entry: Member | RunningBridge) -> Path:
         return self._directory_of(type(entry)) / f"{entry.name}.json"

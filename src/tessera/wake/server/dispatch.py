@@ -23,7 +23,7 @@ from tessera.wake.endpoints.file import FileEndpoint
 from tessera.wake.endpoints.hook import HookEndpoint, owner_liveness
 from tessera.wake.endpoints.protocol import ALIVE, Endpoint, Liveness
 from tessera.wake.endpoints.pty import PtyEndpoint, WrapperConnection
-from tessera.wake.endpoints.session import SessionEndpoint
+from tessera.wake.endpoints.session import INTERRUPTING, SessionEndpoint
 from tessera.wake.endpoints.tmux import TmuxEndpoint
 from tessera.wake.errors import Storage
 from tessera.wake.limits import (
@@ -252,7 +252,8 @@ class Dispatcher:
 
         Return True if the following prompt can be tried immediately.
         """
-        row, head = await self._run(_next, endpoint_id)
+        has_session = self._sessions.of_endpoint(endpoint_id) is not None
+        row, head = await self._run(_next, endpoint_id, has_session)
         if row is None or head is None:
             return False
         liveness = Liveness(row.state, row.reason)
@@ -332,5 +333,10 @@ def _error_reason(error: Exception, row: EndpointRow) -> str:
     return f"unforeseen: {type(error).__name__}: {error}"
 
 
-def _next(tx: Transaction, endpoint_id: str) -> tuple[EndpointRow | None, MessageRow | None]:
-    return tx.one("endpoint", endpoint_id=endpoint_id), tx.one("head", endpoint_id=endpoint_id, now=tx.now)
+def _next(
+    tx: Transaction, endpoint_id: str, has_session: bool
+) -> tuple[EndpointRow | None, MessageRow | None]:
+    """Return an endpoint and its next prompt. A session's interrupts overtake its other prompts."""
+    due = {"endpoint_id": endpoint_id, "now": tx.now}
+    interrupt = tx.one("head_with_metadata", **due, metadata=INTERRUPTING) if has_session else None
+    return tx.one("endpoint", endpoint_id=endpoint_id), interrupt or tx.one("head", **due)

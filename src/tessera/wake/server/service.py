@@ -24,6 +24,7 @@ from tessera.wake.errors import InvalidRequest, NotFound, Unavailable, UnknownOp
 from tessera.wake.gita.gita_registry import Registry
 from tessera.wake.protocol import CAPABILITIES, OPERATIONS, PROTOCOL, check_version, decode_request
 from tessera.wake.reporting import ack_files
+from tessera.wake.reporting.presence import Presence
 from tessera.wake.server.dispatch import Dispatcher
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.storage import admission, deliveries, endpoint_registry, queries
@@ -50,7 +51,7 @@ class Service:
         self.store = Store(str(directory / "wake.db"), runtime)
         self.capture = Capture(directory / "capture.jsonl")
         self._captured: int | None = None  # Sequence number of the last captured wake, once known.
-        self.sessions = LiveSessions(self.run, self.run_blocking, registry, runtime)
+        self.sessions = LiveSessions(self.run, self.run_blocking, registry, runtime, Presence(directory))
         self.dispatcher = Dispatcher(self.run, runtime, self.sessions)
         self.work_pending = asyncio.Event()  # Set to make the delivery loop check for work.
         self.dispatcher.on_writer_done = self.work_pending.set

@@ -19,6 +19,8 @@ from tessera.wake.system.processes import is_running
 
 # The fields of a session that its endpoint stores as its target.
 _TARGET_FIELDS = ("program", "session_id", "pid", "started", "home", "folder")
+# Nothing is typed after a move to the background, because the terminal may then show any conversation.
+_HAS_INBOX = ("", states.IN_BACKGROUND)
 
 
 class _Step(NamedTuple):
@@ -57,12 +59,12 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
         earlier = [
             row
             for row in discovered
-            if row.name == session.name or (row.name not in names and _is_process(row, session))
+            if row.name == session.name or (row.name not in names and _continues(session, row))
         ]
         left = [row for row in ended if row.name == session.name]
         terminal = _terminal(entry, attached)
         if terminal is not None:
-            takes_messages = not session.trouble and _may_take_messages(terminal, session)
+            takes_messages = session.trouble in _HAS_INBOX and _may_take_messages(terminal, session)
             if takes_messages and terminal.endpoint_id not in bound.values():
                 bound[session.name] = terminal.endpoint_id
                 earlier += left
@@ -113,6 +115,13 @@ def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
     return terminal.kind in ("tmux", "pty") or terminal.name == session.name
 
 
+def _continues(session: Session, row: EndpointRow) -> bool:
+    """Return True if a session takes the place of an endpoint's, which was cleared or has moved."""
+    if row.name == f"{session.program} {session.moved_from}":
+        return True
+    return session.place != "editor" and _is_process(row, session)
+
+
 def _is_process(row: EndpointRow, session: Session) -> bool:
     return row.owner_pid == session.pid and (
         row.owner_start == session.started or is_running(session.pid, row.owner_start)
@@ -125,7 +134,10 @@ def _endpoint(tx: Transaction, session: Session, repo: str, same: EndpointRow | 
     `same` is the existing row for the session's process, if any. It is copied with a new name and target, and
     keeps its id.
     """
-    target = json_text({name: getattr(session, name) for name in _TARGET_FIELDS})
+    fields = {name: getattr(session, name) for name in _TARGET_FIELDS}
+    if session.is_mail_only:
+        fields[states.MAIL_ONLY] = True
+    target = json_text(fields)
     if same is not None:
         return replace(same, name=session.name, target=target)
     return EndpointRow(

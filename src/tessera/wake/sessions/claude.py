@@ -23,7 +23,7 @@ from tessera.agent_programs.claude import CLAUDE
 from tessera.wake import states
 from tessera.wake.errors import Forbidden
 from tessera.wake.limits import SOCKET_SECONDS_MAX
-from tessera.wake.sessions.session import Session, Status
+from tessera.wake.sessions.session import Place, Session, Status
 from tessera.wake.sessions.transcripts import delivered_ids, last_lines
 from tessera.wake.states import Result
 from tessera.wake.system.processes import started
@@ -32,6 +32,7 @@ from tessera.wake.system.socket import check_peer
 PROGRAM: Final = CLAUDE.name
 home_of: Final = CLAUDE.config_directory
 _STATUS: Final[dict[str, Status]] = {"idle": "idle", "busy": "busy", "waiting": "blocked"}
+_PLACES: Final[dict[str, Place]] = {"interactive": "terminal", "bg": "background"}
 _HELD: Final = re.compile(r'"content":"Held peer message.*Tessera wake m_')
 HOLDS_WAKE: Final = (
     "holds each wake for your approval, as Claude Code does when it bypasses permissions. Approve it in the "
@@ -47,7 +48,13 @@ def find(homes: Iterable[Path]) -> list[Session]:
         with contextlib.suppress(OSError):
             paths = sorted((home / "sessions").glob("*.json"))
             sessions += filter(None, (_session(home, path) for path in paths))
-    return sessions
+    return [session for session in sessions if session.place == "terminal"]
+
+
+def in_process(home: Path, pid: int) -> list[Session]:
+    """Return the session of a Claude Code process, in a terminal or in the background."""
+    session = _session(home, home / "sessions" / f"{pid}.json")
+    return [] if session is None else [session]
 
 
 def record(home: Path, pid: int) -> dict[str, Any] | None:
@@ -77,10 +84,8 @@ def _session(home: Path, path: Path) -> Session | None:
     folder = info.get("cwd")
     if not isinstance(pid, int) or not isinstance(session_id, str) or not isinstance(folder, str):
         return None
-    if (
-        str(info.get("entrypoint", "cli")).startswith("sdk")
-        or info.get("kind", "interactive") != "interactive"
-    ):
+    place = _PLACES.get(str(info.get("kind", "interactive")))
+    if place is None or is_single_run(info) or info.get("spare"):
         return None
     since = started(pid)
     if since is None or not _is_current(info, since):
@@ -96,8 +101,32 @@ def _session(home: Path, path: Path) -> Session | None:
         status=_STATUS.get(str(info.get("status")), "unknown"),
         address=str(address or ""),
         version=str(info.get("version", "")),
-        trouble="" if _is_own_socket(address) else "no_inbox",
+        trouble=_trouble(info),
+        place=place,
+        moved_from=moved_from(home, info),
     )
+
+
+def is_single_run(info: dict[str, Any]) -> bool:
+    """Return True if a record belongs to a run that a program controls, such as `claude -p`."""
+    return str(info.get("entrypoint")).startswith("sdk")
+
+
+def moved_from(home: Path, info: dict[str, Any]) -> str:
+    """Return the id that a record's conversation had before it moved to the background, if it did."""
+    job = info.get("jobId")
+    if not job:
+        return ""
+    if earlier := _read(home / "jobs" / str(job) / "state.json").get("movedFromSessionId"):
+        return str(earlier)
+    others = map(_read, (home / "sessions").glob("*.json"))
+    return next((str(each.get("sessionId", "")) for each in others if each.get("parkedJobId") == job), "")
+
+
+def _trouble(info: dict[str, Any]) -> str:
+    if info.get("parkedJobId"):
+        return states.IN_BACKGROUND
+    return "" if _is_own_socket(info.get("messagingSocketPath")) else "no_inbox"
 
 
 def _is_own_socket(path: object) -> bool:
@@ -113,11 +142,20 @@ async def deliver(session: Session, message_id: str, text: str) -> Result:
 
     The prompt is sent with Claude Code's priority `later`, so a busy agent finishes its current turn first.
     """
+    return await _send(session, message_id, text, "later")
+
+
+async def interrupt(session: Session, message_id: str, text: str) -> Result:
+    """Write a prompt that a busy agent reads after its current tool call."""
+    return await _send(session, message_id, text, "next")
+
+
+async def _send(session: Session, message_id: str, text: str, priority: str) -> Result:
     line = {
         "msgV": 1,
         "msg_id": _uuid(message_id),
         "type": "user",
-        "priority": "later",
+        "priority": priority,
         "from": "tessera",
         "message": {"role": "user", "content": text},
     }

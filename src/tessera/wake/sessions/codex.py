@@ -14,6 +14,8 @@ import re
 import subprocess
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,7 +26,7 @@ from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import mentioned
 from tessera.wake.sessions import codex_server, running_programs
-from tessera.wake.sessions.codex_server import NoServer, ServerError, Thread, connected
+from tessera.wake.sessions.codex_server import NoServer, RpcError, ServerError, Thread, connected
 from tessera.wake.sessions.session import Session, Status
 from tessera.wake.sessions.transcripts import delivered_ids, last_lines
 from tessera.wake.states import Result
@@ -45,14 +47,34 @@ def find(homes: Iterable[Path]) -> list[Session]:
 
     `codex exec` runs are excluded, because Codex drops messages queued for them.
     """
-    terminals = [
-        process
-        for process in running_programs.processes(PROGRAM)
-        if (words := running_programs.words(process)) and _NO_TERMINAL.isdisjoint(words[1:])
-    ]
+    terminals = list(filter(is_terminal, running_programs.processes(PROGRAM)))
     if not terminals:
         return []
     return [session for home in homes for session in _of_home(home, terminals)]
+
+
+def in_process(home: Path, pid: int) -> list[Session]:
+    """Return the conversation that a terminal shows, or those of an editor that have had a message."""
+    process = running_programs.with_pid(PROGRAM, pid)
+    if process is None:
+        return []
+    if serves_editor(process):
+        used = (each for each in _standalone(home, [process]) if transcript(home, each.session_id))
+        return [replace(session, place="editor") for session in used]
+    return list(_of_home(home, [process])) if is_terminal(process) else []
+
+
+def is_terminal(process: psutil.Process) -> bool:
+    """Return True if a Codex process is a terminal UI."""
+    words = running_programs.words(process)
+    return bool(words) and _NO_TERMINAL.isdisjoint(words[1:])
+
+
+def serves_editor(process: psutil.Process) -> bool:
+    """Return True if a Codex process is a server for one client, and not the one that terminals share."""
+    words = running_programs.words(process)
+    is_shared = any("unix://" in word or word == "--managed-daemon" for word in words)
+    return "app-server" in words and not is_shared
 
 
 def _of_home(home: Path, terminals: list[psutil.Process]) -> Iterable[Session]:
@@ -64,7 +86,7 @@ def _of_home(home: Path, terminals: list[psutil.Process]) -> Iterable[Session]:
     served = list(_served(home, terminals))
     pids = {session.pid for session in served}
     standalone = _standalone(home, [terminal for terminal in terminals if terminal.pid not in pids])
-    opened = sorted([*served, *standalone], key=lambda session: _opened(home, session.session_id))
+    opened = sorted([*served, *standalone], key=lambda session: opened_at(home, session.session_id))
     return {session.pid: session for session in opened}.values()
 
 
@@ -130,7 +152,19 @@ def _session(home: Path, terminal: psutil.Process, thread_id: str, **metadata: A
         )
 
 
-def _opened(home: Path, thread_id: str) -> float:
+def is_unattended(home: Path, thread_id: str) -> bool:
+    """Return True for the conversation of a subagent or of `codex exec`."""
+    source = _first_line(home, thread_id).get("source", "")
+    return source == "exec" or not isinstance(source, str)
+
+
+def open_threads(home: Path) -> set[str]:
+    """Return the ids of the conversations that are open in any process, or were when it was killed."""
+    return {path.stem for path in (home / _LOCKS).glob("*.lock")}
+
+
+def opened_at(home: Path, thread_id: str) -> float:
+    """Return the Unix time at which a conversation was opened, or 0 if it is closed."""
     try:
         return (home / _LOCKS / f"{thread_id}.lock").stat().st_mtime
     except OSError:
@@ -142,14 +176,25 @@ def transcript(home: Path, thread_id: str) -> Path | None:
     return next((home / "sessions").glob(f"*/*/*/rollout-*-{thread_id}.jsonl"), None)
 
 
-def recorded_status(home: Path, thread_id: str) -> Status:
-    """Return a conversation's status according to its transcript, for a Codex without a server."""
+def recorded_status(home: Path, thread_id: str, since: float = 0) -> Status:
+    """Return a conversation's status according to its transcript, for a Codex without a server.
+
+    A turn that began before the Unix time `since` has ended, even if a crash kept that from being recorded.
+    """
     path = transcript(home, thread_id)
     if path is None:
         return "unknown"
-    events = [found[1] for found in map(_TURN_EVENT.match, last_lines(path)) if found]
+    events = list(filter(None, map(_TURN_EVENT.match, last_lines(path))))
     # The end of a turn is always near the end of the transcript, but the start of a long turn is not.
-    return "idle" if events and events[-1] != "task_started" else "busy"
+    if not events:
+        return "busy"
+    return "idle" if events[-1][1] != "task_started" or _predates(events[-1].string, since) else "busy"
+
+
+def _predates(line: str, since: float) -> bool:
+    with suppress(ValueError, LookupError, TypeError):
+        return datetime.fromisoformat(json.loads(line)["timestamp"]).timestamp() < since
+    return False
 
 
 def _first_line(home: Path, thread_id: str) -> dict[str, Any]:
@@ -194,6 +239,28 @@ def _queue(session: Session, text: str) -> Result:
     if completed.returncode != 0:
         stderr = completed.stderr.decode(errors="replace").strip().partition("\n")[0]
         return Result(states.NOT_READY, f"command_exit_{completed.returncode}: {stderr[:150]}")
+    return Result(states.WRITTEN)
+
+
+async def interrupt(session: Session, message_id: str, text: str) -> Result:
+    """Add the text to the conversation's current turn, or to its queue if it has no turn that can take it."""
+    steered = await asyncio.to_thread(_steer, session, text) if session.address else None
+    return steered or await deliver(session, message_id, text)
+
+
+def _steer(session: Session, text: str) -> Result | None:
+    """Send the text into the current turn. Return None if Codex has certainly not accepted it."""
+    turn_id = None
+    try:
+        with connected(Path(session.home)) as server:
+            turn_id = server.current_turn(session.session_id)
+            if turn_id is None:
+                return None
+            server.steer(session.session_id, turn_id, text)
+    except RpcError:
+        return None
+    except ServerError:
+        return None if turn_id is None else Result(states.STAGED, "inbox_silent")
     return Result(states.WRITTEN)
 
 

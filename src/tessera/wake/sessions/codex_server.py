@@ -97,6 +97,11 @@ class _Tools(msgspec.Struct, frozen=True, rename="camel"):
     server_info: _ServerInfo | None = None
 
 
+class _Turn(msgspec.Struct, frozen=True):
+    id: str
+    status: str
+
+
 class _Page(msgspec.Struct, frozen=True):
     data: list[Any]
 
@@ -165,6 +170,16 @@ class Server:
     def start_queued(self, thread_id: str, queued_id: str) -> None:
         """Make Codex take the message `queued_id` from its own input queue and start working on it."""
         self._call("thread/queue/start", threadId=thread_id, queuedSubmissionId=queued_id)
+
+    def current_turn(self, thread_id: str) -> str | None:
+        """Return the id of a conversation's running turn, or None."""
+        last = self._list("thread/turns/list", list[_Turn], threadId=thread_id, limit=1)
+        return next((turn.id for turn in last if turn.status == "inProgress"), None)
+
+    def steer(self, thread_id: str, turn_id: str, text: str) -> None:
+        """Add a message to a running turn."""
+        message = [{"type": "text", "text": text}]
+        self._call("turn/steer", threadId=thread_id, expectedTurnId=turn_id, input=message)
 
     def initialize(self) -> None:
         """Perform the protocol's initialization handshake."""

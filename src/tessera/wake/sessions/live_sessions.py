@@ -2,20 +2,24 @@
 
 Sessions are found through the agent programs' configuration directories, and matched to a repository by their
 working directory. Each session is then registered, unless the user has already registered its terminal.
+A session that has joined a queue announces itself, so it needs no terminal.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
+from tessera.wake import states
 from tessera.wake.delay_reasons import explained
 from tessera.wake.gita.gita_registry import Registry
+from tessera.wake.reporting.presence import Member, Presence
 from tessera.wake.sessions import binding, running_programs
 from tessera.wake.sessions.programs import PROGRAMS
 from tessera.wake.sessions.session import Found, Program, Session
@@ -54,6 +58,7 @@ class LiveSessions:
         run_blocking: Run,
         registry: Registry,
         runtime: Runtime,
+        presence: Presence,
         programs: Mapping[str, Program] = PROGRAMS,
     ) -> None:
         self.programs = programs
@@ -61,6 +66,7 @@ class LiveSessions:
         self._run_blocking = run_blocking
         self._registry = registry
         self._runtime = runtime
+        self._presence = presence
         self._reported_homes: dict[str, set[Path]] = {name: set() for name in programs}
         self._scanned_us: int | None = None
         self._scan_lock = asyncio.Lock()
@@ -119,10 +125,10 @@ class LiveSessions:
 
     async def refreshed(self, session: Session) -> Session | None:
         """Return a session's current state, or None if it has ended."""
-        found = await asyncio.to_thread(self.programs[session.program].find, [Path(session.home)])
-        return next(
-            (entry for entry in found if (entry.name, entry.pid) == (session.name, session.pid)), None
-        )
+        program = self.programs[session.program]
+        found = await asyncio.to_thread(program.in_process, Path(session.home), session.pid)
+        current = next((entry for entry in found if entry.name == session.name), None)
+        return current and replace(current, conversation=session.conversation)
 
     def troubles(self, repo: str) -> str:
         """Describe why agent sessions in `repo` cannot receive wake-up prompts, or return ""."""
@@ -156,10 +162,29 @@ class LiveSessions:
             try:
                 homes = homes_of(name, program, os.environ) | self._reported_homes[name]
                 found = program.find(sorted(homes)) if homes else []
-                sessions |= {session.name: session for session in found}
+                joined = list(self._joined(name, found)) if homes else []
+                moved = {(session.moved_from, states.IN_BACKGROUND) for session in joined}
+                found = [session for session in found if (session.session_id, session.trouble) not in moved]
+                sessions |= {session.name: session for session in found + joined}
             except Exception:  # Keep discovering the other programs' sessions.
                 log.exception("failed to discover %s sessions", name)
-        return [(session, running_programs.ancestry(session.pid)) for session in sessions.values()]
+        return [
+            (session, running_programs.ancestry(session.pid) if session.place == "terminal" else ())
+            for session in sessions.values()
+        ]
+
+    def _joined(self, program: str, found: list[Session]) -> Iterator[Session]:
+        """Yield the sessions that have announced themselves. How to reach one is read from its process."""
+        known = list(found)
+        for member in self._presence.running(Member):
+            if member.program != program or member.registration is None or member.terminal is None:
+                continue
+            pid = member.terminal.pid
+            if all(session.pid != pid for session in known):
+                known += self.programs[program].in_process(Path(member.registration.home), pid)
+            for session in known:
+                if (session.pid, session.session_id) == (pid, member.registration.session_id):
+                    yield replace(session, conversation=member.conversation, is_mail_only=member.is_mail_only)
 
     def _with_repositories(self, found: Iterable[tuple[Session, tuple[int, ...]]]) -> list[Found]:
         return [Found(session, self._repository(session.folder), ancestry) for session, ancestry in found]

@@ -4,7 +4,8 @@ The server (documented at `/doc`) lists all conversations in the working directo
 is on screen. A session therefore represents one opencode process and its terminal, not a conversation.
 
 A wake-up prompt goes to the conversation used most recently since the process started. If none has been used,
-the prompt starts a new conversation and opencode switches to it.
+the prompt starts a new conversation and opencode switches to it. A joined session reports its conversation
+itself, so that several can work in one directory.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ PROGRAM: Final = OPENCODE.name
 home_of: Final = OPENCODE.config_directory
 SERVER_KEY: Final = "OPENCODE_SERVER_PASSWORD"  # Defined by opencode for servers and clients.
 LAST_USED: Final = 5  # Recent conversations to search for a wake.
+CONVERSATIONS_MAX: Final = 100  # Recent conversations to search for a running turn.
 MESSAGES: Final = 50  # Recent messages to search in each conversation.
 _CONTINUES: Final = frozenset({"-c", "--continue"})
 _NAMES: Final = frozenset({"-s", "--session"})
@@ -111,11 +113,22 @@ def find(homes: Iterable[Path]) -> list[Session]:
     found = []
     for process in running_programs.processes(PROGRAM):
         home = home_of(running_programs.environment(process))
-        words = running_programs.words(process)
-        is_terminal = home in wanted and words and _NO_TERMINAL.isdisjoint(words[1:3])
-        if is_terminal and (since := started(process.pid)) is not None:
-            found.append(_session(process, since, home))
+        if home in wanted:
+            found += _of_process(home, process)
     return found
+
+
+def in_process(home: Path, pid: int) -> list[Session]:
+    """Return the session of an interactive opencode process."""
+    process = running_programs.with_pid(PROGRAM, pid)
+    return [] if process is None else _of_process(home, process)
+
+
+def _of_process(home: Path, process: psutil.Process) -> list[Session]:
+    words = running_programs.words(process)
+    is_terminal = words and _NO_TERMINAL.isdisjoint(words[1:3])
+    since = started(process.pid)
+    return [_session(process, since, home)] if is_terminal and since is not None else []
 
 
 def _session(process: psutil.Process, since: str, home: Path) -> Session:
@@ -155,9 +168,39 @@ def _status(address: str) -> Status:
     return "busy" if any(turn.type != "idle" for turn in turns) else "idle"
 
 
+def status_of(session: Session) -> Status:
+    """Return what a session is doing now."""
+    with suppress(_RequestError):
+        return _status(session.address)
+    return _UNKNOWN
+
+
+def working_conversations(session: Session) -> list[str]:
+    """Return the ids of the conversations in which this process has a turn, except those of subagents."""
+    with suppress(_RequestError):
+        turns = _request(session.address, "/session/status", dict[str, _State])
+        if busy := {name for name, turn in turns.items() if turn.type != "idle"}:
+            return [each.id for each in _conversations(session, CONVERSATIONS_MAX) if each.id in busy]
+    return []
+
+
+def resumed_conversation(session: Session, argv: list[str]) -> str | None:
+    """Return the id of the conversation that a command line resumes, "" if none, or None if not yet known."""
+    if "--fork" in argv:
+        return ""
+    if _CONTINUES.isdisjoint(argv):
+        return _named(argv) or ""
+    with suppress(_RequestError):
+        return next((each.id for each in _conversations(session, 1)), "")
+    return None
+
+
 async def deliver(session: Session, message_id: str, text: str) -> Result:
     """Submit `text` to the session's current opencode conversation, or to a new one."""
     return await asyncio.to_thread(_prompt, session, text)
+
+
+interrupt: Final = deliver  # opencode adds a prompt to the turn that is running
 
 
 def _prompt(session: Session, text: str) -> Result:
@@ -187,13 +230,26 @@ def _prompt(session: Session, text: str) -> Result:
 
 def _current_conversation(session: Session) -> str | None:
     """Return the id of the conversation that the terminal most likely shows, or None if it has none."""
+    if session.conversation is not None:  # The user may have deleted it.
+        return session.conversation if session.conversation and _exists(session) else None
     process = psutil.Process(session.pid)
     argv = running_programs.words(process)
     last = next(iter(_conversations(session, 1)), None)
     if last is not None and (last.time.updated >= process.create_time() * 1_000 or _CONTINUES & {*argv}):
         return last.id
-    named = [after for arg, after in pairwise(argv) if arg in _NAMES]
-    return named[0] if named else None
+    return _named(argv)
+
+
+def _named(argv: list[str]) -> str | None:
+    words = [part for word in argv for part in word.split("=", 1)]
+    return next((after for word, after in pairwise(words) if word in _NAMES), None)
+
+
+def _exists(session: Session) -> bool:
+    with suppress(_StatusError):
+        _request(session.address, f"/session/{session.conversation}", _Conversation)
+        return True
+    return False
 
 
 def _conversations(session: Session, count: int) -> list[_Conversation]:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import functools
 import os
+import re
+import subprocess
 from collections.abc import Iterable
 from contextlib import suppress
 
 import psutil
 
 from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.sessions import confinement
 from tessera.wake.system.program_names import program_name
 
@@ -17,13 +20,22 @@ from tessera.wake.system.program_names import program_name
 def processes(program: str) -> list[psutil.Process]:
     """Return the current user's processes that run `program`, except those in a sandbox."""
     confinement.remember_ancestors()
-    found = []
-    for process in psutil.process_iter():
-        with suppress(*PROCESS_ERRORS):
-            is_candidate = process.uids().real == os.getuid() and runs(process, program)
-            if is_candidate and not confinement.is_confined(process):
-                found.append(process)
-    return found
+    return [process for process in psutil.process_iter() if _is_eligible(process, program)]
+
+
+def with_pid(program: str, pid: int) -> psutil.Process | None:
+    """Return the process `pid` if it is the current user's, runs `program`, and is not in a sandbox."""
+    with suppress(*PROCESS_ERRORS):
+        process = psutil.Process(pid)
+        return process if _is_eligible(process, program) else None
+    return None
+
+
+def _is_eligible(process: psutil.Process, program: str) -> bool:
+    with suppress(*PROCESS_ERRORS):
+        is_candidate = process.uids().real == os.getuid() and runs(process, program)
+        return is_candidate and not confinement.is_confined(process)
+    return False
 
 
 def runs(process: psutil.Process, program: str) -> bool:
@@ -105,6 +117,21 @@ def executable(process: psutil.Process) -> str:
     """Return the path of a process's executable, or an empty string if it cannot be read."""
     with suppress(*PROCESS_ERRORS):
         return process.exe()
+    return ""
+
+
+@functools.cache
+def version(process: psutil.Process, program: str) -> str:
+    """Ask the executable of a process for its version. Return "" if it may be an interpreter, or fails."""
+    path = executable(process)
+    if program not in path:
+        return ""
+    with suppress(OSError, subprocess.SubprocessError):
+        output = subprocess.check_output(  # noqa: S603 - the agent's own executable
+            [path, "--version"], stdin=subprocess.DEVNULL, timeout=HOOK_SECONDS_MAX
+        )
+        if found := re.search(rb"\d+(\.\d+)+", output):
+            return found[0].decode()
     return ""
 
 

@@ -14,6 +14,7 @@ from typing import Literal, Protocol
 from tessera.wake.states import Result
 
 Status = Literal["idle", "busy", "blocked", "unknown"]
+Place = Literal["terminal", "background", "editor"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +32,10 @@ class Session:
     executable: str = ""  # The program's path, for delivery by command.
     version: str = ""  # The program's version, if known.
     trouble: str = ""  # A `delay_reasons` code if it cannot receive messages and so has no endpoint.
+    place: Place = "terminal"  # An editor's process has several sessions at once.
+    moved_from: str = ""  # The id that the session had before it moved to the background.
+    conversation: str | None = None  # As its MCP server reports it. None unless the session has joined.
+    is_mail_only: bool = False  # It gets only the wakes that name it.
 
     @property
     def name(self) -> str:
@@ -64,6 +69,9 @@ class Program(Protocol):
         files are skipped. This runs in a thread every few seconds, so it must be fast.
         """
 
+    def in_process(self, home: Path, pid: int) -> list[Session]:
+        """Return the live sessions of one process, including those that have no terminal."""
+
     async def deliver(self, session: Session, message_id: str, text: str) -> Result:
         """Make one attempt to send a wake-up prompt to the session. `text` is already formatted.
 
@@ -74,6 +82,9 @@ class Program(Protocol):
         - `staged`: the text was sent, but may not have arrived. It is not sent to this session again.
         - `gone`: the session has ended.
         """
+
+    async def interrupt(self, session: Session, message_id: str, text: str) -> Result:
+        """Send a prompt into the current turn of a session that has an `address`, or else start a turn."""
 
     async def taken(self, session: Session, message_ids: Iterable[str]) -> set[str]:
         """Return the subset of `message_ids` that the agent has received.

@@ -157,11 +157,13 @@ def serving(tx: Transaction, repo: str, named: str | None = None) -> list[Endpoi
 
     Sessions that the user registered are preferred. Sessions that the service found automatically are
     returned only if there are no others. If the caller asks for a specific session (`named`), this preference
-    is skipped and both kinds are returned.
+    is skipped and both kinds are returned, including sessions that take mail but no tasks.
     """
     live = [row for row in tx.all("open_endpoints") if row.state == states.LIVE and repo in row.repo_names]
+    if named is not None:
+        return live
     registered = [row for row in live if row.kind != states.FOUND_KIND]
-    return live if named is not None else registered or live
+    return registered or [row for row in live if states.MAIL_ONLY not in msgspec.json.decode(row.target)]
 
 
 def listed(tx: Transaction, request: Endpoints) -> dict[str, Any]:

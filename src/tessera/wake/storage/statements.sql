@@ -132,6 +132,18 @@ from messages
 where endpoint_id = :endpoint_id and state = 'pending' and lease_id is null and next_attempt_at <= :now
 order by seq limit 1;
 
+-- name: head_with_metadata
+-- row: MessageRow
+-- An endpoint's oldest due wake that has this metadata.
+select seq, message_id, client_id, idempotency_key, correlation_id, sender_repo, target_repo, provenance, metadata,
+  body, endpoint_id, ack_mode, max_attempts, ack_timeout_ms, state, attempt_count, total_attempts, retry_count,
+  next_attempt_at, ack_deadline_at, lease_id, lease_expires_at, deferred_reason, deferred_since,
+  last_failure_reason, created_at, updated_at, acknowledged_at, ack_source, ack_by, ack_note, ack_late
+from messages
+where endpoint_id = :endpoint_id and state = 'pending' and lease_id is null and next_attempt_at <= :now
+  and metadata = :metadata
+order by seq limit 1;
+
 -- name: leased_on
 -- row: MessageRow
 -- The wake that is being written to an endpoint.

@@ -1,0 +1,59 @@
+"""`tessera wake detach`, which for a joined session means mail, but no tasks."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from tessera.team.sessions import identities
+from tessera.wake import addressing, states
+from tessera.wake.client import Client
+from tessera.wake.errors import NotFound
+from tessera.wake.paths import state_directory
+from tessera.wake.reporting.presence import Member, Presence
+
+
+def detach(client: Client, name: str, reason: str | None) -> dict[str, Any]:
+    """Turn off a joined session's tasks, or unregister any other endpoint. Return its state and backlog."""
+    endpoint = addressing.find(client, name)
+    has_joined = _set_mail_only(name, endpoint, is_mail_only=True)
+    if has_joined and (endpoint is None or endpoint["kind"] == states.FOUND_KIND):
+        return _response(client, endpoint, states.DETACHED)
+    return client.call("detach", endpoint_id=endpoint["endpoint_id"] if endpoint else name, reason=reason)
+
+
+def undo(client: Client, name: str) -> dict[str, Any]:
+    """Turn a joined session's tasks on again. Raise `NotFound` for any other name."""
+    endpoint = addressing.find(client, name)
+    if not _set_mail_only(name, endpoint, is_mail_only=False):
+        raise NotFound(f"no running agent has joined a queue as {name}: see `tessera status`")
+    return _response(client, endpoint, states.LIVE)
+
+
+def _set_mail_only(name: str, endpoint: dict[str, Any] | None, *, is_mail_only: bool) -> bool:
+    """Change the setting of the joined session with this name or endpoint. Return False if there is none."""
+    presence = Presence(state_directory())
+    if _member(presence, name, endpoint) is None:  # locking would create the directory
+        return False
+    with presence.lock():
+        if member := _member(presence, name, endpoint):
+            activity = "detached" if is_mail_only else "unknown"
+            changed = replace(member, is_mail_only=is_mail_only, activity=activity)
+            presence.save(changed)
+            identities.remember(presence, changed)
+    return True
+
+
+def _member(presence: Presence, name: str, endpoint: dict[str, Any] | None) -> Member | None:
+    # The servers of version 0.6 report no conversation, and would ignore the setting.
+    members = [each for each in presence.running(Member) if each.conversation is not None]
+    found = [each for each in members if each.name == name]
+    if endpoint is not None and endpoint["kind"] == states.FOUND_KIND:
+        found += [each for each in members if each.endpoint_id == endpoint["endpoint_id"]]
+    return found[0] if found else None
+
+
+def _response(client: Client, endpoint: dict[str, Any] | None, state: str) -> dict[str, Any]:
+    client.call("sessions")  # makes the service read the new setting now
+    return {"state": state, "pending": endpoint["pending"] if endpoint else 0}

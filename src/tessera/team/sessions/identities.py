@@ -1,0 +1,53 @@
+"""Remember who each conversation was, for when it is resumed. Callers hold the lock of `Presence`."""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.core.system.atomic_write import atomic_write
+from tessera.wake.reporting.presence import Member, Presence, Stake
+
+IDENTITIES_MAX: Final = 2_000  # beyond this, those that have been unused for longest are forgotten
+
+
+class Identity(msgspec.Struct, frozen=True):
+    """What follows a conversation from one process to the next."""
+
+    name: str
+    stake: Stake
+    is_mail_only: bool
+
+
+def of(member: Member) -> Identity:
+    """Return a member's identity."""
+    return Identity(member.name, member.stake, member.is_mail_only)
+
+
+def recall(presence: Presence, conversation: str | None) -> Identity | None:
+    """Return the identity that a conversation had last, or None."""
+    with suppress(OSError, msgspec.MsgspecError):
+        if conversation:
+            return msgspec.json.decode(_path(presence, conversation).read_bytes(), type=Identity)
+    return None
+
+
+def remember(presence: Presence, member: Member) -> None:
+    """Record a member's identity under its conversation, if that is known."""
+    if not member.conversation:
+        return
+    path = _path(presence, member.conversation)
+    path.parent.mkdir(exist_ok=True)
+    with atomic_write(path, sync=False) as file:
+        file.write(msgspec.json.encode(of(member)))
+    by_age = sorted(path.parent.iterdir(), key=lambda each: each.stat().st_mtime_ns)
+    for oldest in by_age[:-IDENTITIES_MAX]:
+        oldest.unlink()
+
+
+def _path(presence: Presence, conversation: str) -> Path:
+    return presence.directory / "conversations" / hashlib.sha256(conversation.encode()).hexdigest()[:32]

@@ -1,0 +1,112 @@
+"""Codex, as its MCP server sees it. One server can serve all of a directory's conversations."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.team.sessions.holder import Activity
+from tessera.team.sessions.programs.agent import SINGLE_RUN, Agent, unrecognized
+from tessera.wake.reporting.presence import Problem
+from tessera.wake.sessions import codex, running_programs
+from tessera.wake.sessions.codex_server import ServerError, connected
+from tessera.wake.sessions.session import Session
+
+SERVER_START_SECONDS: Final = 5  # within which a new conversation starts its MCP servers
+_UNUSED: Final = Problem("cannot be woken until you send it a first message")
+
+
+class Codex(Agent):
+    """A Codex process. Normally it is the background server, which runs all terminals' conversations."""
+
+    program = codex.PROGRAM
+
+    def __init__(self, process: psutil.Process, server: str, instance: str) -> None:
+        self._inherited = running_programs.environment(process)
+        self.environ = {**self._inherited, **os.environ}
+        self._home = codex.home_of(self.environ)
+        self._process = process
+        self._serves_editor = codex.serves_editor(process)
+        self._is_shared = "app-server" in running_programs.words(process) and not self._serves_editor
+        self._started_at = process.create_time()
+        self._callers: set[str] = set()
+        self._server = server
+        self._instance = instance
+        self._shown: set[str] = set()  # the conversations that have had a terminal or an editor
+        self._closed: set[str] = set()  # those of them that had none when terminals were last listed
+
+    def sessions(self) -> dict[str, Session]:
+        return {thread: each for thread, each in self._terminals().items() if self._is_served_here(each)}
+
+    def signature(self) -> object:
+        return codex.open_threads(self._home)
+
+    def problem(self, thread: str) -> Problem | None:
+        if thread in self._closed:
+            return None
+        is_interactive = self._is_shared or self._serves_editor or codex.is_terminal(self._process)
+        if not is_interactive or codex.is_unattended(self._home, thread):
+            return SINGLE_RUN
+        if self._serves_editor and not thread:
+            return _UNUSED
+        return unrecognized(self.program, running_programs.version(self._process, self.program))
+
+    def note_call(self, thread: str) -> None:
+        self._callers.add(thread)
+
+    def conversation(self, thread: str) -> str:
+        return thread
+
+    def activity(self, conversation: str) -> Activity:
+        activity = self._status(conversation)
+        return "ended" if activity == "idle" and conversation in self._closed else activity
+
+    def terminal_variable(self, thread: str, name: str) -> str | None:
+        is_configured = os.environ.get(name) != self._inherited.get(name)  # or deliberately not passed on
+        if self._is_shared and not is_configured and (session := self._terminals().get(self._root(thread))):
+            with suppress(*PROCESS_ERRORS):
+                return running_programs.environment(psutil.Process(session.pid)).get(name)
+        return None
+
+    def _terminals(self) -> dict[str, Session]:
+        home = self._home
+        sessions = codex.find([home]) if self._is_shared else codex.in_process(home, self._process.pid)
+        found = {each.session_id: each for each in sessions}
+        self._shown.update(found)
+        self._closed = self._shown - found.keys()
+        return found
+
+    def _is_served_here(self, session: Session) -> bool:
+        if self._serves_editor:
+            return session.session_id in self._callers or self._was_opened_with_tools(session)
+        if not self._is_shared:
+            return True
+        if not session.address or Path(session.folder).resolve() != Path.cwd():
+            return False  # asking would start the MCP servers of other directories
+        with suppress(ServerError), connected(self._home) as server:
+            return server.tool_server_description(session.session_id, self._server) == self._instance
+        return False
+
+    def _was_opened_with_tools(self, session: Session) -> bool:
+        """Return False for a conversation of another directory, or one that may predate the set-up."""
+        earliest = psutil.Process().create_time() - SERVER_START_SECONDS
+        is_here = Path(session.folder).resolve() == Path.cwd()
+        return is_here and codex.opened_at(self._home, session.session_id) >= earliest
+
+    def _status(self, conversation: str) -> Activity:
+        if self._is_shared:
+            with suppress(ServerError), connected(self._home) as server:
+                return server.thread(conversation).session_status
+        return codex.recorded_status(self._home, conversation, self._started_at)
+
+    def _root(self, thread: str) -> str:
+        """Return the user's conversation, given it or one of its subagents."""
+        with suppress(ServerError), connected(self._home) as server:
+            while parent := server.thread(thread).parent_thread_id:
+                thread = parent
+        return thread
