@@ -66,7 +66,7 @@ def suggested(text: str) -> list[str]:
         ("tasks edit t --input {}", "tasks edit t --brief {}"),
         ("cancel t --comment x", "cancel t --reason x"),
         ("review reject t --reason x", "review reject t --message x"),
-        ("mail send --to a --from b 'a b'", "message send a --message 'a b' --as b"),
+        ("mail send --to a --from b 'a b'", "message send a 'a b' --as b"),
         ("mail ls a --sender b", "message ls a --from b"),
         ("mail send a b", "message send a b"),
         ("tasks -- ls", "tasks list"),
@@ -235,16 +235,6 @@ def test_a_hint_has_no_password(cli: Cli, words: str) -> None:
 def test_a_hint_has_no_key(cli: Cli, store: Tessera, words: str) -> None:
     secret = store.issue_key().key
     assert secret not in cli(*words.format(secret).split(), code=2).stderr
-
-
-@pytest.mark.parametrize(
-    ("typed", "code"), [("bob -m hello", 2), ("--to Bob --from h.ann -m hello", 1), ("h.bob -m hello", 2)]
-)
-def test_the_first_error_of_mail_has_every_step(cli: Cli, typed: str, code: int) -> None:
-    for command in suggested(cli("mail", "send", *typed.split(), "--catalog", "post", code=code).stderr):
-        cli(*shlex.split(command))
-
-    assert "hello" in cli("inbox", "bob", "--catalog", "post", "--json", "--include-body").stdout
 
 
 def test_the_hint_for_an_object_is_an_object(cli: Cli, store: Tessera) -> None:

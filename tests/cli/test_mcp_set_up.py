@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+import tessera
 from tessera.bridge.loop import announced
 from tessera.bridge.rules import queue_rule
 from tessera.mcp import tool_server
@@ -73,7 +74,7 @@ def test_nothing_changes_without_consent(run, home):
     assert not Path(".git/tessera").exists()
 
 
-@pytest.mark.parametrize("client", ["claude", "codex"])
+@pytest.mark.parametrize("client", ["claude", "codex", "opencode"])
 def test_the_set_up_is_repeatable_and_is_undone_without_losing_data(run, home, monkeypatch, client):
     (home / ".claude.json").write_text('{\n  "theme": "dark"\n}\n')
     before = files(home)
@@ -85,7 +86,7 @@ def test_the_set_up_is_repeatable_and_is_undone_without_losing_data(run, home, m
     run("mcp", "install", client, "--remove", "--yes")
 
     assert files(home) == before
-    assert not Path(".codex").exists()
+    assert not Path(f".{client}").exists()
     assert run.json("tasks", "show", "kept")["state"] == "ready"
 
 
@@ -254,3 +255,11 @@ def test_a_service_that_was_started_on_demand_exits_when_it_is_unused(run):
     finished = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
 
     assert "no agent needs the service" in finished.stderr
+
+
+def test_an_agent_on_another_machine_has_joined(run):
+    install(run)
+    with tessera.open(STORE) as store:
+        store.announce_agent("mac.api-codex-1", ["jobs"], "codex", "idle", "mac")
+    assert not run("enqueue", "jobs", "Say hello").stderr
+    assert not run.json("status")["attention"]

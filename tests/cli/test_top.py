@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.cli.monitoring.dashboard import ROWS_MAX
+from tessera.cli.monitoring.rows import ROWS_MAX
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
 from tessera.swarm import blockers

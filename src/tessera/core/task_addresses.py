@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from tessera.core.text_tasks import without_mark
+
 SENDER: Final = "tessera.from"  # an agent's name
 RECIPIENT: Final = "tessera.to"  # an agent's name, or a program such as `codex`
 ORIGIN: Final = "tessera.origin"  # a digest of the task or conversation that a task was delegated from
@@ -30,3 +32,14 @@ def with_addresses(labels: Mapping[str, str], sender: str | None, recipient: str
 def inheritable(labels: Mapping[str, str]) -> dict[str, str]:
     """Return a task's labels without those that describe only its own delegation."""
     return {key: value for key, value in labels.items() if key not in (SENDER, RECIPIENT, ORIGIN)}
+
+
+def addresses_of(labels: object) -> dict[str, str]:
+    """Return the addresses that a task has, under the words "from" and "to"."""
+    both = {"from": sender_of(labels), "to": recipient_of(labels)}
+    return {word: name for word, name in both.items() if name}
+
+
+def shown_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels that the user chose."""
+    return {key: value for key, value in inheritable(without_mark(labels)).items() if key != DEPTH}

@@ -20,6 +20,15 @@ DISK_CHECK_SECONDS: Final = 0.001  # minimum interval between checks that the di
 READ_ONLY: Final = "the store's disk has become read-only: check the system log; reads still work"
 NO_PERMISSION: Final = "the store's files are not writable: check their permissions and attributes (lsattr)"
 FAILING: Final = "the store's disk reports I/O errors: check the system log"
+SANDBOXED: Final = (
+    "this command runs in an agent's sandbox, which cannot write to the store: "
+    "use Tessera's MCP tools instead, such as `delegate` to add a task"
+)
+MOUNTED_READ_ONLY: Final = (
+    "the store's directory is mounted read-only. In an agent's sandbox, use Tessera's MCP tools instead, "
+    "such as `delegate` to add a task. Elsewhere, check the mount and the system log"
+)
+_SANDBOX_VARIABLES: Final = ("CODEX_SANDBOX", "CODEX_SANDBOX_NETWORK_DISABLED")
 _REASONS: Final = {errno.EROFS: READ_ONLY, errno.EIO: FAILING}
 # After one of these errors, the commit may or may not have reached the write-ahead log.
 _UNKNOWN: Final = frozenset(
@@ -71,13 +80,18 @@ def unwritable_reason(path: str) -> str | None:
     """Return the reason why this user cannot write a store's files, or None if they are writable."""
     names = [name for name in (f"{path}-wal", f"{path}-shm") if os.path.exists(name)]
     if not all(os.access(name, os.W_OK) for name in (path, *names)):
-        return READ_ONLY if os.statvfs(path).f_flag & os.ST_RDONLY else NO_PERMISSION
+        return or_sandbox(MOUNTED_READ_ONLY if os.statvfs(path).f_flag & os.ST_RDONLY else NO_PERMISSION)
     # Prefer the -wal or -shm file: closing the main file would drop this process's SQLite locks on it.
     try:
         os.close(os.open(names[0] if names else path, os.O_RDWR))
     except OSError as error:
-        return _REASONS.get(error.errno or 0, NO_PERMISSION)
+        return _REASONS.get(error.errno or 0, or_sandbox(NO_PERMISSION))
     return None
+
+
+def or_sandbox(reason: str) -> str:
+    """Return the reason for a refused write: `reason`, unless this process runs in Codex's sandbox."""
+    return SANDBOXED if any(map(os.environ.get, _SANDBOX_VARIABLES)) else reason
 
 
 def describe_io_error(error: apsw.IOError) -> tuple[str, bool]:

@@ -19,12 +19,12 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 
-def read(presence: Presence, store_id: str, store: Callable[[], Tessera]) -> AgentList:
+def read(presence: Presence, store_id: str, store: Callable[[], Tessera] | None) -> AgentList:
     """List a store's agents. If it is unreachable or an older service, list only this machine's."""
     reported: list[AgentView] = []
     with suppress(TesseraError):
-        reported = store().joined_agents()
-    machine = machine_id.read(presence.directory)
+        reported = store().joined_agents() if store else []
+    machine = machine_id.of_directory(presence.directory)
     remote = [agent for agent in reported if agent.machine != machine]
     # They may reach the same store under another URL, such as that of its service.
     processes = {(agent.name, agent.pid) for agent in reported if agent.machine == machine}
@@ -52,6 +52,12 @@ def view_of(member: Member, presence: Presence, machine: str) -> AgentView:
         pid=member.process.pid,
         directory=member.directory,
         takes_tasks=any(map(member.serves, member.queues)),
-        problem=member.problem.reason if member.problem else None,
+        problem=_problem(member),
     )
     return agent if all(map(presence.is_running, member.processes)) else replace(agent, state=GONE)
+
+
+def _problem(member: Member) -> str | None:
+    if member.problem is not None:
+        return member.problem.reason
+    return None if member.terminal else "cannot be woken: it has no terminal"  # version 0.6 gives no reason

@@ -83,10 +83,11 @@ class Roster:
 
     def _announce(self, member: Member) -> None:
         presence = self._host.presence
-        namesakes = [each for each in presence.running(Member) if each.name == member.name]
-        if any(each.process != member.process for each in namesakes):
-            return  # another MCP server has taken over the name
-        machine = machine_id.ensure(presence.directory, self._host.runtime)
+        holder = presence.member(member.name) or member
+        is_another = (holder.process, holder.thread) != (member.process, member.thread)
+        if is_another and presence.is_running(holder.process):
+            return  # it has taken over the name, and reports for itself
+        machine = machine_id.of_directory(presence.directory)
         agent = known_agents.view_of(member, presence, machine)
         directory = shortened(agent.directory, AGENT_TEXT_CHARS_MAX)
         problem = agent.problem and shortened(agent.problem, AGENT_TEXT_CHARS_MAX)

@@ -12,6 +12,7 @@ COMMANDS: Final[Headings] = {
     "Mail": {
         "send": ("message.mail", "Send a message."),
         "reply": ("message.mail", "Reply to a message in your inbox or archive."),
+        "unread": ("message.team", "Print your own unread mail, and archive it."),
         "ls": ("message.mail", "List an agent's inbox or archive, oldest first."),
         "read": ("message.mail", "Show a message from the inbox or archive."),
         "archive": ("message.mail", "Move a message from the inbox to the archive."),
@@ -38,6 +39,8 @@ def message() -> None:
 
     \b
     Example:
+      tessera message send codex-1 'Leave tax.py alone'
+      tessera message unread
       tessera message agents add dev3.builder
       tessera message agents add dev4.reviewer
       tessera message send dev4.reviewer --as dev3.builder -m 'please look'

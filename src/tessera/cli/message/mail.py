@@ -32,6 +32,7 @@ def send(
     as_: str | None,
     to: str | None,
     to_id: str | None,
+    text: str | None,
     message: str | None,
     tags: str | None,
     wake: bool,
@@ -39,42 +40,34 @@ def send(
 ) -> None:
     """Send a message.
 
+    Unless you specify an agent to act as, the message is from you, `operator`. A joined agent's name can be
+    shortened, as in `codex-1`, and mail wakes it.
+
     Prints the message's filename once it is delivered and recorded in the sender's sent-message ledger. With
-    --wake, the recipient's running session also gets a prompt through `tessera wake`. The message is sent
+    --wake, any other recipient's running session gets a prompt through `tessera wake`. The message is sent
     even if that prompt fails.
 
     \b
     Example:
+      tessera message send codex-1 'Leave tax.py alone'
       tessera message send dev4.reviewer --as dev3.builder -m 'please look at pull 7'
       git diff | tessera message send dev4.reviewer --subject 'the diff' --idempotency-key diff-7
     """
-    if to is not None and to_id is not None:
+    from tessera.cli.message import team
+
+    if (to is None) == (to_id is None):
         raise click.UsageError("pass exactly one of TO and --to-id")
-    recipient = to if to_id is None else options.agent_id(to_id)
-    sender = options.optional_actor(as_)
-    if recipient is None or sender is None:
-        problem = "pass exactly one of TO and --to-id" if recipient is None else options.NO_ACTOR
-        raise click.UsageError(problem + _setup_advice(mail, sender, recipient))
+    actor = options.optional_actor(as_)
+    body = options.body_text(text, message)
+    recipient = team.recipient(mail, to or "", actor) if to_id is None else options.agent_id(to_id)
     tag_list = [tag.strip() for tag in (tags or "").split(",") if tag.strip()]
-    try:
-        filename = mail.send(sender, recipient, options.body_text(message), tags=tag_list, **draft)
-    except NotFound as error:
-        if not error.detail.startswith(("no agent", "no catalog")):
-            raise
-        advice = _setup_advice(mail, sender, recipient)
-        problem = error.detail.partition(": to create it")[0] if advice else error.detail
-        raise NotFound(problem + advice) from error
+    filename = mail.send(actor or team.user(mail), recipient, body, tags=tag_list, **draft)
     emit({"filename": filename}, filename)
+    team.warn_of_delay(mail, recipient)
     if wake:
         from tessera.cli.message.wake import announce
 
         announce(mail, recipient, filename)
-
-
-def _setup_advice(mail: Mail, sender: str | None, recipient: str | None) -> str:
-    from tessera.cli.message.first_send import advice
-
-    return advice(mail, sender, recipient)
 
 
 @click.command()
@@ -86,7 +79,14 @@ def _setup_advice(mail: Mail, sender: str | None, recipient: str | None) -> str:
 @options.acting
 @options.takes_catalog
 def reply(
-    mail: Mail, emit: Any, as_: str | None, filename: str, message: str | None, wake: bool, **draft: Any
+    mail: Mail,
+    emit: Any,
+    as_: str | None,
+    filename: str,
+    text: str | None,
+    message: str | None,
+    wake: bool,
+    **draft: Any,
 ) -> None:
     """Reply to a message in your inbox or archive.
 
@@ -94,12 +94,17 @@ def reply(
     Example:
       tessera message reply 1786550000123-abc123.md --as dev4.reviewer -m 'looks fine' --wake
     """
-    sent = mail.reply(options.actor(as_), filename, options.body_text(message), **draft)
+    from tessera.cli.message import team
+
+    sender = options.optional_actor(as_) or team.user(mail)
+    sent = mail.reply(sender, filename, options.body_text(text, message), **draft)
     emit({"filename": sent}, sent)
+    recipient = mail.author(sender, filename)
+    team.warn_of_delay(mail, recipient)
     if wake:
         from tessera.cli.message.wake import announce
 
-        announce(mail, mail.author(options.actor(as_), filename), sent)
+        announce(mail, recipient, sent)
 
 
 @click.command()
@@ -199,6 +204,8 @@ def ls(
     from tessera.cli.message import views
     from tessera.messages import AgentId
 
+    if address is None and id_ is None and options.optional_actor(as_) is None:
+        raise click.UsageError(f"{options.NO_ACTOR}\nFor your own mail: {command('mail', 'unread')}")
     agent = options.subject(address, id_, as_)
     rows = mail.ls(agent, archive=archive, wait_seconds=wait, **filters)
     if count:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 import click
 from click.core import ParameterSource
 
-from tessera.cli.common.options import Body, Instant, json_option
+from tessera.cli.common.options import Body, Instant, combined, json_option
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import MESSAGE_BODY_BYTES_MAX
 from tessera.core.text.safe_text import visible
@@ -39,7 +39,10 @@ about = click.option("--id", "id_", metavar="ID", help="Select the agent by id i
 address = click.argument("address", metavar="[ADDRESS]", required=False)
 names = click.argument("names", metavar="[ADDRESS] FILENAME", nargs=-1, required=True)
 archive = click.option("--archive", is_flag=True, help="Use the archive instead of the inbox.")
-body = click.option("-m", "--message", metavar="TEXT", help="Message body. Default: read from stdin.")
+body = combined(
+    click.argument("text", metavar="[TEXT]", required=False),
+    click.option("-m", "--message", metavar="TEXT", help="Message body. Default: TEXT, or read from stdin."),
+)
 wake = click.option(
     "--wake", is_flag=True, help="Also send a wake-up prompt to the recipient's running session."
 )
@@ -138,14 +141,18 @@ def agent_id(text: str) -> AgentId:
     return AgentId(text)
 
 
-def body_text(message: str | None) -> str:
-    """Return the `--message` text, or else read the body from stdin.
+def body_text(argument: str | None, message: str | None) -> str:
+    """Return the TEXT argument or the `--message` text, or else read the body from stdin.
 
     Binary or empty input is a usage error. Empty input usually means that the previous command in the
     pipeline failed.
     """
+    if argument is not None and message is not None:
+        raise click.UsageError("pass only one of TEXT and --message")
     if message is not None:
         return message
+    if argument is not None and argument != "-":
+        return argument
     try:
         with cast(BinaryIO, click.open_file("-", "rb")) as file:
             text = read(file, 2 * MESSAGE_BODY_BYTES_MAX)  # UTF-16 input can be twice as large.

@@ -9,7 +9,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 import tessera
-from tessera.cli.monitoring.agents import Agents, Reason, problem_of
+from tessera.cli.monitoring.agents import Agents, Reason
 from tessera.core.errors import TesseraError
 from tessera.features.upkeep.models import Advice, Diagnosis
 
@@ -28,15 +28,15 @@ def findings(url: str) -> list[Reason]:
     """Describe the joined agents, and give the reason for each queue whose tasks wait for an agent."""
     agents = Agents(url)
     found = [
-        problem_of(member)
+        agents.problem_of(member)
         or Reason(
-            f"{member.name} has joined {', '.join(member.queues)}, and is {member.activity}", needs_user=False
+            f"{member.name} has joined {', '.join(member.queues)}, and is {member.state}", needs_user=False
         )
-        for member in agents.members
+        for member in agents.listed.running
     ]
     found += [problem._replace(is_certain=False) for problem in agents.set_up_problems()]
     with suppress(TesseraError):  # the other checks report a store that cannot be read
-        for queue, reason in _waiting(url, agents):
+        for queue, reason in _waiting(url):
             if reason not in found:
                 found.append(reason._replace(text=f"queue {queue} waits: {reason.text}"))
     return found
@@ -48,8 +48,9 @@ def _level(reason: Reason) -> Literal["fine", "note", "act"]:
     return "act" if reason.is_certain else "note"
 
 
-def _waiting(url: str, agents: Agents) -> Iterator[tuple[str, Reason]]:
+def _waiting(url: str) -> Iterator[tuple[str, Reason]]:
     with tessera.open(url) as store:
+        agents = Agents(url, lambda: store)
         for queue, health in store.health().queues.items():
             is_waiting = health.oldest_ready_age_seconds is not None
             if is_waiting and (reason := agents.why_waiting(queue, has_workers=bool(health.leased))):

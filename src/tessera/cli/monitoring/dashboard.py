@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import platform
 import re
 import shlex
 import sys
@@ -22,21 +21,22 @@ from tessera.cli.common.text_layout import (
     STYLES,
     Group,
     Renderable,
-    Table,
     Text,
     duration,
     moment,
     view,
 )
 from tessera.cli.handover.views import answer_command
-from tessera.cli.monitoring.agents import Agents, Reason, problem_of
+from tessera.cli.monitoring import team_rows
+from tessera.cli.monitoring.rows import ROWS_MAX, Problem, Row, Section, short
 from tessera.cli.queues.limit_views import timed_pause
 from tessera.cli.queues.views import ADD_A_TASK
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import STATES, state_word
+from tessera.core.system.host_name import host_name
 from tessera.core.text.money import total_text
-from tessera.core.text.safe_text import shortened, visible
+from tessera.core.text.safe_text import visible
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, helper_queues, with_landings
 from tessera.features.user_tasks.problems import idle_since
@@ -54,39 +54,13 @@ from tessera.swarm.supervisor import last_run, report, reported, summary
 from tessera.swarm.supervisor import processes as supervisor
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.report import Report, Run
-from tessera.wake.reporting.presence import Member
 
 if TYPE_CHECKING:
     from tessera import models
     from tessera.library import Tessera
 
-ROWS_MAX: Final = 50  # per section
 STATUS_ROWS_MAX: Final = 10  # per section of `tessera status`
 COST_SECONDS: Final = 24 * 3_600
-_PROSE_COLUMNS: Final = ("what", "progress")
-_TEXT_CHARS: Final = 200
-
-
-class Problem(Struct, frozen=True):
-    """A problem that needs the user's attention, and the command to run for it."""
-
-    type: str  # question, review, blocked, idle, dead, stalled, paused, session, agent, killed or key
-    summary: str
-    command: str
-    queue: str | None = None
-    task_id: str | None = None
-    count: int = 1
-    title: str | None = None  # of the coding task that asks a question
-
-
-class JoinedAgent(Struct, frozen=True):
-    """An agent that has joined queues. `state` is busy, idle, blocked, detached or unknown."""
-
-    name: str
-    program: str
-    state: str
-    queues: list[str]
-    directory: str
 
 
 class Status(Struct, frozen=True):
@@ -102,44 +76,8 @@ class Status(Struct, frozen=True):
     cost_usd_24h: float
     unpriced_calls_24h: int
     suspended: dict[str, int]  # by queue, the `ready` tasks that the text shows as waiting
-    agents: list[JoinedAgent]
+    agents: list[team_rows.JoinedAgent]
     report: Report | None = None  # of the latest `tessera up` in this repository
-
-
-class Row(Struct, frozen=True):
-    """A dashboard row.
-
-    Besides its text, a row holds the id of the queue, task, question or session that it describes, so that
-    keyboard shortcuts can act on the selected row.
-    """
-
-    id: str  # stays the same across refreshes
-    cells: tuple[str, ...]
-    queue: str = ""
-    task_id: str = ""
-    question_id: str = ""
-    is_review: bool = False
-    dead: bool = False
-    cause: str = ""  # set if the row stands for several dead tasks
-    session: str = ""  # the name of a live session
-    problem: Problem | None = None
-    shown_id: str = ""  # printed in place of `task_id`
-
-
-class Section(Struct, frozen=True):
-    """A titled table."""
-
-    title: str
-    columns: tuple[str, ...]
-    rows: Sequence[Row]
-    empty: str  # shown if there are no rows
-
-    def table(self, limit: int | None = None) -> Renderable:
-        """Return the section as a plain table that includes task ids."""
-        rows = [(*row.cells, row.shown_id or row.task_id) for row in self.rows[:limit]]
-        columns = [f"{name}*" if name in _PROSE_COLUMNS else name for name in self.columns]
-        table = Table([*columns, "task" if any(row.task_id for row in self.rows) else ""], rows)
-        return Group(Text(), Text(self.title, "bold"), table if rows else Text(self.empty))
 
 
 class Dashboard(Struct, frozen=True):
@@ -174,7 +112,7 @@ def read_dashboard(
     `monitor` finds tasks that are blocked by a failed dependency. It caches its results, so a caller that
     refreshes the dashboard should pass the same instance each time.
 
-    Given the store's `url`, the dashboard includes the agents that have joined its queues on this machine.
+    Given the store's `url`, the dashboard includes the agents that have joined its queues.
     `with_report` adds the report of the latest `tessera up` in `root`, which runs git.
     """
     counts = store.counts()
@@ -193,7 +131,8 @@ def read_dashboard(
     blocked_count = len(blocked) + sum(len(each.task_ids) for each in blockages)
     failures = store.failures()
     workers = store.workers()
-    health = store.health().queues
+    store_health = store.health()
+    health = store_health.queues
     paused = frozenset(queue.name for queue in queues if queue.paused)
     unresolved = sum((Counter(group.queues) for group in failures), Counter[str]())
     stored = {name: structs.replace(each, dead=unresolved[name]) for name, each in counts.queues.items()}
@@ -204,12 +143,10 @@ def read_dashboard(
     tasks = [task for own in swarms.values() for task in own]
     found = _report(store, root, swarms) if with_report and swarms else None
     tallied = [name for name, own in swarms.items() if own and not (found and name in found.totals)]
-    agents = None if url is None else Agents(url)
-    members = agents.members if agents else []
+    team = team_rows.read(store, url, store_health, paused, workers) if url else team_rows.TeamRows()
+    unexplained = {name: each for name, each in stalled.items() if name not in team.explained}
     busy = {worker.worker for worker in workers if worker.tasks}
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
-
-    waiting = _waiting_for_agents(agents, totals, paused) if agents else {}
 
     problems = [
         *_killed(root),
@@ -220,10 +157,10 @@ def read_dashboard(
         *(_blocked_by_dependency(store, each, now_us) for each in blockages[:ROWS_MAX]),
         *_sessions(idle, waiting=True),
         *islice(_failures(store, failures, now_us), ROWS_MAX),
-        *islice(_agent_problems(members, waiting), ROWS_MAX),
-        *islice(_stalled({name: each for name, each in stalled.items() if name not in waiting}), ROWS_MAX),
+        *team.problems,
+        *islice(_stalled(unexplained), ROWS_MAX),
     ]
-    joined = {member.name for member in members}  # they respond, even if a lease expired under their name
+    joined = {agent.name for agent in team.agents}  # they respond, even if one of their leases expired
     shown = [worker for worker in workers if worker.tasks or worker.worker not in joined]
     running = [*islice(_running(store, shown, now_us), ROWS_MAX), *_sessions(idle, waiting=False)]
     if approvals.QUEUE in totals:
@@ -234,7 +171,7 @@ def read_dashboard(
     ]
     attention += _timed_pauses(store, totals)
     if root is not None:
-        suffix = f"@{platform.node()}:{root}"  # of the names of this repository's workers
+        suffix = f"@{host_name()}:{root}"  # of the names of this repository's workers
         problems, running = ([_without_suffix(row, suffix) for row in rows] for rows in (problems, running))
     time = f"{counts.as_of[11:19]} UTC"
     return Dashboard(
@@ -252,7 +189,7 @@ def read_dashboard(
                 running,
                 "No tasks are running.",
             ),
-            *_joined(members),
+            *team.sections,
             *_pull_requests(store, tasks, now_us),
             Section(
                 "Queues",
@@ -270,7 +207,7 @@ def read_dashboard(
             costs.total_usd,
             costs.unpriced,
             suspended,
-            [_agent(each) for each in members],
+            team.agents,
             found,
         ),
     )
@@ -325,7 +262,7 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> R
     """Return a dashboard row that reports a failed task and the tasks that it is blocking."""
     first = blockage.question
     command = f"tessera {shlex.join(blockage.fix)}"
-    text = _short(summarize(store, blockage))
+    text = short(summarize(store, blockage))
     return Row(
         f"blocked {first.question_id}",
         ("blocked", f"{text} ({command})", _age(first.asked_at, now_us), "", first.queue),
@@ -337,7 +274,7 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> R
 
 def _idle(flag: models.Question, now_us: int) -> Row:
     """Return the row of an agent that its worker has flagged as idle."""
-    text = _short(flag.question)
+    text = short(flag.question)
     task_id = flag.task_id
     age = _age(rfc3339(idle_since(flag)), now_us)
     problem = Problem("idle", f"{text} (for {age})", f"tessera logs {task_id}", flag.queue, task_id)
@@ -356,7 +293,7 @@ def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]
     for (queue, kind), (first, *others) in groups.items():
         first_line, message = blockers.description(first)
         subject = f"{len(others) + 1} tasks" if others else first_line
-        text = _short(f"{subject}: {message}" if subject else message)
+        text = short(f"{subject}: {message}" if subject else message)
         command = f"tessera answer {first.question_id}"
         yield Row(
             f"blocked {queue} {kind}",
@@ -373,7 +310,7 @@ def _questions(
     store: Tessera, questions: Sequence[models.Question], swarms: Container[str], now_us: int
 ) -> Iterator[Row]:
     for asked in questions:
-        text = _short(asked.question)
+        text = short(asked.question)
         queue = asked.queue
         task_id = asked.task_id
         title = read_title(store, task_id) if queue in swarms else None
@@ -403,7 +340,7 @@ def _failures(store: Tessera, groups: Sequence[models.FailureGroup], now_us: int
         cause = group.cause if group.count > 1 else ""
         task = None if cause else tasks.get(task_id)
         subject = f"{group.count} tasks" if cause else (task.title or task.kind) if task else task_id
-        text = _short(f"{subject}: {group.error}")
+        text = short(f"{subject}: {group.error}")
         queue = next(iter(group.queues)) if len(group.queues) == 1 else ""
         cells = (
             "failed",
@@ -425,44 +362,6 @@ def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
             "stalled", f"{text} (for {age})", f"tessera work {name} --worker NAME -- COMMAND", name
         )
         yield Row(f"stalled {name}", ("stalled", text, age, "", name), name, problem=problem)
-
-
-def _waiting_for_agents(
-    agents: Agents, totals: dict[str, models.QueueHealth], paused: Container[str]
-) -> dict[str, Reason]:
-    """Return why claimable tasks wait for an agent, by queue."""
-    reasons = {
-        name: agents.why_waiting(name, has_workers=bool(health.leased))
-        for name, health in totals.items()
-        if health.oldest_ready_age_seconds is not None and name not in paused
-    }
-    return {name: reason for name, reason in reasons.items() if reason is not None}
-
-
-def _agent_problems(members: Sequence[Member], waiting: dict[str, Reason]) -> Iterator[Row]:
-    """Yield a row for each joined agent that needs the user, and for each other reason to wait."""
-    own = list(filter(None, map(problem_of, members)))
-    for queue, reason in [*(("", each) for each in own), *waiting.items()]:
-        if reason.needs_user and not (queue and reason in own):
-            kind = "stalled" if queue else "agent"
-            problem = Problem(kind, reason.text, reason.command, queue or None)
-            yield Row(
-                f"{kind} {queue or reason.text}", (kind, str(reason), "", "", queue), queue, problem=problem
-            )
-
-
-def _joined(members: Sequence[Member]) -> Iterator[Section]:
-    """Yield the section with the joined agents, if there are any."""
-    rows = [
-        Row(f"agent {each.name}", (each.name, each.activity, ", ".join(each.queues), each.directory))
-        for each in members[:ROWS_MAX]
-    ]
-    if rows:
-        yield Section("Agents", ("name", "state", "queues", "directory"), rows, "")
-
-
-def _agent(member: Member) -> JoinedAgent:
-    return JoinedAgent(member.name, member.program, member.activity, member.queues, member.directory)
 
 
 def _timed_pauses(store: Tessera, totals: dict[str, models.QueueHealth]) -> Iterator[Problem]:
@@ -509,9 +408,9 @@ def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) 
             costs = [job.cost_usd for job in store.jobs(task.task_id, limit=PAGE_MAX).jobs]
             cells = (
                 f"{name} #{number}" if len(worker.tasks) > 1 else name,
-                _short(task.title or task.kind),
+                short(task.title or task.kind),
                 _age(task.claimed_at, now_us),
-                _short(percent + (task.progress or "")),
+                short(percent + (task.progress or "")),
                 _dollars(sum(filter(None, costs)), costs.count(None)),
                 task.queue,
             )
@@ -610,10 +509,6 @@ def _plain_state(task: UserTask) -> str:
 
 def _age(since: str, now_us: int) -> str:
     return duration(max(now_us - instant_us(since), 0) // SECOND_US)
-
-
-def _short(text: str) -> str:
-    return shortened(text, _TEXT_CHARS)
 
 
 def _dollars(amount: float, unpriced: int) -> str:

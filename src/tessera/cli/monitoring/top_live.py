@@ -16,7 +16,8 @@ from rich.text import Text
 
 from tessera.cli.common import render, text_layout
 from tessera.cli.common.text_layout import Group, Renderable
-from tessera.cli.monitoring.dashboard import Dashboard, Row, read_dashboard
+from tessera.cli.monitoring.dashboard import Dashboard, read_dashboard
+from tessera.cli.monitoring.rows import Row
 from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window, body
 from tessera.cli.review import lookup

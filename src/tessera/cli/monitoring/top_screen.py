@@ -16,7 +16,8 @@ from tessera.core.text.safe_text import shortened
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
 
-    from tessera.cli.monitoring.dashboard import Dashboard, Section
+    from tessera.cli.monitoring.dashboard import Dashboard
+    from tessera.cli.monitoring.rows import Section
 
 _HEADING_LINES: Final = 3  # lines above a section's first row: a blank line, the title and the column names
 _COLUMN_WIDTH: Final = 10  # terminal width needed per column; columns that do not fit are dropped

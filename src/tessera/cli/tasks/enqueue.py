@@ -13,7 +13,7 @@ from tessera.cli.common import command_lines, options, queue_names
 from tessera.cli.common.model_options import TASK_HELP
 from tessera.cli.tasks import enqueue_arguments
 from tessera.cli.tasks.file_options import Reading, file_options
-from tessera.cli.tasks.waiting_hints import hint_at_agents
+from tessera.cli.tasks.waiting_hints import agents_of, hint_at_agents, hint_at_recipient
 from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest, NotFound
 
@@ -86,6 +86,9 @@ def _refuse(names: Collection[str], problem: str) -> None:
     type=click.Path(exists=True, allow_dash=True),
     help="Add a task for each row, object, line or checklist item; - is stdin.",
 )
+@click.option(
+    "--to", "recipient", metavar="NAME", help="Only for this agent or program, such as codex-1 or claude."
+)
 @click.option("--wait", is_flag=True, help="Wait for the answer, and print it.")
 @click.option("--timeout", type=options.SECONDS, metavar="SECONDS", help="The longest time to --wait.")
 @click.option("--input", "brief", type=options.DOCUMENT, help="A JSON object or @FILE, instead of words.")
@@ -157,11 +160,15 @@ def enqueue(
     Example:
       tessera enqueue jobs "Summarise the Q3 report"
       tessera enqueue jobs "What does this repository do?" --wait
+      tessera enqueue jobs "Review the last commit" --to codex
       tessera enqueue jobs --file tickets.csv
       tessera enqueue builds --input '{"target": "docs"}' --priority high
     """
     reading = Reading.taken_from(spec)
     fields = options.given(**spec)
+    is_addressed = "recipient" in fields
+    if is_addressed:
+        fields["recipient"] = _recipient(store, fields["recipient"])
     if file is None:
         task_ids = [_add(store, fields, creates_queue=creates_queue)]
         if options.wants_json() and not wait:
@@ -176,13 +183,24 @@ def enqueue(
         task_ids = adding.task_ids
     if reading.dry_run:
         return
+    if is_addressed:
+        hint_at_recipient(store, fields["queue"], fields["recipient"])
+    elif not wait:
+        hint_at_agents(store, fields["queue"])
     if wait:
         from tessera.cli.tasks.awaited_answers import print_answers
         from tessera.core.runtime import real_runtime
 
         print_answers(store, emit, fields["queue"], task_ids, timeout, real_runtime())
-    else:
-        hint_at_agents(fields["queue"])
+
+
+def _recipient(store: Tessera, to: str) -> str:
+    from tessera.team import user_address
+
+    if not to.strip():
+        raise click.BadParameter("the name is empty", param_hint="'--to'")
+    user_address.refuse_tasks(to)
+    return agents_of(store).listed.resolve(to)
 
 
 def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:

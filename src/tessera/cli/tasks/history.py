@@ -19,6 +19,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.states import state_word
+from tessera.core.task_addresses import addresses_of
 from tessera.core.text.safe_text import visible
 from tessera.features.user_tasks.related_tasks import REQUEUES_MAX
 
@@ -128,7 +129,8 @@ class HistoryReader:
         store = self._store
         task_id = task.task_id
         how = "requeued" if task.requeued_from else "enqueued"
-        yield Entry(task.created_at, task_id, how, None, f"as {task_id}")
+        route = "".join(f", {word} {name}" for word, name in addresses_of(task.labels).items())
+        yield Entry(task.created_at, task_id, how, None, f"as {task_id}{route}")
         results = store.results(task_id)
         brief = json_text(task.brief)
         for result in results:

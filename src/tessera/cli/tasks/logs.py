@@ -48,7 +48,7 @@ def logs(
     its replacements. For a coding agent's task, it also covers the attempts to merge the branch and any
     changes that the agent was asked to make.
 
-    With --follow, the command also reports why a queued task does not start.
+    The command also reports why a queued task does not start.
 
     Claims, retries and expired leases come from the event log. They are missing if retention has removed the
     events, or if you use an API key without the admin scope.
@@ -84,6 +84,8 @@ def logs(
                 timeline = reader.read()
     else:
         emit(timeline)
+        if timeline.state == "ready":
+            WaitReporter(store).report(timeline.task_id)
     if timeline.incomplete:
         options.hint(f"Some entries are missing: {timeline.incomplete}.")
     hint_at_children(store, task_id)

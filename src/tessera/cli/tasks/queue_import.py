@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.swarm.plans.model import Plan
 
-_PLAN_FIELDS: Final = frozenset({"queue", "kind", "effect_class"})
+_PLAN_FIELDS: Final = frozenset({"queue", "kind", "effect_class", "recipient"})
 
 
 class QueueImport(FileImport):

@@ -98,7 +98,7 @@ def results(
     elif states or kind:
         raise click.UsageError(f"filters need a queue. For this task: {command('results', task.task_id)}")
     else:
-        found = _result_of_task(store, task)
+        found = result_of_task(store, task)
     first = list(islice(found, 1))
     with byte_streams.opened(target) as file:
         result_formats.WRITERS[form](chain(first, found), codecs.getwriter("utf-8")(file))
@@ -140,7 +140,7 @@ def _named_task(store: Tessera, name: str) -> TaskView | None:
     return None
 
 
-def _result_of_task(store: Tessera, task: TaskView) -> Iterator[TaskResult]:
+def result_of_task(store: Tessera, task: TaskView) -> Iterator[TaskResult]:
     """Yield the task's result, if it has ended."""
     from msgspec.structs import replace
 

@@ -9,7 +9,7 @@ from typing import Final
 from tessera import models
 from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core import text_tasks
+from tessera.core import task_addresses, text_tasks
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.names import LITE
@@ -113,7 +113,8 @@ def _task(answer: models.TaskView) -> Renderable:
         "queue": _queue_summary(answer),
         "tried": text_layout.counted(attempt=answer.attempts, failure=answer.failures, park=answer.parks),
         **_state_details(answer),
-        "labels": label_text.encode(text_tasks.without_mark(answer.labels or {})),
+        **task_addresses.addresses_of(answer.labels),
+        "labels": label_text.encode(task_addresses.shown_labels(answer.labels or {})),
         "parent": answer.parent_id,
         "children": _first_lines(answer.children, IDS_SHOWN),
         "depends on": _first_lines(answer.depends_on, IDS_SHOWN),

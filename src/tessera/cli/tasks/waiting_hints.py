@@ -11,26 +11,40 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
 from tessera.core.errors import TesseraError
+from tessera.core.task_addresses import recipient_of, sender_of
+from tessera.core.text.safe_text import shortened, visible
 
 if TYPE_CHECKING:
+    from tessera.cli.monitoring.agents import Agents
     from tessera.library import Tessera
     from tessera.models import TaskView
 
 _ERROR_CHARS: Final = 200
 
 
-def hint_at_agents(queue: str) -> None:
+def agents_of(store: Tessera) -> Agents:
+    """Return the agents of the running command's store."""
+    from tessera.cli.monitoring.agents import Agents
+
+    return Agents(click.get_current_context().params["url"], lambda: store)
+
+
+def hint_at_recipient(store: Tessera, queue: str, recipient: str) -> None:
+    """Report it if the recipient of a new task cannot take it."""
+    if absence := agents_of(store).listed.absence(queue, recipient):
+        click.echo(f"The task will wait, because {visible(absence)}.", err=True)
+
+
+def hint_at_agents(store: Tessera, queue: str) -> None:
     """In a repository that was set up for agents, report it if none of them can take a new task."""
     from tessera.core.locations.repository_store import SET_UP, repository_of
 
     repository = repository_of(Path.cwd())
     if repository is None or not (repository.state / SET_UP).exists():
         return  # most commands import no more than this
-    from tessera.cli.monitoring.agents import Agents
-
-    reason = Agents(_url()).why_waiting(queue)
+    reason = agents_of(store).why_waiting(queue)
     if reason is not None and reason.needs_user and reason.is_certain:
-        options.hint(f"The task will wait, because {reason}")
+        options.hint(f"The task will wait, because {visible(str(reason))}")
 
 
 class WaitReporter:
@@ -44,7 +58,7 @@ class WaitReporter:
         """Print the reason if the task is queued and the reason is new."""
         reason = None if options.wants_json() else self._reason(task_id)
         if reason is not None and reason != self._last:
-            options.hint(f"Waiting, because {reason}")
+            options.hint(f"Waiting, because {visible(reason)}")
         self._last = reason
 
     def _reason(self, task_id: str) -> str | None:
@@ -59,7 +73,6 @@ def why_unfinished(store: Tessera, task: TaskView) -> str:
     """Return what an unfinished task is waiting for, to follow "because"."""
     from tessera.core.canonical_json import json_text
     from tessera.core.credentials.redaction import redact
-    from tessera.core.text.safe_text import shortened
 
     if task.state == "leased":
         return f"{task.worker} is working on it"
@@ -86,17 +99,32 @@ def _obstacle(store: Tessera, task: TaskView) -> str | None:
         return f"its queue is paused. Run: {command('queues', 'resume', task.queue)}"
     if task.not_before is not None and task.not_before > health.time:
         return f"it is delayed until {task.not_before[:19].replace('T', ' ')} UTC"
+    if not task.wait_reason and (addressee := _awaited_agent(store, task)):
+        return addressee
     queue = health.queues.get(task.queue)
     if queue is None or queue.oldest_ready_age_seconds is None:
         return None
-    from tessera.cli.monitoring.agents import Agents
-
-    reason = Agents(_url()).why_waiting(task.queue, has_workers=bool(queue.leased))
+    reason = agents_of(store).why_waiting(task.queue, has_workers=bool(queue.leased))
     return None if reason is None else str(reason)
 
 
+def _awaited_agent(store: Tessera, task: TaskView) -> str | None:
+    """Return for whom a queued task waits, or None if its sender and recipient do not hold it up."""
+    sender = sender_of(task.labels)
+    recipient = recipient_of(task.labels)
+    if sender is None and recipient is None:
+        return None
+    agents = agents_of(store).listed
+    absence = agents.absence(task.queue, recipient, sender)
+    if recipient is None:
+        return absence
+    if absence:
+        return f"it is for {recipient}: {absence}"
+    is_busy = all(agent.state == "busy" for agent in agents.takers(task.queue, recipient, sender))
+    return f"it is for {recipient}, which {'is busy' if is_busy else 'has not claimed it yet'}"
+
+
 def _why_unclaimed(store: Tessera, queue: str) -> str:
-    from tessera.cli.monitoring.agents import Agents
     from tessera.cli.tasks.swarm_queues import swarm_queues
 
     backlog = store.backlog(queue)
@@ -104,12 +132,7 @@ def _why_unclaimed(store: Tessera, queue: str) -> str:
         return f"a limit holds back tasks of its queue. See: {command('limits', 'show', queue)}"
     if backlog.leased:
         return "other tasks of its queue are running"
-    if any(member.serves(queue) for member in Agents(_url()).members):
+    if agents_of(store).listed.takers(queue):
         return "an agent is being woken for it"
     start = "tessera up" if swarm_queues(store, queue) else command("work", queue, "--", "claude", "-p")
     return f"no worker has taken it yet.\nIf none is running, start one: {start}"
-
-
-def _url() -> str:
-    url: str = click.get_current_context().params["url"]
-    return url

@@ -11,7 +11,7 @@ _SEARCH: Final = "--queue --state --error --since --count --json"
 _RETRY: Final = "--queue --error --dry-run --yes --from-step --message"
 # The options that most users need, for each command that has many.
 COMMON_OPTIONS: Final = {
-    "enqueue": "--file --input --wait --priority --delay --title --kind",
+    "enqueue": "--file --input --to --wait --priority --delay --title --kind",
     "work": "--parallel --drain --once --text --worker",
     "results": "--state --output --csv --json",
     "search": _SEARCH,

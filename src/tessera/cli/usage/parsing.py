@@ -19,8 +19,6 @@ SURPLUS_ARGUMENT: Final = {
     "tasks overview": "--queue",
     "tasks failures": "--queue",
     "failures": "--queue",
-    "message send": "--message",
-    "message reply": "--message",
     "wake send": "--message",
 }
 # Options that people give to these commands, although they are settings of the queue.

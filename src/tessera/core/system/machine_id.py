@@ -1,29 +1,35 @@
-"""A random id for a state directory. Unlike a host name, it differs between two homes or containers."""
+"""Ids for where agents run. Unlike host names, they differ between two homes or containers."""
 
 from __future__ import annotations
 
+import hashlib
+import os
+from contextlib import suppress
+from functools import cache
 from pathlib import Path
-from typing import Final
 
-from tessera.core.runtime import Runtime
-from tessera.core.system.atomic_write import atomic_write
-from tessera.core.system.file_lock import locked
-
-_FILE: Final = "machine-id"
+from tessera.core.system.host_name import host_name, system_id
 
 
-def read(directory: Path) -> str:
-    """Return the directory's id, or "" if it has none."""
-    try:
-        return (directory / _FILE).read_text(errors="replace")
-    except OSError:
-        return ""
+def of_directory(state_directory: Path) -> str:
+    """Return the id that the processes with this state directory on this system have in common."""
+    return f"{_system()}.{_digest(os.fsencode(state_directory.resolve()))}"
 
 
-def ensure(directory: Path, runtime: Runtime) -> str:
-    """Return the id of an existing directory, creating the id if necessary."""
-    with locked(directory / f"{_FILE}.lock", mode=0o600):
-        if not read(directory):
-            with atomic_write(directory / _FILE, sync=False) as file:
-                file.write(runtime.new_id("m_").encode())
-        return read(directory)
+def has_exited(machine: str, pid: int) -> bool:
+    """Return True if `machine` is on this system, and has no process `pid`."""
+    import psutil
+
+    return machine.startswith(f"{_system()}.") and not psutil.pid_exists(pid)
+
+
+@cache
+def _system() -> str:
+    identity = os.fsencode(host_name())
+    with suppress(OSError):
+        identity += system_id()
+    return _digest(identity)
+
+
+def _digest(value: bytes) -> str:
+    return hashlib.sha256(value).hexdigest()[:12]

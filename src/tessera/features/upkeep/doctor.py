@@ -19,7 +19,7 @@ from tessera.features.triage.search import failures
 from tessera.features.upkeep import figures
 from tessera.features.upkeep.models import Advice, Diagnosis, FileFigures, TimeFigures
 from tessera.storage import file_systems
-from tessera.storage.disk_state import READ_ONLY
+from tessera.storage.disk_state import MOUNTED_READ_ONLY, SANDBOXED
 from tessera.storage.port import Transaction
 from tessera.storage.sqlite.lasting_locks import OPEN_ELSEWHERE
 from tessera.storage.sqlite.probe import Facts, probe
@@ -118,7 +118,7 @@ def _file_problem(facts: Facts, path: str) -> Advice | None:
         fix = _CHOOSE_FILE
     elif facts.schema is not None and facts.schema > facts.schema_known:
         return schema_advice(facts.schema, facts.schema_known, "file")
-    elif not facts.writable and facts.unwritable != READ_ONLY:
+    elif not facts.writable and facts.unwritable not in (MOUNTED_READ_ONLY, SANDBOXED):
         problem = f"{path} is not writable by this user"
         fix = _FIX_PERMISSIONS
     elif facts.unwritable is not None:

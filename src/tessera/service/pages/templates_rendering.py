@@ -18,8 +18,8 @@ from tessera.core.failures.causes import error_summary
 from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
+from tessera.core.task_addresses import addresses_of, shown_labels
 from tessera.core.text.money import total_text
-from tessera.core.text_tasks import without_mark
 from tessera.core.times.durations import UNITS, format_duration
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.reviews import display, highlighting
@@ -75,7 +75,8 @@ def _environment() -> Environment:
         one_line=display.one_line,
         document=document,
         reading=reading,
-        without_mark=without_mark,
+        shown_labels=shown_labels,
+        addresses=addresses_of,
         kind_hint=kind_hint,
         short=short,
         compact=compact,

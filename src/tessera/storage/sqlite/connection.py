@@ -112,6 +112,8 @@ def translate_error(error: Exception) -> TesseraError:
     if isinstance(error, apsw.IOError):
         detail, definite = disk_state.describe_io_error(error)
         return Unavailable(detail, definite=definite)
+    if isinstance(error, apsw.CantOpenError | apsw.PermissionsError | apsw.ReadOnlyError):
+        return Unavailable(disk_state.or_sandbox(_MESSAGES[type(error)]), definite=True)
     for kind, detail in _MESSAGES.items():
         if isinstance(error, kind):
             return Unavailable(detail, definite=True)

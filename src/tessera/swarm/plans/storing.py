@@ -14,6 +14,7 @@ from itertools import groupby
 from typing import Final
 
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
+from tessera.core.task_addresses import recipient_of
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks.acceptance import REPORT
 from tessera.features.user_tasks.names import CLOSED_IN_PLAN, LEFT_PLAN, REPLACED
@@ -290,6 +291,7 @@ class _Changes:
             is_held
             or self._fingerprint(after) != self._fingerprint(old.depends_on)
             or request.get("effect_class", "read") != old.effect_class
+            or request.get("recipient") not in (None, recipient_of(old.labels))
             or (source is not None and list(source.alone) != task.item.alone)
             or (source is not None and old.brief.get(REPORT, False) != task.item.is_report)
         )

@@ -23,12 +23,16 @@ from tessera.features.access import grants
 from tessera.features.access.guard import Guarded
 from tessera.features.queue.limits.stalled import STALLED_SECONDS
 from tessera.features.queue.reading import dashboard_queries
+from tessera.features.triage.agent_list import AgentList
 from tessera.features.triage.earlier_tries import Handled, all_handled
 from tessera.features.triage.root_causes import root_causes
 from tessera.features.user_tasks.destinations import Destinations, destinations
 from tessera.features.user_tasks.names import with_landings
+from tessera.library import team_report
 from tessera.service.http.responses import Response
+from tessera.service.pages.monitoring.joined_agents import read_agents
 from tessera.service.pages.page_request import PageActions, PageRequest, render
+from tessera.service.pages.page_store import with_store
 
 ATTENTION_CACHE_SECONDS: Final = 3  # how long the web UI caches its list of items that need attention
 CALLERS_MAX: Final = 1_000  # maximum number of cached summaries
@@ -67,6 +71,8 @@ class Attention(Struct, frozen=True):
     health: models.Health  # with the counts of `shown_counts`
     dismissed: dict[str, int]  # by queue
     destinations: Destinations
+    agents: AgentList
+    team: team_report.TeamReport
     as_of: str
     swarms: tuple[str, ...] = ()  # the names of the swarms that the key can see
 
@@ -92,7 +98,8 @@ class Attention(Struct, frozen=True):
         The navigation bar shows this number as a badge. It equals the sum of the counts in the headings of
         the overview page.
         """
-        return self.dead + self.question_count + len(self.stalled_queues) + len(self.lapsed_workers)
+        lists = (self.stalled_queues, self.lapsed_workers, self.team.stuck, self.team.unread)
+        return self.dead + self.question_count + sum(map(len, lists))
 
 
 class AttentionCache:
@@ -179,6 +186,12 @@ class AttentionCache:
             for name, queue in shown_counts(health.queues, handled).items()
             if grants.sees_queue(request.caller, name)
         }
+        shown = replace(health, queues=covered)
+        agents = await read_agents(self._actions, request)
+        team = await with_store(
+            self._actions, request, lambda store, _: team_report.read(store, agents, shown, paused)
+        )
+        alive = (workers.alive or {}) | {agent.name: True for agent in agents.running}
         stalled_queues = [
             StalledQueue(name, queue.ready, queue.oldest_ready_age_seconds, name in paused)
             for name, queue in covered.items()
@@ -197,10 +210,12 @@ class AttentionCache:
                 for worker in workers.workers
                 if worker.lapsed_at
                 and not (worker.tasks or worker.has_recovered)
-                and not (workers.alive or {}).get(worker.worker)
+                and not alive.get(worker.worker)
             ],
             busy_workers=[worker for worker in workers.workers if worker.tasks],
-            health=replace(health, queues=covered),
+            health=shown,
+            agents=agents,
+            team=team,
             dismissed={name: handled.dismissed[name] for name in covered},
             destinations=await self._actions.read(request, DESTINATIONS, None),
             as_of=failures.as_of,

@@ -11,6 +11,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.features.statistics.models import Series
 from tessera.service.http.responses import Response
 from tessera.service.pages.handlers import Handlers
+from tessera.service.pages.monitoring.joined_agents import read_agents
 from tessera.service.pages.monitoring.slow_workers import SlowWorker, high_failure_rate, slow_workers
 from tessera.service.pages.monitoring.sorting import ROWS_MAX, Sorting
 from tessera.service.pages.page_request import PageRequest, check_query
@@ -31,6 +32,7 @@ class WorkerRow(Struct, frozen=True):
     present: models.WorkerView | None
     slow: list[SlowWorker]
     is_alive: bool | None  # None if the worker does not announce itself
+    agent: models.AgentView | None  # set for a joined agent that is running
 
 
 class WorkersPage(Handlers):
@@ -55,9 +57,14 @@ class WorkersPage(Handlers):
         views = {view.worker: view for view in present.workers}
         now = rfc3339(self._actions.runtime.now_us())
         working = {name for name, view in views.items() if any(task.expires_at > now for task in view.tasks)}
-        alive = dict.fromkeys(views, False) | (present.alive or {}) | dict.fromkeys(working, True)
+        agents = await read_agents(self._actions, request)
+        joined = {agent.name: agent for agent in agents.running}
+        known = [*views, *(agent.name for agent in agents.known)]
+        alive = dict.fromkeys(known, False) | (present.alive or {}) | dict.fromkeys([*working, *joined], True)
         rows = [
-            WorkerRow(name, series.get(name), views.get(name), slow.get(name, []), alive.get(name))
+            WorkerRow(
+                name, series.get(name), views.get(name), slow.get(name, []), alive.get(name), joined.get(name)
+            )
             for name in sorted({*series, *views, *slow, *filter(alive.get, alive)})
             if name > beyond and (present.next is None or name <= present.next)
         ]
@@ -70,6 +77,7 @@ class WorkersPage(Handlers):
             request,
             "workers.html",
             rows=rows,
+            agents=agents,
             working=len(working),
             present=present,
             found=found,

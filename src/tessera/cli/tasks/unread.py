@@ -1,0 +1,69 @@
+"""`tessera tasks unread`: the results that have not reached the agents that asked for them."""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import click
+
+from tessera.cli.common import byte_streams, options
+from tessera.cli.common.command_lines import repeated
+from tessera.core.limits import PAGE_MAX
+from tessera.core.states import ENDED_STATES
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.models import SentTask
+
+
+@click.command()
+@click.option("--from", "sender", metavar="NAME", help="Only tasks that this agent delegated.")
+@click.option("--dismiss", is_flag=True, help="Mark them as read. Their senders then no longer get them.")
+@click.option("--json", "as_json", is_flag=True, help="Output one line of JSON per task.")
+@options.takes_store
+def unread(store: Tessera, sender: str | None, dismiss: bool, as_json: bool) -> None:
+    """Print the results that their senders have not read.
+
+    An agent that has delegated tasks gets their results when it is resumed. If it will not return, dismiss
+    them to remove them from `tessera status`. `tessera results` still has them.
+
+    \b
+    Example:
+      tessera tasks unread
+      tessera tasks unread --from laptop.api-claude-1 --dismiss
+    """
+    from tessera.cli.tasks import result_formats, waiting_hints
+    from tessera.cli.tasks.results import result_of_task
+
+    tasks = list(_ended(store, sender and waiting_hints.agents_of(store).listed.resolve(sender)))
+    results = (result for task in tasks for result in result_of_task(store, store.task(task.task_id)))
+    with byte_streams.opened(byte_streams.STANDARD) as file:
+        result_formats.WRITERS["json" if as_json else "text"](results, codecs.getwriter("utf-8")(file))
+        file.flush()
+    if dismiss:
+        _mark_read(store, tasks)
+    if as_json:
+        return
+    if not tasks:
+        options.hint("No unread results.")
+    elif not dismiss:
+        options.hint(f"\nIf the sender no longer needs them: {repeated('--dismiss')}")
+
+
+def _ended(store: Tessera, sender: str | None) -> Iterator[SentTask]:
+    after = None
+    while True:
+        page = store.sent_tasks(sender, PAGE_MAX, after)
+        yield from (task for task in page.tasks if task.state in ENDED_STATES)
+        after = page.next
+        if after is None:
+            return
+
+
+def _mark_read(store: Tessera, tasks: list[SentTask]) -> None:
+    for sender in {task.sender for task in tasks}:
+        task_ids = [task.task_id for task in tasks if task.sender == sender]
+        for first in range(0, len(task_ids), PAGE_MAX):
+            store.mark_sent_tasks(sender, task_ids[first : first + PAGE_MAX], unread=False)
