@@ -14,7 +14,8 @@ from tessera.wake.paths import make_private, state_directory
 
 RESTART_US: Final = 10_000_000  # between attempts
 LOG_BYTES_MAX: Final = 1 << 20  # a longer log is emptied at the next start
-_PRIVATE: Final = ("TESSERA_KEY", "CLAUDE_CODE_", "CLAUDECODE")  # prefixes of variables of just one session
+# Prefixes of the variables that belong to just one session.
+_PRIVATE: Final = ("TESSERA_KEY", "CLAUDE_CODE_", "CLAUDECODE", "CLAUDE_JOB_")
 
 
 def log_path(environ: Mapping[str, str] = os.environ) -> Path:

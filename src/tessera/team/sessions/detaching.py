@@ -11,6 +11,7 @@ from tessera.wake import addressing, states
 from tessera.wake.client import Client
 from tessera.wake.errors import NotFound
 from tessera.wake.paths import state_directory
+from tessera.wake.protocol import PROTOCOL
 from tessera.wake.reporting.presence import Member, Presence
 
 
@@ -56,4 +57,5 @@ def _member(presence: Presence, name: str, endpoint: dict[str, Any] | None) -> M
 
 def _response(client: Client, endpoint: dict[str, Any] | None, state: str) -> dict[str, Any]:
     client.call("sessions")  # makes the service read the new setting now
-    return {"state": state, "pending": endpoint["pending"] if endpoint else 0}
+    pending = endpoint["pending"] if endpoint else 0
+    return {"ok": True, "protocol": PROTOCOL, "op": "detach", "state": state, "pending": pending}

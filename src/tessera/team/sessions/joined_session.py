@@ -6,6 +6,7 @@ Why: docs/decisions/messages.md#each-joined-session-has-its-own-bridge
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
@@ -126,7 +127,8 @@ class JoinedSession(Conversation):
         agent.note_call(self._thread)
         self._membership.report()
         if self._needs_name():
-            self._follow(agent.sessions().get(self._thread))
+            with suppress(OSError):  # a full disk must not keep the agent from submitting
+                self._follow(agent.sessions().get(self._thread))
         stake = Stake.SENDER if tool in _SENDING_TOOLS else Stake.KNOWN
         if stake > self.member.stake:
             self._membership.report(stake=stake)
@@ -185,13 +187,16 @@ class JoinedSession(Conversation):
             self._membership.report(is_wakeable=False)
 
     def _needs_name(self) -> bool:
-        member = self.member
-        is_unchanged = (member.conversation, member.terminal) == (self.conversation(), self._terminal())
-        return not (is_unchanged and self.is_present and self.has_name)
+        has_changed = any(getattr(self.member, field) != value for field, value in self._location().items())
+        return has_changed or not self.has_name
 
-    def _terminal(self) -> Process | None:
-        session = self._session
-        return self.member.terminal if session is None else Process(session.pid, session.started)
+    def _location(self) -> dict[str, object]:
+        """Return the fields of `Member` that say where the conversation is now."""
+        fields = {"process": self._host.process, "conversation": self.conversation()}
+        if session := self._session:
+            fields["terminal"] = Process(session.pid, session.started)
+            fields["registration"] = Registration(session.home, session.session_id, session.place == "editor")
+        return fields
 
     def _take_name(self) -> None:
         session = self._session
@@ -199,11 +204,7 @@ class JoinedSession(Conversation):
         self._membership.take_name(
             self.earlier_conversations(),
             self._names_elsewhere or (),
-            process=self._host.process,
-            terminal=self._terminal(),
-            conversation=self.conversation(),
-            registration=session
-            and Registration(session.home, session.session_id, session.place == "editor"),
+            **self._location(),
             is_wakeable=session is not None and not session.trouble,
             problem=self._wake_problem,
         )

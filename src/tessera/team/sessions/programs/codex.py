@@ -54,7 +54,10 @@ class Codex(Agent):
             return SINGLE_RUN
         if self._serves_editor and not thread:
             return _UNUSED
-        return unrecognized(self.program, running_programs.version(self._process, self.program))
+        version = running_programs.version(self._process, self.program)
+        if self._is_shared and codex.diagnose(self._home) is None:  # it may be a subagent's server
+            return Problem(f"cannot be woken: no terminal of codex {version} shows it", needs_user=False)
+        return unrecognized(self.program, version)
 
     def note_call(self, thread: str) -> None:
         self._callers.add(thread)
