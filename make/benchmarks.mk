@@ -14,6 +14,7 @@ bench-service: .venv/dev wrk  ## measure the HTTP service
 	$(BIN)/python -m benchmarks.servers
 	$(BIN)/python -m benchmarks.admission
 	$(BIN)/python -m benchmarks.many_queues
+	$(BIN)/python -m benchmarks.recipients
 
 bench-data: .venv/dev  ## measure records, blobs, search, lite claims and large task files
 	$(BIN)/python -m benchmarks.store

@@ -264,3 +264,14 @@ def test_a_long_poll_waits_for_feed_items(service: RunningService) -> None:
     assert service.get(f"/v1/feeds/news?wait={FOREVER_SECONDS}").json["next"] == 1
     assert other.result().json["items"] == []
     assert service.get("/v1/feeds/news?after=1&wait=0.1").json["items"] == []
+
+
+def test_an_addressed_task_reaches_its_recipient_behind_other_waiting_claims(service: RunningService) -> None:
+    service.queue("addressed")
+    sender = waiting(service, "addressed", 1, addresses=["lead"])
+    plain = waiting(service, "addressed", 2)
+    recipient = waiting(service, "addressed", 3, addresses=["codex"])
+
+    for claim, fields in ((recipient, {"recipient": "codex"}), (plain, {"sender": "lead"}), (sender, {})):
+        task_id = service.enqueue("addressed", **fields)
+        assert claim.result().json["task_id"] == task_id

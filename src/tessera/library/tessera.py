@@ -262,7 +262,7 @@ class Tessera(
         Args:
             name: The queue's name.
             outlook: Also count `needs_person` and `upcoming`, which show whether a worker should wait.
-            by_recipient: Also count the ready tasks of each recipient, in `recipients`.
+            by_recipient: Also report `recipients` and `only_addressed`, which show whom the tasks are for.
 
         Returns:
             The numbers of `ready`, `leased`, `waiting` (for other tasks) and `parked` tasks.

@@ -17,11 +17,11 @@ from typing import Any, Final, TypeVar
 from msgspec import Struct
 
 from tessera.client import AsyncTessera
-from tessera.core.errors import TesseraError
+from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, KEY_REMINDER_SECONDS, SECOND_US
 from tessera.core.network.trace_context import carrying, current
 from tessera.core.runtime import Runtime
-from tessera.features.queue.models import Empty, Lease, Leases, QueueCounts
+from tessera.features.queue.models import Counts, Empty, Lease, Leases, QueueCounts
 from tessera.library import Tessera
 from tessera.worker.activity import has_too_many_threads
 from tessera.worker.attempt import Attempt, Handler, is_async
@@ -467,20 +467,40 @@ class WorkerRun:
         return leases
 
     async def _has_drained(self, slots: Slots) -> bool:
-        """Return True if `drain` is set and the queues have no ready, leased or waiting tasks."""
+        """Return True if `drain` is set and the queues have no unfinished tasks that this worker may get."""
         if not self._settings.drain or slots.claimed:
             return False
         response = await self._unless_stopped(self._async_store.counts())
         if response is None:
             return True
         named = [response.queues.get(name, QueueCounts()) for name in self._settings.queues]
-        if any(counts.ready or counts.leased for counts in named):
+        if any(counts.leased for counts in named):
+            return False
+        if await self._unless_stopped(self._is_all_addressed(response)):
+            return True
+        if any(counts.ready for counts in named):
             return False
         waiting = sum(counts.waiting for counts in named)
         if waiting and not self._has_reported_waits:
             self._has_reported_waits = True
             log.info("draining: %d waiting for an answer or another task (see `tessera status`)", waiting)
         return not waiting
+
+    async def _is_all_addressed(self, before: Counts) -> bool:
+        """Return True if tasks remain in the worker's queues, but each of them has a recipient."""
+        counts = {name: before.queues[name] for name in self._settings.queues if name in before.queues}
+        remaining = [name for name, each in counts.items() if each.ready or each.waiting]
+        if not remaining:
+            return False
+        try:
+            for name in remaining:
+                backlog = await self._async_store.backlog(name, by_recipient=True)
+                if not backlog.only_addressed:
+                    return False
+        except InvalidRequest:  # an older service has no recipients
+            return False
+        after = await self._async_store.counts()  # work may have moved between the queues meanwhile
+        return counts.items() <= after.queues.items()
 
     def _new_key(self) -> str:
         key = self._runtime.new_id("work:")

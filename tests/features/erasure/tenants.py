@@ -120,6 +120,7 @@ class Tenant:
         """Run a task whose resources have the marker."""
         self._enqueue(uses=[f"account:{self.marker}"], alone=[f"path:{self.marker}/a"])
         held = self._claim()
+        self.store.cancel(self._enqueue(sender=self.marker, recipient=self.marker), "not needed")
         self.store.start_step(*held, uses=[f"provider:{self.marker}"], permit=self.name)
         self._submit(held)
 

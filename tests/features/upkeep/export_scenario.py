@@ -24,7 +24,7 @@ CARRIED = (
     "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
     "object_heads", "blobs", "chunks", "transcripts", "steps", "step_blobs", "shared_limits",
     "task_waits", "group_members", "task_messages", "budgets", "task_labels", "budget_rules",
-    "removed_label_costs", "queue_settings", "removed_owners", "erased_versions",
+    "removed_label_costs", "queue_settings", "removed_owners", "erased_versions", "sent_tasks",
 )  # fmt: skip
 REBUILT = (
     "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",
@@ -270,6 +270,7 @@ class Scenario:
 
     def _chat(self) -> None:
         store = self.store
+        store.enqueue("work", {}, task_id="addressed", sender="lead", recipient="codex")
         store.define_budget("tenant", usd=5, tokens=90)
         lease = self.lease("chat", "work", budget_usd=0.5, budget_tokens=9, labels={"tenant": "ü"})
         held = "chat", lease.fencing_token

@@ -69,13 +69,14 @@ class Scenario(DataSteps):
         self.step("limit", lambda: store.define_limit("limited", resource="account:*", at_once=1))
         self.step("share", lambda: store.define_shared_limit("account:a", at_once=1))
         self.step("enqueue l1", lambda: store.enqueue(use, task_id="l1"))
-        self.step("enqueue l2", lambda: store.enqueue(use, task_id="l2"))
+        self.step("enqueue l2", lambda: store.enqueue(use, task_id="l2", sender="lead"))
         token = self.claim("l1", "limited")
         self.step("claim at the limit", lambda: store.claim("limited", "w"))
         self.finish_held("l1", token)
         self.step("pause an account", lambda: store.pause_starts("limited", 60, resource="account:a"))
         self.step("end the pause", lambda: store.pause_starts("limited", 0, resource="account:a"))
         self.finish("l2", "limited")
+        self.step("take over l2", lambda: store.mark_sent_tasks("heir", ["l2"], unread=True))
         self.step(
             "unshare",
             lambda: [store.remove_shared_limit(limit.resource) for limit in store.shared_limits().limits],

@@ -173,3 +173,11 @@ def missed_slots_of_one_schedule(fixture: QueueFixture, size: int) -> None:
     created = min(size, MISSED_SLOTS_MAX)
     assert fixture.counts() == nonzero(ready=min(1, created), waiting=max(0, created - 1))
     _pause_schedules(fixture, names)
+
+
+@case("mark_sent_tasks", "sent_tasks", maximum=limits.PAGE_MAX, error="task_ids")
+def take_over_sent_tasks(fixture: QueueFixture, size: int) -> None:
+    """Every task moves to the new sender's list."""
+    ids = fixture.ready(size, sender="lead", recipient="codex")
+    assert fixture.store.mark_sent_tasks(fixture.queue, ids, unread=True) == ids
+    assert [task.task_id for task in fixture.store.sent_tasks(fixture.queue, limits.PAGE_MAX).tasks] == ids

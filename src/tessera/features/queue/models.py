@@ -124,7 +124,7 @@ class AskBacklog(QueueRef, frozen=True):
     outlook: bool = False
     """Also count `needs_person` and `upcoming`, which show whether a worker should wait."""
     by_recipient: bool = False
-    """Also count `recipients`."""
+    """Also report `recipients` and `only_addressed`."""
 
 
 class Backlog(Answer, frozen=True):
@@ -153,6 +153,8 @@ class Backlog(Answer, frozen=True):
     """How many of the `ready` tasks sleep, or wait for a message, their budget or a step's limit."""
     recipients: dict[str, int] | UnsetType = UNSET
     """Counts by recipient of the `ready` tasks that have one and are not delayed."""
+    only_addressed: bool | UnsetType = UNSET
+    """True if every unfinished task has a recipient, so that other workers have nothing to wait for."""
 
 
 class DefineLimit(Model, frozen=True):

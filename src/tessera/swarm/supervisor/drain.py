@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from functools import cache, partial
 from typing import Final
 
+from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
@@ -42,12 +43,26 @@ class Drain:
         self._still_blocked: set[str] = set()  # tasks that were seen between two retries since then
 
     def is_empty(self) -> bool:
-        """Return True if no task is ready, running or waiting, including merge tasks."""
-        counts = self._store.counts().queues
-        return not any(
-            counts[name].ready or counts[name].leased or counts[name].waiting
-            for name in (*self._queues, *self._others)
-        )
+        """Return True if no task is ready, running or waiting, including merge tasks.
+
+        Tasks that wait for a recipient do not count, because the swarm never gets them.
+        """
+        before = self._store.counts().queues
+        counts = {name: before[name] for name in (*self._queues, *self._others)}
+        if any(each.leased for each in counts.values()):
+            return False
+        remaining = [name for name, each in counts.items() if each.ready or each.waiting]
+        if not remaining:
+            return True
+        if not all(map(self._is_all_addressed, remaining)):
+            return False
+        return counts.items() <= self._store.counts().queues.items()  # no work has moved meanwhile
+
+    def _is_all_addressed(self, queue: str) -> bool:
+        try:
+            return bool(self._store.backlog(queue, by_recipient=True).only_addressed)
+        except InvalidRequest:  # an older service has no recipients
+            return False
 
     def is_landing(self) -> bool:
         """Return True if a branch is being merged, or is ready to merge without a person's help."""

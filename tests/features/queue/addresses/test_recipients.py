@@ -158,6 +158,7 @@ def test_other_workers_do_not_wait_for_addressed_tasks(team):
 
     assert backlog.recipients == {"codex": 2, 'a"]': 1}
     assert (backlog.ready, backlog.upcoming, backlog.needs_person) == (4, {"k": 1}, 1)
+    assert not backlog.only_addressed
     assert not team.store.health().queues["q"].stalled
 
 

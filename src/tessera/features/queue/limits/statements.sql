@@ -851,11 +851,14 @@ where questions.question = h.question;
 -- name: next_ready_for
 -- row: TaskRow
 -- Get a recipient's next ready tasks in `lanes` (a JSON array). `key` comes from `recipients.index_key`.
-select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
+-- A join with `lanes`, or a condition without `* 1`, would let PostgreSQL scan the tasks of all recipients by lane.
+select t.*, (select l.kind from lanes l where l.lane = t.lane) as kind,
+  (select l.effect from lanes l where l.lane = t.lane) as effect,
+  null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
   null::bigint as expires_at, null::bigint as hard_expires_at
-from tasks t cross join lanes l on l.lane = t.lane + 0
+from tasks t
 where t.queue = :queue and t.state = 0 and t.due is null and instr(t.uses, '"~ *') > 0
-  and substr(t.uses, instr(t.uses, '"~ *')) = :key and t.lane + 0 in integers(:lanes)
+  and substr(t.uses, instr(t.uses, '"~ *')) = :key and t.lane * 1 in integers(:lanes)
 order by t.priority desc, t.created_at, t.task_id limit :limit;
 
 -- name: ready_by_recipient
@@ -863,3 +866,10 @@ order by t.priority desc, t.created_at, t.task_id limit :limit;
 -- Count a queue's ready tasks that have a recipient and no delay.
 select substr(uses, instr(uses, '"~ *')) as key, count(*) as tasks from tasks
 where queue = :queue and state = 0 and due is null and instr(uses, '"~ *') > 0 group by 1 order by 1;
+
+-- name: any_unaddressed
+-- row: Scalar
+-- Return a row if a queue has an unfinished task without a recipient.
+select 1 as value from lanes l where l.queue = :queue and (
+  select 1 from tasks t where t.lane = l.lane and t.state < 3 and instr(coalesce(t.uses, ''), '"~ *') = 0 limit 1) = 1
+limit 1;

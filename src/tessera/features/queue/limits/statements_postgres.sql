@@ -370,7 +370,7 @@ from json_array_elements_text(cast(:marked as json)) k (value);
 -- List ready tasks that no claim can find, because their group is missing or marked as empty.
 select 'task ' || t.task_id as thing, 'is ready, but cannot be claimed because its task group is missing or marked empty' as says
 from tasks t
-where t.state = 0 and t.due is null and t.uses is not null and (
+where t.state = 0 and t.due is null and t.uses is not null and strpos(t.uses, '"~ *') = 0 and (
   select coalesce(g.held <> '', true) from task_groups g where g.lane = t.lane and g.priority = t.priority
     and (md5(g.uses), g.uses) = (md5(t.uses), t.uses)) is not true;
 

@@ -176,8 +176,10 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
         held_back,
         needs or UNSET,
         suspended=row.suspended,
-        recipients=recipients.ready_counts(tx, queue) if request.by_recipient else UNSET,
     )
+    if request.by_recipient:
+        only_addressed = tx.one("any_unaddressed", queue=queue.queue) is None
+        counts = replace(counts, recipients=recipients.ready_counts(tx, queue), only_addressed=only_addressed)
     if not request.outlook:
         return counts
     if queue.paused:

@@ -1,0 +1,140 @@
+"""Senders and recipients in workers, commands, MCP tools and the inbox, and beside version 0.6."""
+
+import json
+import os
+import sys
+from contextlib import ExitStack
+from subprocess import PIPE, Popen, check_output
+
+import psycopg
+import pytest
+
+import tessera
+from tessera.core.models import decode
+from tessera.features.access.grants import OWNER
+from tessera.features.inbox.entries import entries
+from tessera.models import TaskBatch
+from tessera.swarm.supervisor.drain import Drain
+from tessera.testing_postgres import database
+from tessera.worker import Worker
+from tests.mcp.agent import Agent
+from tests.support.last_release import released_source
+
+pytestmark = pytest.mark.costly
+
+TASK = {"queue": "q", "kind": "k", "brief": {}}
+OLD_WORKER = """
+import sys, tessera
+
+with tessera.open(sys.argv[1]) as store:
+    print(store.define_queue("q").name)
+    sys.stdin.read()
+    store.requeue("dead")
+    store.edit_tasks(["edited"], priority=1)
+    while lease := store.claim("q", "old"):
+        print(lease.task_id)
+        store.submit(lease.task_id, lease.fencing_token, None, lease.task_id)
+    store.edit_tasks(["edited"], priority=2)
+"""
+
+
+@pytest.fixture
+def live(url):
+    """A store on the real clock, with the queue `q`."""
+    with tessera.open(url) as store:
+        store.define_queue("q")
+        yield store
+
+
+@pytest.fixture(params=["sqlite", "postgres"])
+def old_worker(request, tmp_path):
+    """A running worker of version 0.6, which waits for its input to end, and its store after the upgrade."""
+    with ExitStack() as stack:
+        url = str(tmp_path / "old.db")
+        if request.param == "postgres":
+            url = stack.enter_context(database(request.getfixturevalue("postgres")))
+        environment = os.environ | {"PYTHONPATH": str(released_source("03a7432c"))}
+        command = [sys.executable, "-uc", OLD_WORKER, url]
+        process = stack.enter_context(Popen(command, env=environment, stdin=PIPE, stdout=PIPE))
+        process.stdout.readline()
+        yield process, stack.enter_context(tessera.open(url))
+
+
+def test_version_0_6_claims_no_addressed_task_even_if_it_makes_it_ready(old_worker):
+    process, live = old_worker
+    live.enqueue(TASK, recipient="codex", task_id="dead")
+    live.claim("q", "w", addresses=["codex"])
+    live.submit("dead", 1, None, "i", ok=False, error="no", retry=False)
+    live.enqueue(TASK, task_id="plain", sender="lead")
+    live.enqueue(TASK, recipient="codex", depends_on=["plain"], alone=["src"])
+    live.enqueue(TASK, recipient="codex", task_id="edited")
+
+    assert process.communicate(timeout=60)[0] == b"plain\n"
+    assert process.returncode == 0
+
+    assert live.claim("q", "w") is None
+    for _ in range(3):
+        lease = live.claim("q", "w", addresses=["codex"])
+        live.submit(lease.task_id, lease.fencing_token, None, lease.task_id)
+        assert live.claim("q", "w", addresses=["claude"]) is None
+    assert live.verify().findings == []
+
+
+def test_draining_does_not_wait_for_a_recipient(live, world):
+    live.define_queue("q.landing")
+    live.enqueue(TASK, recipient="codex", depends_on=[live.enqueue(TASK, recipient="codex")])
+    own = live.enqueue(TASK, delay_seconds=0.2)
+    swarm = Drain(live, ["q"], world.runtime())
+    assert not swarm.is_empty()
+
+    worker = Worker("q", live)
+    worker.handles("k")(lambda lease, context: None)
+    worker.run(drain=True)
+
+    assert live.task(own).state == "done"
+    assert swarm.is_empty()
+
+
+def test_the_command_claims_as_a_recipient(url, live):
+    task_id = live.enqueue(TASK, recipient="codex")
+    output = check_output(
+        [sys.executable, "-m", "tessera", "claim", "q", "--as", "codex", "--json", "--store", url]
+    )
+    assert json.loads(output)["task_id"] == task_id
+
+
+def test_released_tools_reject_the_fields(store):
+    for form in ("all", "short-all"):
+        assert "Unknown field 'recipient'" in str(Agent(store, form)("enqueue", **TASK, recipient="codex"))
+    assert "Unknown field" in str(Agent(store, "all")("claim", queue="q", worker="w", addresses=["codex"]))
+
+
+def test_unset_fields_are_not_sent(store, monkeypatch):
+    requests = []
+    call = store.door.call
+    monkeypatch.setattr(store.door, "call", lambda verb, ask: requests.append(ask) or call(verb, ask))
+
+    store.enqueue("q", "words", sender=None)
+    store.enqueue(TASK, recipient=None)
+    store.enqueue_batch([{**TASK, "recipient": None}])
+    store.claimable("q")
+    store.claim("q", "w", addresses=[])
+    store.backlog("q")
+
+    fields = b"".join(requests)
+    assert fields
+    assert not [name for name in (b"sender", b"recipient", b"addresses") if name in fields]
+
+
+@pytest.mark.parametrize("url", ["postgres"], indirect=True)
+def test_the_inbox_stores_only_the_addresses_that_are_set(url, live):
+    tasks = [{**TASK, "sender": None}, {**TASK, "sender": "lead", "recipient": "codex"}]
+    batch = decode(json.dumps({"tasks": tasks}).encode(), TaskBatch)
+    plain, addressed = live.door._engine.read(entries, OWNER, batch).rows
+    assert json.loads(plain["payload"]).keys().isdisjoint({"sender", "recipient"})
+    with psycopg.connect(url) as application:
+        insert = "insert into inbox (task_id, payload, created_at) values ('t', %s, 0)"
+        application.execute(insert, (addressed["payload"],))
+
+    assert live.claim("q", "w", addresses=["codex"], wait_seconds=30).task_id == "t"
+    assert live.count_tasks() == len(live.sent_tasks("lead").tasks) == 1
