@@ -151,6 +151,8 @@ def test_every_list_is_paged_by_the_same_options() -> None:
     for row in lists:
         if row.name in ("topic_messages", "export_entries", "transcript", "steps", "group_results"):
             continue  # their commands read all pages
+        if row.name == "sent_tasks":
+            continue  # `status` summarises the first page, and `tasks unread` reads all
         if row.name == "task_messages":
             continue  # `tasks show` prints the newest page
         options = {

@@ -4,12 +4,16 @@ import os
 import re
 import shlex
 from concurrent.futures import ThreadPoolExecutor
+from io import StringIO
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from rich.console import Console
 
 import tessera
+from tessera.cli.monitoring import top_screen
+from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.core.errors import NotFound
 from tessera.library import team_report
 from tessera.messages import Mail
@@ -124,6 +128,16 @@ def test_views_show_addresses_instead_of_labels(cli, store):
     shown = cli("tasks", "show", task_id).stdout
     assert re.search(rf"from:? +{LEAD}\n *to:? +codex\n *labels:? +team=tax\n", shown)
     assert f"from {LEAD}, to codex" in cli("logs", task_id).stdout
+    assert "tessera work" not in shown + cli("results", "q").stderr
+
+
+def test_top_shows_names_and_tasks_in_80_columns(store, url, here):
+    agent = here.join("laptop.billing-api-codex-1", directory="/projects/billing-api", is_mail_only=True)
+    store.enqueue("q", "Review tax.py")
+    store.claim("q", agent.name)
+    screen = StringIO()
+    Console(width=80, file=screen).print(top_screen.body(read_dashboard(store, url=url), "", 80)[0])
+    assert re.search(f"{agent.name} +idle +Review tax.py +takes no tasks", screen.getvalue())
 
 
 def test_agents_of_a_service_are_listed_for_a_worker_key(cli, store, tmp_path):

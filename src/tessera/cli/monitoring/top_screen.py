@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 _HEADING_LINES: Final = 3  # lines above a section's first row: a blank line, the title and the column names
 _COLUMN_WIDTH: Final = 10  # terminal width needed per column; columns that do not fit are dropped
 _CELL_WIDTH_MAX: Final = 24  # maximum cell width, except in the column that fills the remaining space
+_DETAILS: Final = ("queues", "directory")  # columns that only a wide terminal shows
+_DETAILS_WIDTH_MIN: Final = 120
 _COLOURS: Final = {**STYLES, "asks": "yellow", "review": "yellow", "blocked": "yellow", "stalled": "yellow"}
 
 
@@ -72,14 +74,16 @@ def _section(section: Section, selected_id: str, width: int) -> RenderableType:
     if not section.rows:
         return Group(title, Text(f"  {section.empty}", no_wrap=True, overflow="ellipsis"))
     table = Table(box=None, pad_edge=False, expand="what" in section.columns, header_style="dim")
-    first, *others = section.columns[: max(width // _COLUMN_WIDTH, 2)]
+    wanted = [name for name in section.columns if name not in _DETAILS or width >= _DETAILS_WIDTH_MIN]
+    first, *others = shown = wanted[: max(width // _COLUMN_WIDTH, 2)]
     for name in (f"  {first}", *others):
         ratio, max_width = (1, None) if name == "what" else (None, min(_CELL_WIDTH_MAX, width // 4))
+        if name.strip() == "name":  # agents' names differ only at the end
+            max_width = width // 2
         table.add_column(name, no_wrap=True, overflow="ellipsis", ratio=ratio, max_width=max_width)
     for row in section.rows:
         mark, style = ("> ", "reverse") if row.id == selected_id else ("  ", "")
-        label, *cells = (
-            Text(shortened(cell, width), _COLOURS.get(cell, "")) for cell in row.cells[: len(others) + 1]
-        )
+        texts = [cell for name, cell in zip(section.columns, row.cells, strict=True) if name in shown]
+        label, *cells = (Text(shortened(cell, width), _COLOURS.get(cell, "")) for cell in texts)
         table.add_row(Text(mark) + label, *cells, style=style)
     return Group(title, table)

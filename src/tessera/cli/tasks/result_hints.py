@@ -36,7 +36,7 @@ def about_queue(store: Tessera, queue: str | None, *, is_empty: bool) -> None:
         unfinished = ", ".join(f"{number:,} {state}" for state, number in numbers.items() if number)
         if unfinished:
             options.hint(f"No results yet: {unfinished}." if is_empty else f"\nNot finished: {unfinished}.")
-            if queue and queued and not running and not _is_paused(store, queue):
+            if queue and queued and not running and _needs_worker(store, queue, queued):
                 work = command("work", queue, "--", "claude", "-p")
                 options.hint(f"If no worker is running, start one: {work}")
             else:
@@ -44,6 +44,13 @@ def about_queue(store: Tessera, queue: str | None, *, is_empty: bool) -> None:
         elif is_empty:
             enqueue = command("enqueue", queue or "jobs", "Say hello")
             options.hint(f"No tasks, so no results. Add one: {enqueue}")
+
+
+def _needs_worker(store: Tessera, queue: str, queued: int) -> bool:
+    addressed = 0
+    with suppress(TesseraError):  # an older service
+        addressed = sum((store.backlog(queue, by_recipient=True).recipients or {}).values())
+    return addressed < queued and not _is_paused(store, queue)
 
 
 def _is_paused(store: Tessera, queue: str) -> bool:

@@ -174,6 +174,8 @@ def _next_steps(task: models.TaskView) -> list[str]:
         return [f"tessera answer {name} allow", cancel]
     if (task.wait_reason or "").startswith("limit:"):
         return ["tessera limits show --all-queues", cancel]
+    if task.state == "ready" and task_addresses.recipient_of(task.labels):
+        return [f"tessera logs {name}", cancel]  # a worker would not get it
     claim = f"tessera work {task.queue} -- claude -p"
     if task.kind == LITE:
         claim = f"tessera lite claim-next {task.queue} --agent AGENT --idempotency-key KEY"

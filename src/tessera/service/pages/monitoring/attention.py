@@ -99,7 +99,7 @@ class Attention(Struct, frozen=True):
         the overview page.
         """
         lists = (self.stalled_queues, self.lapsed_workers, self.team.stuck, self.team.unread)
-        return self.dead + self.question_count + sum(map(len, lists))
+        return self.dead + self.question_count + sum(len(each) for each in lists)
 
 
 class AttentionCache:
