@@ -88,7 +88,7 @@ def install(
     tools: str,
     **flags: bool,
 ) -> None:
-    """Add Tessera's tools to Claude Code, Codex or opencode, or remove them.
+    """Add or remove Tessera's tools in Claude Code, Codex or opencode.
 
     With --queue, also define the queue, and give this repository one store. Agents that you then start in
     the repository join the queue, and are woken for its tasks. Nothing else has to be started. --remove
