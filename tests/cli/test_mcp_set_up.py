@@ -50,9 +50,9 @@ def run(home):
 
 
 def files(home):
-    """Return the files of the home, except the store's."""
+    """Return the files of the home, except the store's and the stored host name."""
     found = (path for path in home.rglob("*") if path.is_file() and "tessera" not in path.parent.name)
-    return {path: path.read_bytes() for path in found}
+    return {path: path.read_bytes() for path in found if path.parent.name != "hosts"}
 
 
 def install(run, client="claude", *options):
