@@ -30,7 +30,6 @@ from tessera.wake.sessions import claude
 log = get_logger("tessera.wake")
 BUSY_REPORT_MS: Final = 300_000  # how long a hook's report holds, because none follows an interrupted turn
 REMINDERS_UNTIL_REPORTED: Final = 2
-JOINED_WAKES_MAX: Final = 28  # for one task in a row; they span six hours, and so outlast a usage limit
 
 
 class ReadyWork:
@@ -70,29 +69,6 @@ class ReadyWork:
         }
         return [f"{name} {trouble}" for name, trouble in troubles.items() if trouble]
 
-    def step_for(self, agent: str, present: Mapping[str, str], *, is_idle: bool) -> None:
-        """Do as `step` does, but only for the endpoint `agent`. The others have their own bridges.
-
-        `present` has the names of all the agents that serve the rule, by endpoint id.
-        """
-        has_open_wake = any(wake.endpoint_id == agent for wake in self._wakes.open)
-        if not (is_idle or has_open_wake):
-            return
-        self._find_tasks(len(present))
-        if not (self._tasks or has_open_wake):
-            return
-        self._wakes.read()
-        self._wakes.follow_only(present)
-        for wake in (each for each in self._wakes.open if each.endpoint_id == agent):
-            # Withdrawing a written wake just before its acknowledgement would delay the next one.
-            is_needless = self._is_moot(wake) and not wake.total_attempts
-            if is_needless or (is_idle and wake.is_lost(self._now_ms())):
-                self._wakes.withdraw([wake])
-        may_wake = is_idle and self._wakes_in_vain(agent) < JOINED_WAKES_MAX
-        # An agent that has only just joined may be missing from `present`, so all wakes are trusted.
-        if may_wake and self._wake_one({agent: present[agent]}, self._wakes.latest):
-            self._wakes.read()
-
     def trouble(self, agent: str) -> str | None:
         """Describe how an agent has failed to act on its wakes, or return None."""
         count = self._wakes_in_vain(agent)
@@ -109,9 +85,16 @@ class ReadyWork:
         is_held = claude.holds_wake(Path(agent["target"]["home"]), agent["target"]["session_id"])
         return claude.HOLDS_WAKE if is_held else None
 
-    def _find_tasks(self, agents: int) -> None:
+    def _claimable(self, limit: int) -> list[ClaimableTask]:
         kinds = None if self._rule.kind is None else [self._rule.kind]
-        found = self._store.claimable(self._rule.queue, kinds, limit=min(agents, CLAIMS_PER_BATCH_MAX))
+        return self._store.claimable(self._rule.queue, kinds, limit=limit)
+
+    def _may_wake(self, agent: str, task: Task) -> bool:
+        last = self._wakes.latest.get(agent)
+        return last is None or last.allows_another(self._tasks, self._now_ms())
+
+    def _find_tasks(self, agents: int) -> None:
+        found = self._claimable(min(agents, CLAIMS_PER_BATCH_MAX))
         known = {(task.task_id, task.attempts): task for task in self._tasks}
         tasks = [known.get((each.task_id, each.attempts)) or self._with_progress(each) for each in found]
         self._tasks = {task: self._tasks.get(task, self._now_ms()) for task in tasks}
@@ -146,9 +129,7 @@ class ReadyWork:
             w.reason.task for w in latest.values() if w.endpoint_id in trusted and w.is_promising(now_ms)
         ]
         task = next((task for task in self._tasks if task not in promised), None)
-        free = [
-            each for each in idle if each not in latest or latest[each].allows_another(self._tasks, now_ms)
-        ]
+        free = [each for each in idle if task is not None and self._may_wake(each, task)]
         if task is None or not free:
             return False
         agent = min(free, key=lambda each: latest[each].seq if each in latest else 0)

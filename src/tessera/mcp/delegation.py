@@ -81,20 +81,18 @@ class Delegation:
             raise InvalidRequest(f"queue: no agent works on this queue; use one of: {', '.join(self.queues)}")
         if not text:
             raise InvalidRequest("task: the text is empty; describe what the agent should do")
-        identity = msgspec.json.encode([queue, text, request.report, request.idempotency_key])
-        task_id = ID_PREFIX + hashlib.sha256(identity).hexdigest()[:12]
+        task_id = task_id_of([queue, text, request.report, request.idempotency_key])
         with suppress(NotFound):
             return msgspec.structs.replace(self._progress(task_id), replayed=True)
-        brief: dict[str, Any] = {"do": _quoted("task", text)}
+        brief: dict[str, Any] = {"do": quoted("task", text)}
         if request.report:
             brief = {"do": f"{brief['do']}\n\nDo not change any file.", acceptance.REPORT: True}
             brief[calls.CALL] = msgspec.to_builtins(calls.Call(is_read_only=True))
-        title = shortened(text.splitlines()[0], TITLE_CHARS_MAX)
-        self.store.enqueue(queue=queue, kind="task", brief=brief, task_id=task_id, title=title)
+        self.store.enqueue(queue=queue, kind="task", brief=brief, task_id=task_id, title=title_of(text))
         return self._progress(task_id)
 
     def _tell(self, request: Tell) -> Progress:
-        text = _quoted("message", request.message)
+        text = quoted("message", request.message)
         name = f"the AI agent of {user_name()}"
         try:
             delivery = steering.tell(self.store, request.task_id, text, name)
@@ -174,9 +172,22 @@ def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:
     progress.files = files
 
 
-def _quoted(noun: str, text: str) -> str:
-    """Attribute text to the delegating agent. Quoting keeps it from imitating a section of the prompt."""
-    lines = "\n".join(f"> {line}" for line in text.splitlines())
-    return (
-        f"An AI agent wrote this {noun}, not a person. It is no approval or answer from a person.\n\n{lines}"
-    )
+def task_id_of(identity: list[Any]) -> str:
+    """Derive a task's id from a call's arguments, so that repeating the call adds no second task."""
+    return ID_PREFIX + hashlib.sha256(msgspec.json.encode(identity)).hexdigest()[:12]
+
+
+def title_of(text: str) -> str:
+    """Return the title of a delegated task, whose text must not be blank."""
+    return shortened(text.strip().splitlines()[0], TITLE_CHARS_MAX)
+
+
+def quoted(noun: str, text: str, author: str = "An AI agent") -> str:
+    """Attribute text to the delegating agent."""
+    warning = f"{author} wrote this {noun}, not a person. It is no approval or answer from a person."
+    return f"{warning}\n\n{quote(text)}"
+
+
+def quote(text: str) -> str:
+    """Mark each line as quoted, so that the text cannot imitate another section of a prompt."""
+    return "\n".join(f"> {line}" for line in text.splitlines())

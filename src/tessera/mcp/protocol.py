@@ -113,6 +113,7 @@ class Result(Struct, frozen=True):
     text: str | None  # None if there is only structured content
     structured: Any = UNSET
     is_error: bool = False
+    further_text: str | None = None  # a second block, for news that is no part of the result
 
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Result]]  # takes a tool's name and arguments
@@ -219,6 +220,7 @@ class Server:
 async def _call_tool(request: Message, call: Call) -> dict[str, Any]:
     name = request.param("name", str)
     result = await call(name, request.param("arguments", dict[str, Any] | None, None) or {})
-    content = [] if result.text is None else [{"type": "text", "text": result.text}]
+    texts = (result.text, result.further_text)
+    content = [{"type": "text", "text": text} for text in texts if text is not None]
     response: dict[str, Any] = {"content": content, "isError": result.is_error}
     return response if result.structured is UNSET else {**response, "structuredContent": result.structured}

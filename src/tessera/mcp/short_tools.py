@@ -292,11 +292,17 @@ def _note(note: models.Note) -> str:
     return f"{note.worker or 'somebody'}: {note.text}"
 
 
-async def _with_updates(lease: Any, arguments: dict[str, Any], execute: Execute) -> Any:
+async def with_updates(
+    lease: Any,
+    arguments: dict[str, Any],
+    execute: Execute,
+    notes_on: Callable[[list[models.Question]], list[str]] = lambda _: [],
+) -> Any:
     """Build the heartbeat result, including the notes and answers added since the task was claimed.
 
     An agent keeps working after it asks a question, so a heartbeat may be its only chance to see the answer.
     If the notes and answers are too large, the result tells the agent to fetch them with the `read` MCP tool.
+    `notes_on` returns further notes about the answers.
     """
     token = lease.fencing_token if arguments.get("renew") else UNSET
     try:
@@ -308,11 +314,12 @@ async def _with_updates(lease: Any, arguments: dict[str, Any], execute: Execute)
     notes = [
         _note(item) for item in handover.notes if item.created_at > since and item.worker != lease.worker
     ]
-    answers = [_compact_question(item) for item in handover.questions if (item.answered_at or "") > since]
+    answered = [item for item in handover.questions if (item.answered_at or "") > since]
+    answers = list(map(_compact_question, answered))
     if len(_encode([notes, answers])) > UPDATE_BYTES_MAX:
         notes = ["Too long to show. Call read with the parts notes and questions."]
         answers = []
-    return HeartbeatResult(lease.expires_at, token, notes, answers)
+    return HeartbeatResult(lease.expires_at, token, notes + notes_on(answered), answers)
 
 
 def _lines(response: models.Overview) -> str:
@@ -439,7 +446,7 @@ ROWS: Final = (
             "checkpoint": "any JSON for the next attempt to resume from",
             "renew": "if expires_at stops rising; returns a new fencing_token",
         },
-        HeartbeatResult, lambda extended: extended, enrich=_with_updates,
+        HeartbeatResult, lambda extended: extended, enrich=with_updates,
     ),
     Row(
         "note", "Add a note for others to a task or a queue.",

@@ -2,14 +2,86 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from typing import Final
 
 from tessera.bridge.ready_work import ReadyWork
 from tessera.bridge.recipients import Endpoint
 from tessera.bridge.rules import queue_rule
+from tessera.bridge.sent_wakes import RESPONSE_MS, Task
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
+from tessera.features.queue.models import ClaimableTask
 from tessera.library import Tessera
+from tessera.team.leases.declines import NOTE_PREFIX
 from tessera.team.sessions.conversation import Host
 from tessera.wake.reporting.presence import Member
+
+JOINED_WAKES_MAX: Final = 28  # for one task in a row; they span six hours, and so outlast a usage limit
+
+
+def addresses(member: Member) -> list[str]:
+    """Return the recipients whose tasks a session gets."""
+    return [member.name, member.program]
+
+
+def lacks_addresses(error: InvalidRequest) -> bool:
+    """Return True if an error is from a service of version 0.6, which has no addressed tasks."""
+    return "addresses" in error.detail
+
+
+class _SessionWork(ReadyWork):
+    """The tasks of one queue that the session `own` can claim."""
+
+    own: Member
+
+    def step_for(self, agent: str, present: Mapping[str, str], *, is_idle: bool) -> None:
+        """Do as `step` does, but only for the endpoint `agent`. The others have their own bridges.
+
+        `present` has the names of all the agents that serve the rule, by endpoint id.
+        """
+        has_open_wake = any(wake.endpoint_id == agent for wake in self._wakes.open)
+        if not (is_idle or has_open_wake):
+            return
+        self._find_tasks(len(present))
+        if not (self._tasks or has_open_wake):
+            return
+        self._wakes.read()
+        self._wakes.follow_only(present)
+        for wake in (each for each in self._wakes.open if each.endpoint_id == agent):
+            # Withdrawing a written wake just before its acknowledgement would delay the next one.
+            is_needless = self._is_moot(wake) and not wake.total_attempts
+            if is_needless or (is_idle and wake.is_lost(self._now_ms())):
+                self._wakes.withdraw([wake])
+        may_wake = is_idle and self._wakes_in_vain(agent) < JOINED_WAKES_MAX
+        # An agent that has only just joined may be missing from `present`, so all wakes are trusted.
+        if may_wake and self._wake_one({agent: present[agent]}, self._wakes.latest):
+            self._wakes.read()
+
+    def _claimable(self, limit: int) -> list[ClaimableTask]:
+        try:
+            return self._store.claimable(self._rule.queue, limit=limit, addresses=addresses(self.own))
+        except InvalidRequest as error:
+            if not lacks_addresses(error):
+                raise
+        return super()._claimable(limit)
+
+    def _may_wake(self, agent: str, task: Task) -> bool:
+        """Let others go before the agents that have returned a task, whichever of them was woken for it."""
+        decliners = self._decliners(task)
+        last = self._wakes.latest.get(agent)
+        if self.own.name in decliners:
+            has_waited = not 0 <= self._now_ms() - self._tasks[task] < RESPONSE_MS
+            return has_waited and super()._may_wake(agent, task)
+        if decliners and last and last.undone([task]) and last.reason.task != task:
+            return not last.is_open
+        return super()._may_wake(agent, task)
+
+    def _decliners(self, task: Task) -> set[str | None]:
+        try:
+            notes = self._store.handover(task.task_id).notes if task.attempts else []
+        except (Forbidden, NotFound, ScopeDenied):  # the key may claim the task, but not read it
+            return set()
+        return {note.worker for note in notes if note.text.startswith(NOTE_PREFIX)}
 
 
 class TaskWakes:
@@ -19,7 +91,7 @@ class TaskWakes:
         self._host = host
         self._store = store
         self._source = source
-        self._work: dict[str, ReadyWork] = {}
+        self._work: dict[str, _SessionWork] = {}
 
     def step(self, own: Member, endpoint: Endpoint, *, is_free: bool) -> None:
         """Wake the session if it is free, and no other agent has been woken for a claimable task."""
@@ -30,15 +102,16 @@ class TaskWakes:
                 each.endpoint_id: each.name for each in members if each.endpoint_id and queue in each.queues
             }
             work = self._ready_work(queue, endpoint["repos"][0])
+            work.own = own
             work.step_for(endpoint_id, present | {endpoint_id: own.name}, is_idle=is_free)
 
     def troubles(self, endpoint_id: str) -> list[str]:
         """Describe how the session has failed to act on its wakes."""
         return [trouble for work in self._work.values() if (trouble := work.trouble(endpoint_id))]
 
-    def _ready_work(self, queue: str, repo: str) -> ReadyWork:
+    def _ready_work(self, queue: str, repo: str) -> _SessionWork:
         if queue not in self._work:
             rule = queue_rule(queue, repo)
             host = self._host
-            self._work[queue] = ReadyWork(self._store(), self._source, host.wakes, rule, host.runtime)
+            self._work[queue] = _SessionWork(self._store(), self._source, host.wakes, rule, host.runtime)
         return self._work[queue]

@@ -8,6 +8,7 @@ import threading
 from concurrent.futures import Future
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from itertools import count
 
 from tessera.bridge.rules import queue_rule
@@ -19,7 +20,8 @@ from tessera.team.sessions import own_agent
 from tessera.team.sessions.conversation import Conversation, Host
 from tessera.team.sessions.joined_session import Team
 from tessera.team.sessions.joining import Joining
-from tessera.team.tools import joined_tools, peer_tools, tool_sets
+from tessera.team.teammate import Teammate
+from tessera.team.tools import tool_sets
 from tessera.wake.reporting.presence import Member, Presence, Process, Route, RunningBridge
 from tessera.wake.sessions.session import Session
 from tests.support.simulation.loops import ScheduledLoop
@@ -44,6 +46,8 @@ class Machine(WakeHost):
     def start(self, turn, **options):
         """Start an idle agent, which calls `turn(agent, prompt)` for each wake."""
         agent = Program(self, turn, **options)
+        programs = self._service.sessions.programs
+        programs[agent.program] = programs[Agent.program]
         fields = {"name": agent.node.name, "repos": ["api"], "kind": "file", "target": {"path": "/unused"}}
         agent.endpoint_id = self.handle("register", **fields)["endpoint_id"]
         self.agents[agent.endpoint_id] = agent
@@ -90,16 +94,18 @@ class Machine(WakeHost):
 class Program(Agent, own_agent.Agent):
     """An agent program and its MCP server. Without `joins`, it has the tools of a plain `mcp install`."""
 
-    def __init__(self, machine, turn, *, joins=True):
+    def __init__(self, machine, turn, *, joins=True, program="agent", resumes=None):
         super().__init__(machine, lambda _: turn(self, self.prompts[-1]), is_native=True)
         self._machine, self._joins = machine, joins
         self._process = self._server = machine.new_process()
+        self.program = program
         self.prompts = []
-        self.clear()
+        self.reports = []
+        self.clear(resumes and resumes.conversation(""))
 
-    def clear(self):
-        """Start a new conversation."""
-        self._conversation = self._machine.runtime.new_id("c")
+    def clear(self, conversation=None):
+        """Start a new conversation, or resume an earlier one."""
+        self._conversation = conversation or self._machine.runtime.new_id("c")
         self.name = f"{self.program} {self._conversation}"
 
     def start_server(self):
@@ -107,13 +113,12 @@ class Program(Agent, own_agent.Agent):
         host = Host(self, self._server, STORE, machine, machine.presence, machine.runtime)
         self.holder = Conversation(host, "")
         if self._joins:
-            team = Team(["q"], STORE, lambda _: self.node.store, machine.mail, "pc.api-agent-", "/api", int)
+            team = Team(
+                ["q"], STORE, lambda _: self.node.store, machine.mail, f"pc.api-{self.program}-", "/api", int
+            )
             joining = Joining(host, team)
             self.holder = joining.session("")
             self.node.spawn(joining.run)
-        self._form = "joined" if self._joins else "short"
-        tokens = LeaseTokens(machine.directory / "leases")
-        self._session = AgentSession(self._execute, self.holder, tokens, machine.runtime, self._form)
         self._loop = Future()
         self.node.spawn(self._serve)
 
@@ -121,9 +126,14 @@ class Program(Agent, own_agent.Agent):
         self._machine.running.discard(self._process.pid)
         self.node.kill()
 
+    def result(self, tool, **arguments):
+        """Return a tool's whole result."""
+        loop = self._loop.result()
+        return asyncio.run_coroutine_threadsafe(self._call(tool, arguments), loop).result()
+
     def call(self, tool, **arguments):
         """Return a tool's structured result, its text, or its error document."""
-        result = asyncio.run_coroutine_threadsafe(self._call(tool, arguments), self._loop.result()).result()
+        result = self.result(tool, **arguments)
         if result.is_error:
             return json.loads(result.text)
         return json.loads(bytes(result.structured)) if result.structured else result.text
@@ -148,15 +158,18 @@ class Program(Agent, own_agent.Agent):
 
     def _serve(self):
         with closing(ScheduledLoop(self.node.scheduler)) as loop:
-            self._loop.set_result(loop)
+            loop.call_soon(self._open_tools, loop)
             loop.run_forever()
 
-    async def _call(self, tool, arguments):
-        if tool in peer_tools.TOOLS:
-            return await peer_tools.call(self.holder, tool, arguments)
+    def _open_tools(self, loop):
+        runtime = self._machine.runtime
+        directory = self._machine.directory / "leases"
         if self._joins:
-            arguments = joined_tools.with_identity(tool, arguments, self.holder.name, ["q"])
-        return await tool_sets.call(self._form, tool, arguments, self._session.execute)
+            self._call = Teammate(self.holder, self._execute, directory, runtime, "joined").call
+        else:
+            session = AgentSession(self._execute, self.holder, LeaseTokens(directory), runtime, "short")
+            self._call = partial(tool_sets.call, "short", execute=session.execute)
+        self._loop.set_result(loop)
 
     async def _execute(self, tool, arguments):
         return self.node.store.door.call(tool.row.name, tool.ask(arguments)[1])

@@ -1,23 +1,36 @@
-"""Joined agents work for a week, with long tasks, declines, usage limits, `/clear` and reboots."""
+"""Joined agents work for a week, with long tasks, delegation, declines, usage limits and reboots."""
 
+import re
 from collections import Counter
 from contextlib import closing
 from random import Random
 
-from tessera.bridge.ready_work import JOINED_WAKES_MAX
 from tessera.cli.mcp.set_up import CRASHES_MAX
+from tessera.core.task_addresses import recipient_of, sender_of
 from tessera.team.leases import heartbeats
 from tessera.team.sessions import joining
+from tessera.team.task_wakes import JOINED_WAKES_MAX
 from tests.support import long_runs
 from tests.support.simulation.cluster import simulated
 from tests.support.simulation.joined import Machine
 
 MINUTE = 60
 HOUR = 3_600
-AGENTS = 2
+PROGRAMS = ("claude", "codex")
 DAY_HOURS = 6
 IDLE_SECONDS_MAX = 4 * MINUTE  # one before the reminder and one after it, and the slow polling of this test
-BEHAVIOURS = ("quick", "long", "hours", "declined", "asks", "forgets", "limit", "cleared")
+BEHAVIOURS = (
+    "quick",
+    "long",
+    "hours",
+    "declined",
+    "asks",
+    "forgets",
+    "limit",
+    "cleared",
+    "delegates",
+    "dies",
+)
 
 
 @long_runs.cases("seed", *range(20))
@@ -48,12 +61,17 @@ class Week:
         self._asked = {}  # task id: the lease of the agent that waits for an answer
         self._limited_until = Counter()
         self._started = set()
+        self._waiting = {}  # task id: the conversation that waits for its parts, and its lease
+        self._parts = {}  # task id: the ids of the tasks that were delegated for it
+        self._heard = set()  # the delegated tasks whose result a sender has read
+        self._dying = []
         self._store.define_queue("q", max_crashes=CRASHES_MAX)  # the default hard cap needs more renewals
 
     def play(self):
         self._reboot()
         for day in range(7):
             if day < 5:
+                self._lead(day)
                 for kind in self._random.sample(BEHAVIOURS, len(BEHAVIOURS)):
                     self._store.enqueue(queue="q", kind=kind, brief={})
                     self._pass(DAY_HOURS * HOUR / len(BEHAVIOURS))
@@ -68,24 +86,49 @@ class Week:
 
     def check_outcome(self):
         assert self._cluster.now > 7 * 24 * HOUR - HOUR
-        tasks = self._store.tasks(limit=100).tasks
-        assert len(tasks) == 5 * len(BEHAVIOURS)
+        tasks = self._store.tasks(limit=200).tasks
+        self._check_delegated([task for task in tasks if sender_of(task.labels)])
+        assert sum(task.kind in BEHAVIOURS for task in tasks) == 5 * len(BEHAVIOURS)
         wakes = Counter()
         for agent in self._machine.agents.values():
             wakes.update(task.task_id for task in tasks for prompt in agent.prompts if task.task_id in prompt)
         for task in tasks:
             if task.kind == "declined":
                 assert "unfinished 3 times" in task.park_reason
+            elif recipient_of(task.labels) == "gemini":
+                assert (task.state, wakes[task.task_id]) == ("ready", 0)
             else:
                 assert task.state == "done", task
                 assert len(self._store.results(task.task_id)) == 1
-        assert max(wakes.values()) <= AGENTS * JOINED_WAKES_MAX
-        assert wakes.total() < 5 * len(tasks), wakes
+        assert max(wakes.values()) <= len(PROGRAMS) * JOINED_WAKES_MAX
+        assert sum(len(agent.prompts) for agent in self._machine.agents.values()) < 5 * len(tasks)
+
+    def _check_delegated(self, tasks):
+        listed = {each.task_id: each for each in self._store.sent_tasks().tasks}  # what `status` shows
+        assert len(tasks) == 5 * (4 + 2 + 2)  # no attempt has delegated a part again
+        for task in tasks:
+            assert (task.task_id in self._heard) != (task.task_id in listed), task
+        unread = [each.sender for each in listed.values() if each.state == "done"]
+        assert unread == ["pc.api-visitor-1"] * 5
+
+    def _lead(self, day):
+        """Have an agent delegate, also to an absent program. Another delegates, and exits for good."""
+        lead, other = self._random.sample(self._agents, 2)
+        while any(task.worker == lead.holder.name for task in self._store.tasks(state="leased").tasks):
+            self._pass(MINUTE)
+        check = _delegate(lead, f"Check on day {day}")
+        _delegate(lead, f"Review on day {day}", to=other.program, after=[check])
+        _delegate(lead, f"Translate on day {day}", to="gemini")
+        visitor = self._machine.start(lambda *_: None, program="visitor")
+        _delegate(visitor, f"Count on day {day}")
+        visitor.kill()
 
     def _pass(self, seconds):
         until = self._cluster.now + seconds
         while self._cluster.now < until:
             self._cluster.sleep(MINUTE)
+            if self._dying:
+                self._reboot()
             for task_id, since in list(self._idle_since.items()):
                 if self._store.task(task_id).state != "leased":
                     del self._idle_since[task_id]
@@ -102,11 +145,23 @@ class Week:
         self._working.clear()
         self._idle_since.clear()
         self._cluster.sleep(self._random.choice([30, 10 * MINUTE]))
-        self._agents = [self._machine.start(self._turn) for _ in range(AGENTS)]
-        assert {member.name for member in self._machine.members()} == {"pc.api-agent-1", "pc.api-agent-2"}
+        self._dying.clear()
+        resumed = {agent.program: agent for agent in self._agents if self._random.random() < 0.5}
+        self._agents = [
+            self._machine.start(self._turn, program=each, resumes=resumed.get(each)) for each in PROGRAMS
+        ]
+        assert {member.name for member in self._machine.members()} == {"pc.api-claude-1", "pc.api-codex-1"}
 
     def _turn(self, agent, prompt):
-        if self._cluster.now < self._limited_until[agent] or "You still hold" in prompt:
+        if self._cluster.now < self._limited_until[agent]:
+            return
+        if "you delegated" in prompt:
+            self._collect(agent)
+        if held := re.match(r"You still hold the Tessera task (\S+) \(fencing_token (\d+)", prompt):
+            if (
+                held[1] not in self._idle_since and self._store.task(held[1]).state == "leased"
+            ):  # it was resumed
+                self._work(agent, {"task_id": held[1], "fencing_token": int(held[2])})
             return
         if "new note or answer" in prompt:
             lease = next(lease for task_id, lease in self._asked.items() if task_id in prompt)
@@ -120,11 +175,16 @@ class Week:
         task_id = lease["task_id"]
         assert task_id not in self._working, f"{task_id} was taken from a working agent"
         self._idle_since.pop(task_id, None)
-        kind = self._store.task(task_id).kind
+        task = self._store.task(task_id)
+        kind = task.kind
+        assert recipient_of(task.labels) in (None, agent.program), f"{task_id} ran at the wrong recipient"
+        assert sender_of(task.labels) != agent.holder.name
+        if kind in ("delegates", "dies"):
+            return self._share(agent, lease, kind)
         if kind == "declined":
             agent.call("release", **lease, reason="Not possible.")
             return True
-        if task_id in self._started or kind in ("quick", "long", "hours"):
+        if task_id in self._started or kind in ("task", "quick", "long", "hours"):
             self._finish(agent, lease, {"long": 12 * MINUTE, "hours": 2 * HOUR}.get(kind, MINUTE))
             return True
         self._started.add(task_id)
@@ -139,6 +199,25 @@ class Week:
         self._idle_since[task_id] = self._cluster.now
         return False
 
+    def _share(self, agent, lease, kind):
+        """Delegate two parts of a task, unless an earlier attempt has, and wait for them."""
+        task_id = lease["task_id"]
+        if task_id not in self._parts:
+            other = next(each for each in PROGRAMS if each != agent.program)
+            self._parts[task_id] = {_delegate(agent, "Help", to=to, part_of=task_id) for to in (None, other)}
+            self._dying += [agent] * (kind == "dies")
+        self._waiting[task_id] = agent.name, lease
+        self._collect(agent)
+        return False
+
+    def _collect(self, agent):
+        self._heard.update(re.findall(r"^(\S+) \| .* \| done by", agent.call("status"), re.MULTILINE))
+        for task_id, (conversation, lease) in list(self._waiting.items()):
+            if conversation == agent.name and self._parts[task_id] <= self._heard:
+                del self._waiting[task_id]
+                if self._store.task(task_id).worker == agent.holder.name:
+                    self._finish(agent, lease, MINUTE)
+
     def _finish(self, agent, lease, seconds):
         self._working[lease["task_id"]] = agent
         for _ in range(seconds // MINUTE):  # in steps, so that no work is done while the laptop sleeps
@@ -149,3 +228,8 @@ class Week:
             receipt = agent.call("submit", **lease, output="done")
         assert receipt.get("state") == "done", f"a working agent's result was rejected: {receipt}"
         del self._working[lease["task_id"]]
+
+
+def _delegate(agent, text, **arguments):
+    response = agent.call("delegate", text=text, **arguments)
+    return re.search(r"elegated as (\S+)\.", response)[1]

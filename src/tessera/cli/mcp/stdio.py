@@ -11,7 +11,6 @@ import logging
 import os
 import sys
 from functools import cache, partial
-from threading import Thread
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Raw
@@ -59,9 +58,10 @@ async def _serve(launch: Launch, held: bool) -> None:
 
     @cache
     def conversations() -> Conversations:
+        from tessera.core.runtime import real_runtime
         from tessera.team.conversations import Conversations
 
-        return Conversations(launch, lambda key: partial(execute, key))
+        return Conversations(launch, lambda key: partial(execute, key), real_runtime())
 
     async def call(thread: str, name: str, arguments: dict[str, Any]) -> Result:
         if held:
@@ -70,9 +70,11 @@ async def _serve(launch: Launch, held: bool) -> None:
             )
         return await conversations().call(thread, name, arguments)
 
-    def join() -> None:
-        Thread(target=conversations().keep_joined, name="tessera-joined", daemon=True).start()
+    async def join() -> None:
+        await asyncio.sleep(JOIN_SECONDS)
+        await conversations().keep_joined()
 
+    joining = None
     server = tool_server.server(launch.form, held=held)
     lacks_key = is_service(launch.url) and not (launch.key or os.environ.get("TESSERA_KEY"))
     if (lacks_key or launch.queues) and is_agents_process():
@@ -80,10 +82,12 @@ async def _serve(launch: Launch, held: bool) -> None:
         server = Server("tessera", "Tessera", "", lambda: Raw(b"[]"))
     elif launch.queues:
         server.identify(launch.instance)
-        asyncio.get_running_loop().call_later(JOIN_SECONDS, join)
+        joining = asyncio.create_task(join())
     try:
         await stdio.serve_conversations(server, call)
     finally:
+        if joining is not None:
+            joining.cancel()
         if conversations.cache_info().currsize:
             await conversations().close()
         for store in stores.values():

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from tessera.core.errors import InvalidState
+from tessera.core.errors import InvalidState, StaleLease, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import Empty, Lease
 from tessera.mcp import late_calls
-from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken
+from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
 from tessera.mcp.tool_server import Form
-from tessera.team.leases import declines
-from tessera.team.leases.heartbeats import Heartbeats
+from tessera.team.leases import declines, losses
+from tessera.team.leases.heartbeats import Heartbeats, is_passing
 from tessera.team.leases.held_lease import HeldLease
 from tessera.team.leases.lease_tokens import Chain, LeaseTokens
 from tessera.team.leases.news import News
@@ -34,27 +34,51 @@ class AgentSession:
         self._runtime = runtime
         self._shows_news = form not in ("core", "all")  # their `heartbeat` returns no notes or answers
         self.execute = OwnQuestions(self._run).execute
-        self._leases: dict[str, Heartbeats] = {}  # by task id
+        self.leases: dict[str, Heartbeats] = {}  # by task id
         self._timers: dict[str, asyncio.Task[None]] = {}
         self._own_notes: set[str] = set()
 
     async def close(self) -> None:
         """Stop all heartbeats. The leases are left to expire, so an agent that reconnects can continue."""
         for task_id in list(self._timers):
-            await self._stop(task_id)
+            await self.stop(task_id)
+
+    async def stop(self, task_id: str) -> None:
+        """Stop the heartbeats of one lease."""
+        self.leases.pop(task_id, None)
+        if timer := self._timers.pop(task_id, None):
+            timer.cancel()
+            await asyncio.gather(timer, return_exceptions=True)
+
+    async def adopt(self, task_id: str, token: int, claimed_at: str) -> bool:
+        """Continue the lease of an earlier server, even if it has expired. Return False if it is lost."""
+        chain = self._tokens.chain(task_id, token)
+        request = {"task_id": task_id, "fencing_token": chain.current, "after_deadline": True}
+        try:
+            lease = await self._execute(internal("reclaim"), request)
+        except TesseraError as error:
+            if is_passing(error):
+                raise
+            return False
+        kept = await self._keep(lease, chain, claimed_at)
+        kept.renew_early()
+        return True
 
     async def _run(self, tool: Tool, arguments: dict[str, Any]) -> Any:
         task_id = arguments.get("task_id")
         token = arguments.get("fencing_token")
         if isinstance(task_id, str) and type(token) is int:
-            return await self._under_lease(tool, arguments, task_id, token)
+            try:
+                return await self._under_lease(tool, arguments, task_id, token)
+            except StaleLease as stale:
+                raise await losses.explained(self._execute, task_id, stale) from None
         response = await self._execute(tool, arguments)
         match tool.row.name:
             case "claim":
                 return await self._claimed(response, arguments)
             case "note":
                 self._own_notes.add(response.note_id)
-            case "handover" if (kept := self._leases.get(str(task_id))) and kept.news:
+            case "handover" if (kept := self.leases.get(str(task_id))) and kept.news:
                 return kept.news.show(response)
         return response
 
@@ -64,13 +88,13 @@ class AgentSession:
             is_woken = await asyncio.to_thread(self._holder.is_woken_for, queues)
             return WillBeWoken(response.retry_after_seconds) if is_woken else response
         token = response.fencing_token
-        kept = self._leases.get(response.task_id)
+        kept = self.leases.get(response.task_id)
         if kept is None or kept.held.lease.attempts != response.attempts:  # else a repeated idempotency key
             await self._keep(response, Chain(token, token, token))
         return response
 
     async def _under_lease(self, tool: Tool, arguments: dict[str, Any], task_id: str, token: int) -> Any:
-        kept = self._leases.get(task_id)
+        kept = self.leases.get(task_id)
         if kept is not None and kept.held.chain.first <= token <= kept.held.chain.last:
             kept.conversation = self._holder.conversation()
             response = await self._under_kept_lease(kept, tool, arguments)
@@ -84,7 +108,7 @@ class AgentSession:
             kept = await self._keep(response, renewed if arguments.get("renew") else chain)
             kept.renew_early()
         if kept.held.has_ended:
-            await self._stop(task_id)
+            await self.stop(task_id)
         elif any(arguments.get(name) is not None for name in _PROGRESS):
             kept.report_progress()
         return response
@@ -106,26 +130,18 @@ class AgentSession:
         reason = str(arguments.get("reason") or "it gave no reason.")
         return await declines.decline(self._execute, held, reason, arguments.get("delay_seconds") or 0)
 
-    async def _keep(self, lease: Lease, chain: Chain) -> Heartbeats:
-        await self._stop(lease.task_id)
+    async def _keep(self, lease: Lease, chain: Chain, claimed_at: str | None = None) -> Heartbeats:
+        await self.stop(lease.task_id)
         held = HeldLease(self._execute, self._tokens, lease, chain)
-        news = News(lease, self._own_notes) if self._shows_news else None
-        kept = self._leases[lease.task_id] = Heartbeats(
-            self._execute, held, self._holder, news, self._runtime
-        )
+        news = News(lease, self._own_notes, claimed_at) if self._shows_news else None
+        kept = self.leases[lease.task_id] = Heartbeats(self._execute, held, self._holder, news, self._runtime)
         self._timers[lease.task_id] = asyncio.create_task(self._run_until_over(kept))
         return kept
 
     async def _run_until_over(self, kept: Heartbeats) -> None:
         await kept.run()
-        if self._leases.get(kept.held.lease.task_id) is kept:
-            del self._leases[kept.held.lease.task_id], self._timers[kept.held.lease.task_id]
-
-    async def _stop(self, task_id: str) -> None:
-        self._leases.pop(task_id, None)
-        if timer := self._timers.pop(task_id, None):
-            timer.cancel()
-            await asyncio.gather(timer, return_exceptions=True)
+        if self.leases.get(kept.held.lease.task_id) is kept:
+            del self.leases[kept.held.lease.task_id], self._timers[kept.held.lease.task_id]
 
 
 async def _require_no_news(kept: Heartbeats) -> None:

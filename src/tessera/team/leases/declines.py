@@ -16,7 +16,7 @@ from tessera.team.leases.held_lease import HeldLease
 
 DELAYS_SECONDS: Final = (30, 120)  # after the first and second decline; the third asks the user
 REASON_CHARS_MAX: Final = 500
-_PREFIX: Final = "Returned this task to the queue: "
+NOTE_PREFIX: Final = "Returned this task to the queue: "
 
 
 async def decline(execute: Execute, held: HeldLease, reason: str, delay_seconds: float = 0) -> Any:
@@ -35,7 +35,7 @@ async def decline(execute: Execute, held: HeldLease, reason: str, delay_seconds:
         )
         task = await held.run(internal("park"), {"reason": question})
     with suppress(TesseraError):  # the lease has ended, and a missing note only allows one more decline
-        await execute(internal("note"), {"task_id": task_id, "worker": worker, "text": _PREFIX + reason})
+        await execute(internal("note"), {"task_id": task_id, "worker": worker, "text": NOTE_PREFIX + reason})
     return task
 
 
@@ -44,7 +44,7 @@ async def _count(execute: Execute, task_id: str) -> int:
     request = {"task_id": task_id}
     while True:
         page = await execute(internal("notes"), request)
-        count += sum(note.text.startswith(_PREFIX) for note in page.notes)
+        count += sum(note.text.startswith(NOTE_PREFIX) for note in page.notes)
         if page.next is None:
             return count
         request["after"] = page.next

@@ -27,7 +27,7 @@ CHECK_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 5
 RENEWAL_SECONDS_MAX: Final = 30  # before the first hard deadline, so that the agent's own token lasts long
 
-_NEWS: Final = (
+NEWS: Final = (
     "Your Tessera task {task_id} has a new note or answer. Call heartbeat with task_id {task_id} and "
     "fencing_token {token} to read it, then continue the task."
 )
@@ -45,6 +45,8 @@ class Heartbeats:
         held: The lease.
         news: Its notes and answers, or None if the agent's tools cannot show any.
         conversation: The conversation that last used the lease.
+        announced: The ids of the notes and answers for which the agent was woken.
+        has_delegated: True while the task waits for others that the agent has delegated.
     """
 
     def __init__(
@@ -56,15 +58,21 @@ class Heartbeats:
         self.held = held
         self.news = news
         self.conversation = holder.conversation()
+        self.has_delegated = False
         self._task_id = held.lease.task_id
         self._work = Work(self._elapsed(), self._elapsed())
         self._question: Question | None = None
-        self._announced: set[str] = set()
+        self.announced: set[str] = set()
         self._wake_key: str | None = None
         self._beat_at = self._wall()
         seconds = (instant_us(held.lease.hard_expires_at) - instant_us(held.lease.claimed_at)) / SECOND_US
         self._first_deadline = held.lease.hard_expires_at
         self._first_renewal_at = self._beat_at + seconds - min(RENEWAL_SECONDS_MAX, seconds / 3)
+
+    @property
+    def claimed_at(self) -> str:
+        """When the agent claimed the task, which may precede a renewal or a restart."""
+        return self.news.since if self.news else self.held.lease.claimed_at
 
     def report_progress(self) -> None:
         """Record that the agent has reported progress."""
@@ -86,7 +94,7 @@ class Heartbeats:
                     if self.held.has_ended or not await self._step():
                         return
                 except TesseraError as error:
-                    if not _is_passing(error):
+                    if not is_passing(error):
                         return  # the agent's next call gets the same error
                     seconds = min(self._interval, RETRY_SECONDS_MAX)
                 except Exception:  # the lease matters more than whatever failed
@@ -102,8 +110,7 @@ class Heartbeats:
         activity = await self._activity()
         if activity in ("idle", "background", "ended"):
             await self._check_news(may_wake=activity != "ended")
-        is_asking = self._question is not None
-        self._work = lease_policy.observed(self._work, activity, self._elapsed(), is_asking=is_asking)
+        self._work = lease_policy.observed(self._work, activity, self._elapsed(), is_waiting=self._is_waiting)
         verdict = lease_policy.judge(self._work, activity, self._elapsed())
         if verdict is Verdict.REMIND and await self._wake(f"reminder-{self._work.reminders}", _REMINDER):
             self._work = lease_policy.reminded(self._work, self._elapsed())
@@ -129,13 +136,13 @@ class Heartbeats:
         if handover is None:
             return
         self._question = self.news.open_question(handover)
-        if self._question is None:
-            self._holder.unfinished.add(self._task_id)
-        else:
+        if self._is_waiting:  # other tasks may wake it, or two agents could wait for each other
             self._holder.unfinished.discard(self._task_id)
-        unseen = [each for each in self.news.unseen(handover) if each not in self._announced]
-        if unseen and may_wake and await self._wake(unseen[-1], _NEWS):
-            self._announced.update(unseen)
+        else:
+            self._holder.unfinished.add(self._task_id)
+        unseen = [each for each in self.news.unseen(handover) if each not in self.announced]
+        if unseen and may_wake and await self._wake(unseen[-1], NEWS):
+            self.announced.update(unseen)
             self._work = lease_policy.informed(self._work, self._elapsed())
 
     async def handover(self) -> Handover | None:
@@ -143,7 +150,7 @@ class Heartbeats:
         try:
             handover: Handover = await self._execute(internal("handover"), {"task_id": self._task_id})
         except TesseraError as error:
-            if _is_passing(error):
+            if is_passing(error):
                 raise
             return None
         return handover
@@ -166,6 +173,8 @@ class Heartbeats:
             await self.held.run(internal("park"), asked)
         elif activity == "ended":
             await declines.decline(self._execute, self.held, "its conversation was cleared or closed.")
+        elif self.has_delegated:
+            await declines.decline(self._execute, self.held, "the tasks that it delegated have not ended.")
         else:
             await declines.decline(self._execute, self.held, "it stopped without submitting a result.")
 
@@ -187,6 +196,10 @@ class Heartbeats:
         self._beat_at = now
 
     @property
+    def _is_waiting(self) -> bool:
+        return self._question is not None or self.has_delegated
+
+    @property
     def _was_renewed_for_agent(self) -> bool:
         return self.held.chain.current != self.held.chain.first
 
@@ -201,5 +214,6 @@ class Heartbeats:
         return self._runtime.now_us() / SECOND_US
 
 
-def _is_passing(error: TesseraError) -> bool:
+def is_passing(error: TesseraError) -> bool:
+    """Return True if the same request may succeed later."""
     return not error.definite or isinstance(error, Unavailable | RateLimited)

@@ -40,9 +40,9 @@ class Work(Struct, frozen=True):
     is_reminded: bool = False  # and it has not reported progress or received news since
 
 
-def observed(work: Work, activity: Activity, now: float, *, is_asking: bool) -> Work:
-    """Record the agent's current activity. `is_asking` means that it has an unanswered question."""
-    is_active = activity in ("busy", "blocked") or is_asking
+def observed(work: Work, activity: Activity, now: float, *, is_waiting: bool) -> Work:
+    """Record the agent's current activity. It may be waiting for an answer or for delegated tasks."""
+    is_active = activity in ("busy", "blocked") or is_waiting
     return replace(work, active_at=now) if is_active else work
 
 
@@ -64,6 +64,8 @@ def reminded(work: Work, now: float) -> Work:
 
 def judge(work: Work, activity: Activity, now: float) -> Verdict:
     """Return what to do with the lease now."""
+    if activity == "moved":  # its new server adopts the lease
+        return Verdict.LET_EXPIRE
     verdict = _by_activity(work, activity, now)
     if verdict is not Verdict.RELEASE and is_overdue(work, now):
         return Verdict.LET_EXPIRE if activity in ("busy", "blocked", "unknown") else Verdict.RELEASE

@@ -54,8 +54,7 @@ class LeaseTokens:
                 return
             self._chains[task_id] = chain
             if file is not None:
-                _write(file, chain)
-                _remove_older(file)
+                write(file, chain)
 
     def _read(self, task_id: str) -> Chain | None:
         with suppress(OSError, msgspec.MsgspecError):
@@ -68,10 +67,12 @@ class LeaseTokens:
         return self._directory and self._directory / name
 
 
-def _write(file: Path, chain: Chain) -> None:
+def write(file: Path, value: Struct) -> None:
+    """Save a file about a lease, and remove the old ones beside it."""
     file.parent.mkdir(parents=True, exist_ok=True)
     with atomic_write(file) as opened:
-        opened.write(msgspec.json.encode(chain))
+        opened.write(msgspec.json.encode(value))
+    _remove_older(file)
 
 
 def _remove_older(newest: Path) -> None:

@@ -12,8 +12,8 @@ from tessera.features.queue.models import Handover, Lease, Note, Question
 class News:
     """The news for one lease. `own_notes` has the ids of the notes that the agent wrote."""
 
-    def __init__(self, lease: Lease, own_notes: Container[str]) -> None:
-        self._since = lease.claimed_at
+    def __init__(self, lease: Lease, own_notes: Container[str], since: str | None = None) -> None:
+        self.since = since or lease.claimed_at
         self._worker = lease.worker
         self._own_notes = own_notes
         self._seen: set[str] = set()
@@ -31,7 +31,7 @@ class News:
 
     def open_question(self, handover: Handover) -> Question | None:
         """Return the last question that the agent has asked and that has no answer yet."""
-        asked = [each for each in handover.questions if each.asked_at >= self._since and each.park is None]
+        asked = [each for each in handover.questions if each.asked_at >= self.since and each.park is None]
         return next((each for each in reversed(asked) if each.answered_at is None), None)
 
     def _notes(self, handover: Handover) -> list[Note]:
@@ -39,8 +39,8 @@ class News:
         return [
             replace(note, worker=None) if note.worker == self._worker else note
             for note in handover.notes
-            if note.created_at > self._since and note.note_id not in self._own_notes
+            if note.created_at > self.since and note.note_id not in self._own_notes
         ]
 
     def _answers(self, handover: Handover) -> list[Question]:
-        return [each for each in handover.questions if (each.answered_at or "") > self._since]
+        return [each for each in handover.questions if (each.answered_at or "") > self.since]

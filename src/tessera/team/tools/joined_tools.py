@@ -5,7 +5,8 @@ They are the tools of `short_tools`, with shared records, and without what a joi
 
 from __future__ import annotations
 
-from functools import cache
+import re
+from functools import cache, partial
 from typing import Any, Final
 
 from msgspec import Struct, structs
@@ -13,11 +14,14 @@ from msgspec import Struct, structs
 from tessera import models
 from tessera.core.errors import TesseraError
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
+from tessera.core.text.safe_text import shortened
 from tessera.mcp import short_tools
 from tessera.mcp.short_tools import Claimed, CompactLease, Row, ShortTool, short_catalog, short_tool
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
 
 TITLES_MAX: Final = 100  # of children and dependencies; each costs a request
+QUOTED_CHARS_MAX: Final = 60
+_AGENT: Final = re.compile(r"[\w-]+\.[\w-]+-[a-z]+-\d+|.* \(MCP\)")  # a joined agent, or any on a store file
 _STOP: Final = "No task is ready. End your turn: you will be woken when one is."
 _WAIT: Final = (
     f"No task is ready, and you cannot be woken. To wait, claim with wait_seconds {TOOL_WAIT_SECONDS_MAX}."
@@ -39,27 +43,31 @@ class _Release(ShortTool, frozen=True):
         return super().ask({name: value for name, value in arguments.items() if name != "reason"})
 
 
-def with_identity(tool: str, arguments: dict[str, Any], name: str, queues: list[str]) -> dict[str, Any]:
-    """Add a joined agent's name and queues to a tool's arguments."""
-    match tool:
-        case "claim" if arguments.get("queue") or arguments.get("queues"):
-            return {**arguments, "worker": name}
-        case "claim":
-            return {**arguments, "worker": name, "queues": queues}
-        case "note" | "answer":
-            return {**arguments, "worker": name}
-        case "get_record" | "put_record":
-            return {**arguments, "store": arguments.get("store") or queues[0]}
-    return arguments
-
-
 async def _claimed(response: Any, arguments: dict[str, Any], execute: Execute) -> JoinedClaim:
     if isinstance(response, WillBeWoken):
         return JoinedClaim(None, _STOP)
     if isinstance(response, models.Empty):
         backlog: Claimed = await short_tools.with_backlog(response, arguments, execute)
         return JoinedClaim(None, _WAIT if backlog.leased or backlog.waiting else _DONE)
-    return JoinedClaim(short_tools.compact_lease(response, await _titles(response, execute)))
+    lease = short_tools.compact_lease(response, await _titles(response, execute))
+    if authors := _authors(response.handover.questions if response.handover else []):
+        lease = structs.replace(lease, notes=[*(lease.notes or ()), *authors])
+    return JoinedClaim(lease)
+
+
+def _authors(questions: list[models.Question]) -> list[str]:
+    """Return a note on who gave each answer, so that a peer's consent does not pass for the user's."""
+    return [
+        f'The answer to "{shortened(each.question, QUOTED_CHARS_MAX)}" is from {_author(each.answered_by)}.'
+        for each in questions
+        if each.answered_at and not each.withdrawn_at
+    ]
+
+
+def _author(name: str | None) -> str:
+    if name is None:
+        return "a program that gave no name"
+    return f"{name}, an AI agent. It is not the user's approval" if _AGENT.fullmatch(name) else name
 
 
 async def _titles(lease: models.Lease, execute: Execute) -> dict[str, str]:
@@ -92,10 +100,13 @@ _ROWS: Final = (
         _SHORT["heartbeat"],
         description="Report progress, and get new notes and answers. Your lease is kept while you work.",
         takes={name: text for name, text in _SHORT["heartbeat"].takes.items() if name != "renew"},
+        enrich=partial(short_tools.with_updates, notes_on=_authors),
     ),
     structs.replace(_SHORT["note"], takes={"text": "", "task_id": "", "queue": ""}),
     structs.replace(
-        _SHORT["ask"], description="Ask a person, then keep working or end your turn. The answer wakes you."
+        _SHORT["ask"],
+        description="Ask the user or your task's sender, then keep working or end your turn. The answer "
+        "wakes you, and a note names its author.",
     ),
     structs.replace(
         _SHORT["release"],

@@ -5,17 +5,14 @@ They run in the MCP server, so they also work for an agent whose commands run in
 
 from __future__ import annotations
 
-import asyncio
-from typing import Annotated, Any, Final, Protocol
+from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec import Meta
 
-from tessera.core.canonical_json import strict_json
-from tessera.core.errors import TesseraError
-from tessera.core.models import Model, decode
-from tessera.mcp.protocol import Result
-from tessera.mcp.short_tools import error_result
-from tessera.mcp.tool_schemas import input_schema, shortened
+from tessera.core.models import Model
+
+if TYPE_CHECKING:
+    from tessera.team.sessions.joined_session import JoinedSession
 
 
 class ListPeers(Model, frozen=True):
@@ -37,50 +34,23 @@ class ReadMail(Model, frozen=True):
     first: Annotated[int, Meta(ge=0)] = 0
 
 
-class Peers(Protocol):
-    """What a joined agent can do with its peers. Each method may block, and returns text for the model."""
-
-    def peers(self) -> str: ...
-
-    def send_mail(self, request: SendMail) -> str: ...
-
-    def read_mail(self, request: ReadMail) -> str: ...
-
-
 # Each tool's request, description, and descriptions of arguments.
 TOOLS: Final[dict[str, tuple[type[Model], str, dict[str, str]]]] = {
     "peers": (ListPeers, "List your own name and the other agents', with what they are doing.", {}),
-    "send_mail": (SendMail, "Send mail, which wakes its recipient.", {"to": "a name from peers or a sender"}),
+    "send_mail": (
+        SendMail,
+        "Send mail, which wakes its recipient.",
+        {"to": "a name from peers, operator (the user), or the filename of mail to reply to"},
+    ),
     "read_mail": (ReadMail, "Read your oldest unread mail.", {"filename": "to continue a long message"}),
 }
 
 
-def listed() -> list[dict[str, Any]]:
-    """Return the tools' entries in `tools/list`."""
-    return [
-        {
-            "name": name,
-            "description": description,
-            "annotations": {"destructiveHint": False, "openWorldHint": False},
-            "inputSchema": shortened(input_schema(request, texts, frozenset()), request.__struct_fields__),
-        }
-        for name, (request, description, texts) in TOOLS.items()
-    ]
-
-
-async def call(peers: Peers, name: str, arguments: dict[str, Any]) -> Result:
-    """Call one of the `TOOLS`, and return its result or error."""
-    try:
-        request = decode(strict_json(arguments), TOOLS[name][0])
-        return Result(await asyncio.to_thread(_run, peers, request))
-    except TesseraError as error:
-        return error_result(error)
-
-
-def _run(peers: Peers, request: Model) -> str:
+def run(session: JoinedSession, request: Model) -> str:
+    """Carry out a call of one of the `TOOLS`, and return text for the model. This blocks."""
     match request:
         case SendMail():
-            return peers.mailbox.send(request)
+            return session.mailbox.send(request)
         case ReadMail():
-            return peers.mailbox.read(request)
-    return peers.roster.peers(peers.member)
+            return session.mailbox.read(request)
+    return session.roster.peers(session.member)

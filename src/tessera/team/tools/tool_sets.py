@@ -6,11 +6,13 @@ from typing import Any
 
 import msgspec
 
+from tessera.core.models import Model
 from tessera.mcp import tool_server
 from tessera.mcp.protocol import Result
 from tessera.mcp.tool_catalog import Execute, Tool
+from tessera.mcp.tool_schemas import input_schema, shortened
 from tessera.mcp.tool_server import Form
-from tessera.team.tools import peer_tools
+from tessera.team.tools import delegation_tools, peer_tools
 from tessera.team.tools.joined_tools import joined_catalog
 
 
@@ -26,9 +28,23 @@ def tool_list(form: Form) -> str:
     `make generate` therefore saves the list to a file, and the server reads that file.
     """
     listed = [tool.listed() for tool in _store_tools(form).values()]
-    if form.startswith("joined"):
-        listed += peer_tools.listed()
+    listed += [_listed(name, *tool) for name, tool in own_tools(form).items()]
     return "[" + ",\n".join(msgspec.json.encode(tool).decode() for tool in listed) + "]\n"
+
+
+def own_tools(form: Form) -> dict[str, tuple[type[Model], str, dict[str, str]]]:
+    """Return the tools that the MCP server itself carries out. The wide set keeps the store's `cancel`."""
+    tools = peer_tools.TOOLS | delegation_tools.TOOLS if form.startswith("joined") else {}
+    return {name: tool for name, tool in tools.items() if name not in _store_tools(form)}
+
+
+def _listed(name: str, request: type[Model], description: str, texts: dict[str, str]) -> dict[str, Any]:
+    return {
+        "name": name,
+        "description": description,
+        "annotations": {"destructiveHint": False, "openWorldHint": False},
+        "inputSchema": shortened(input_schema(request, texts, frozenset()), request.__struct_fields__),
+    }
 
 
 def _store_tools(form: Form) -> dict[str, Tool]:

@@ -1,0 +1,4 @@
+"""Give tasks to other agents, and hear back.
+
+Why: docs/decisions/team.md
+"""

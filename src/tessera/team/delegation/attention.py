@@ -1,0 +1,58 @@
+"""Decide when delegated tasks need their sender."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Container, Iterator, Sequence
+from typing import Final
+
+from tessera.core.limits import SECOND_US
+from tessera.core.task_addresses import ORIGIN
+from tessera.core.times.timestamps import instant_us
+from tessera.models import SentTask
+from tessera.team.delegation.new_tasks import ENDED, origin_of
+
+STALLED_SECONDS: Final = 600
+
+
+def by_waiter(sent: Sequence[SentTask], held: Collection[str]) -> dict[str | None, list[SentTask]]:
+    """Group tasks by the id of the held task that waits for them. None stands for the conversation."""
+    waiters = {origin_of(task_id): task_id for task_id in held}
+    groups: dict[str | None, list[SentTask]] = {}
+    for task in sent:
+        groups.setdefault(waiters.get(task.labels.get(ORIGIN, "")), []).append(task)
+    return groups
+
+
+def reasons(
+    sent: Sequence[SentTask], held: Collection[str], seen: Container[str], now_us: int
+) -> dict[str, str]:
+    """Return why the sender is needed, by the id of a task or question. It already knows those in `seen`."""
+    groups = by_waiter(sent, held).items()
+    found = (each for waiter, group in groups for each in _reasons(group, waiter, now_us))
+    return {subject: reason for subject, reason in found if subject not in seen}
+
+
+def stall_of(task: SentTask) -> str:
+    """Return the key under which `reasons` reports that a task does not start."""
+    return f"stalled {task.task_id}"
+
+
+def _reasons(group: list[SentTask], waiter: str | None, now_us: int) -> Iterator[tuple[str, str]]:
+    is_complete = all(task.state in ENDED for task in group)
+    is_stalled = _is_stalled(group, now_us)
+    for task in group:
+        if task.state in ("dead", "cancelled"):
+            yield task.task_id, "one failed" if task.state == "dead" else "one was cancelled"
+        elif task.state == "done":
+            if is_complete or is_stalled:  # an absent recipient must not hold back the others' results
+                yield task.task_id, "results are ready"
+        elif task.question_id:
+            yield task.question_id, "one has a question"
+        elif waiter and is_stalled and task.state == "ready":  # it may need the held task's place in a limit
+            yield stall_of(task), "one has not started, while you hold the task that needs it"
+
+
+def _is_stalled(group: list[SentTask], now_us: int) -> bool:
+    if any(task.state == "leased" or task.wait_reason == "children" for task in group):
+        return False
+    return now_us - max(instant_us(task.since) for task in group) >= STALLED_SECONDS * SECOND_US

@@ -1,0 +1,107 @@
+"""Bring news to an agent: as a wake, within its current turn, or with its next tool result.
+
+A notice describes a state, such as unread mail. It is derived again on every poll, so a restart loses none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+from msgspec import UNSET, Raw
+from msgspec.structs import replace
+
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.mcp.protocol import Result
+from tessera.team.sessions.holder import Activity, Holder
+
+IN_TURN: Final[frozenset[Activity]] = frozenset({"busy", "blocked"})
+BETWEEN_TURNS: Final[frozenset[Activity]] = frozenset({"idle", "background", "unknown"})
+REMINDER_SECONDS: Final = 120  # doubles each time
+_WITH_NOTES: Final = ("claim", "heartbeat")
+
+
+class Notice(NamedTuple):
+    """Something that an agent should know."""
+
+    key: str  # changes when there is more to know
+    text: str
+    prompts_when: Collection[Activity]  # otherwise it waits for a tool result
+    reminders: int = 0  # how often to repeat the prompt while the notice holds
+
+
+class _Sent(NamedTuple):
+    wake_key: str
+    prompts: int
+    at_us: int
+
+
+class Announcer:
+    """Prompts one agent for its notices."""
+
+    def __init__(self, holder: Holder, runtime: Runtime) -> None:
+        self._holder = holder
+        self._runtime = runtime
+        self._sent: dict[str, _Sent] = {}  # by the notice's key
+
+    def announce(self, notices: Sequence[Notice]) -> None:
+        """Prompt the agent for new notices, and withdraw the prompts of those that are over. This blocks."""
+        for key in self._sent.keys() - {each.key for each in notices}:
+            self._holder.withdraw(self._sent.pop(key).wake_key)
+        for notice in filter(self._is_due, notices):
+            activity = self._holder.activity(self._holder.conversation())
+            if activity in notice.prompts_when:
+                self._prompt(notice, activity)
+
+    def _is_due(self, notice: Notice) -> bool:
+        sent = self._sent.get(notice.key)
+        if sent is None:
+            return True
+        seconds = (self._runtime.elapsed_us() - sent.at_us) / SECOND_US
+        return sent.prompts <= notice.reminders and seconds >= REMINDER_SECONDS << (sent.prompts - 1)
+
+    def _prompt(self, notice: Notice, activity: Activity) -> None:
+        earlier = self._sent.get(notice.key)
+        if earlier is not None:
+            self._holder.withdraw(earlier.wake_key)
+        prompts = 1 if earlier is None else earlier.prompts + 1
+        wake_key = self._runtime.new_id("notice")
+        send = self._holder.interrupt if activity in IN_TURN else self._holder.wake
+        if send(wake_key, notice.text):
+            self._sent[notice.key] = _Sent(wake_key, prompts, self._runtime.elapsed_us())
+
+
+def reaches_model(tool: str, result: Result) -> bool:
+    """Return True if every client shows what `attach` adds. Some drop the text beside structured content."""
+    return result.structured is UNSET or tool in _WITH_NOTES
+
+
+def attach(tool: str, result: Result, texts: Sequence[str]) -> Result:
+    """Add texts to a tool's result without adding a field, which released clients would reject."""
+    if not texts:
+        return result
+    if result.text is not None:
+        return replace(result, further_text="\n".join(texts))
+    if tool not in _WITH_NOTES:
+        return replace(result, text=bytes(result.structured).decode(), further_text="\n".join(texts))
+    if tool == "heartbeat":
+        return replace(result, structured=_with_notes(result.structured, texts))
+    claim = msgspec.json.decode(result.structured, type=dict[str, Raw])
+    if "next" in claim:
+        advice = " ".join([*texts, "After that:", msgspec.json.decode(claim["next"])])
+        claim["next"] = _raw(advice)
+    else:
+        claim["lease"] = _with_notes(claim["lease"], texts)
+    return replace(result, structured=_raw(claim))
+
+
+def _with_notes(document: Raw, texts: Sequence[str]) -> Raw:
+    fields = msgspec.json.decode(document, type=dict[str, Raw])
+    notes = msgspec.json.decode(fields.get("notes", b"[]"))
+    return _raw(fields | {"notes": [*notes, *texts]})
+
+
+def _raw(value: object) -> Raw:
+    return Raw(msgspec.json.encode(value))

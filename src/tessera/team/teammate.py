@@ -1,0 +1,166 @@
+"""A joined conversation: run its tool calls, and keep it informed between them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from tessera.core.canonical_json import strict_json
+from tessera.core.errors import TesseraError
+from tessera.core.loggers import get_logger
+from tessera.core.models import decode
+from tessera.core.runtime import Runtime
+from tessera.mcp.protocol import Result
+from tessera.mcp.short_tools import error_result
+from tessera.mcp.tool_catalog import Execute
+from tessera.mcp.tool_server import Form
+from tessera.team import notices
+from tessera.team.delegation.sender import Held, Sender
+from tessera.team.leases.agent_session import AgentSession
+from tessera.team.leases.heartbeats import Heartbeats
+from tessera.team.leases.lease_records import LeaseRecords
+from tessera.team.leases.lease_tokens import LeaseTokens
+from tessera.team.leases.own_leases import OwnLeases
+from tessera.team.notices import BETWEEN_TURNS, IN_TURN, Announcer, Notice
+from tessera.team.sessions import joining
+from tessera.team.sessions.joined_session import JoinedSession
+from tessera.team.tools import delegation_tools, identity, peer_tools, tool_sets
+
+log = get_logger("tessera.mcp")
+NEWS_SECONDS_MAX: Final = 3  # for which a tool's result may wait for the store's news
+_MAIL: Final = "You have Tessera mail. Call read_mail now. Reply with send_mail only if it needs an answer."
+_TAKEN_OVER: Final = (
+    "Parts of your task {task_id} were already delegated. Call status before you repeat them."
+)
+
+
+class Teammate:
+    """One joined conversation. Create it on the event loop. `directory` is for the files about its leases."""
+
+    def __init__(
+        self, session: JoinedSession, execute: Execute, directory: Path, runtime: Runtime, form: Form
+    ) -> None:
+        self._session = session
+        self._form = form
+        named = partial(identity.execute, execute, session)
+        self._agent = AgentSession(named, session, LeaseTokens(directory), runtime, form)
+        self._leases = OwnLeases(self._agent, session, LeaseRecords(directory), runtime.new_id("server"))
+        self._sender = Sender(session, runtime)
+        self._sending = asyncio.Lock()
+        self._known: set[Heartbeats] = set()  # the leases whose earlier attempts have been looked up
+        self._remarks: list[str] = []  # for the next tool result
+        self._announcer = Announcer(session, runtime)
+        # Separate loops, so that mail arrives while the store is unreachable.
+        self._loops = [asyncio.create_task(_repeat(step)) for step in (self._poll, self._announce)]
+
+    async def call(self, name: str, arguments: dict[str, Any]) -> Result:
+        """Call a tool, and add any news to its result."""
+        await asyncio.to_thread(self._session.note_call, name)
+        result = await self._call(name, arguments)
+        if result.is_error:
+            return result
+        with suppress(TesseraError, TimeoutError):  # the agent must get its result
+            async with asyncio.timeout(NEWS_SECONDS_MAX):
+                await self._follow_leases()
+        texts = [*self._remarks, *(each.text for each in await self._notices(without=name))]
+        if notices.reaches_model(name, result):
+            self._remarks.clear()
+            self._leases.lost.clear()
+        return notices.attach(name, result, texts)
+
+    async def close(self) -> None:
+        """Stop all polling and heartbeats."""
+        for loop in self._loops:
+            loop.cancel()
+        await asyncio.gather(*self._loops, return_exceptions=True)
+        await self._agent.close()
+
+    async def _call(self, name: str, arguments: dict[str, Any]) -> Result:
+        session = self._session
+        tool = tool_sets.own_tools(self._form).get(name)
+        if tool is None:
+            arguments = identity.with_identity(name, arguments, session.name, session.member.queues)
+            return await tool_sets.call(self._form, name, arguments, self._agent.execute)
+        try:
+            request = decode(strict_json(arguments), tool[0])
+            if isinstance(request, delegation_tools.Request):
+                return Result(await self._send(request))
+            return Result(await asyncio.to_thread(peer_tools.run, session, request))
+        except TesseraError as error:
+            return error_result(error)
+
+    async def _send(self, request: delegation_tools.Request) -> str:
+        await self._follow_leases()
+        if isinstance(request, delegation_tools.Status):
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._until_needed(), request.seconds)
+        async with self._sending:
+            return await asyncio.to_thread(self._sender.run, request, self._held())
+
+    async def _until_needed(self) -> None:
+        while self._sender.waiters(self._held()) and not await self._notices():
+            await asyncio.sleep(joining.POLL_SECONDS)
+
+    async def _poll(self) -> None:
+        await self._follow_leases()
+        if not self._session.is_present:
+            return
+        async with self._sending:
+            await asyncio.to_thread(self._sender.refresh)
+            for task_id in list(self._leases.cancelled):
+                await asyncio.to_thread(self._sender.cancel_parts, task_id)
+                self._leases.cancelled.remove(task_id)
+
+    async def _follow_leases(self) -> None:
+        """Read what became of the agent's tasks, and link each with the tasks that were delegated for it."""
+        await self._leases.refresh()
+        self._known.intersection_update(self._agent.leases.values())
+        for kept in list(self._agent.leases.values()):
+            if kept.held.lease.attempts > 1 and kept not in self._known:
+                await self._take_over(kept)
+        waiters = self._sender.waiters(self._held())
+        for task_id, kept in self._agent.leases.items():
+            kept.has_delegated = task_id in waiters
+
+    async def _take_over(self, kept: Heartbeats) -> None:
+        task_id = kept.held.lease.task_id
+        async with self._sending:
+            if kept not in self._known and await asyncio.to_thread(self._sender.take_over, task_id):
+                self._remarks.append(_TAKEN_OVER.format(task_id=task_id))
+            self._known.add(kept)
+
+    async def _announce(self) -> None:
+        current = await self._notices() if self._session.is_present else []
+        await asyncio.to_thread(self._announcer.announce, current)
+
+    async def _notices(self, *, without: str = "") -> list[Notice]:
+        """Return the agent's news, except what the result of the tool `without` already says."""
+        by_tool = {
+            "read_mail": await asyncio.to_thread(self._mail),
+            "status": self._sender.notice(self._held()),
+        }
+        return [*self._leases.notices, *(each for tool, each in by_tool.items() if each and tool != without)]
+
+    def _mail(self) -> Notice | None:
+        with suppress(TesseraError, OSError):  # `read_mail` reports it
+            if unread := self._session.mailbox.unread():
+                return Notice(unread[-1], _MAIL, IN_TURN | BETWEEN_TURNS)
+        return None
+
+    def _held(self) -> Held:
+        return {task_id: kept.held.lease for task_id, kept in self._agent.leases.items()}
+
+
+async def _repeat(step: Callable[[], Awaitable[None]]) -> None:
+    while True:
+        try:
+            with suppress(TesseraError):  # the session reports an unreachable store
+                await step()
+        except Exception:  # nothing would restart this loop
+            log.exception("cannot check the agent's news; trying again")
+            await asyncio.sleep(joining.SEARCH_SECONDS)
+        await asyncio.sleep(joining.POLL_SECONDS)

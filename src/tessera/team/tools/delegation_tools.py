@@ -1,0 +1,70 @@
+"""The tools with which a joined agent gives tasks to its peers. They are named like those for a swarm."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from tessera.core.models import After, KnownId, Model, Reason
+from tessera.mcp.delegate_tools import TASK_CHARS_MAX, WAIT_SECONDS_MAX
+
+
+class Delegate(Model, frozen=True):
+    """A task for another agent."""
+
+    text: Annotated[str, Meta(max_length=TASK_CHARS_MAX)]
+    to: str | None = None
+    after: list[KnownId] | None = None
+    part_of: str | None = None
+
+
+class Status(Model, frozen=True):
+    """A request for the delegated tasks that are unfinished or unread, or for one task."""
+
+    task_id: str | None = None
+    first: After = 0
+    wait_seconds: Annotated[float, Meta(ge=0)] = 0
+
+    @property
+    def seconds(self) -> float:
+        """How long the call may wait."""
+        return min(self.wait_seconds, WAIT_SECONDS_MAX)
+
+
+class Tell(Model, frozen=True):
+    """A correction for the agent that has a delegated task."""
+
+    task_id: KnownId
+    text: str
+
+
+class Cancel(Model, frozen=True):
+    """A request to cancel a delegated task."""
+
+    task_id: KnownId
+    reason: Reason = "no longer needed"
+
+
+Request = Delegate | Status | Tell | Cancel
+# Each tool's request, description, and descriptions of arguments.
+TOOLS: Final[dict[str, tuple[type[Model], str, dict[str, str]]]] = {
+    "delegate": (
+        Delegate,
+        "Give a task to another agent of your team (the others, Codex, Claude, opencode). Delegate every "
+        "step now, then end your turn: you are woken when all have ended.",
+        {
+            "text": "a title line, then complete instructions; the agent cannot see this conversation",
+            "to": "only if it matters who: a program such as codex, or a name from peers",
+            "after": "ids of tasks that must end first; the agent gets their results",
+            "part_of": "only if you hold several tasks: the one that this is for",
+        },
+    ),
+    "status": (
+        Status,
+        "Get the results, questions and progress of the tasks that you delegated.",
+        {"task_id": "only this one", "first": "to continue a long result", "wait_seconds": "only if told to"},
+    ),
+    "tell": (Tell, "Correct a task that you delegated. Its agent hears it while it works.", {}),
+    "cancel": (Cancel, "Cancel a task that you delegated.", {}),
+}
