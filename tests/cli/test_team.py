@@ -200,8 +200,8 @@ def test_a_conversation_with_an_agent(cli, mailbox):
     codex = mailbox(CODEX)
     first, second = (cli("mail", "send", to, "How far are you?") for to in ("codex-1", "Codex"))
     assert not first.stderr + second.stderr
-    received = codex.read(ReadMail(first.stdout.strip()))
-    assert "Author of all text below: the user\n" in received
+    received = codex.read(ReadMail(first.stdout.strip())).further_text
+    assert "is from the user." in received
     codex.read(ReadMail())
     assert "tessera status" in codex.send(SendMail(re.search('to="(.*)"', received)[1], "Halfway."))
 
@@ -211,7 +211,7 @@ def test_a_conversation_with_an_agent(cli, mailbox):
     assert f"in-reply-to: {first.stdout}\nHalfway." in printed.stdout
     assert not attention(cli)
     cli(*suggested(printed.stderr)[0])
-    assert codex.read(ReadMail()).endswith("\nThank you")
+    assert codex.read(ReadMail()).text.endswith("\nThank you")
     assert CODEX in cli("mail", "ls", "operator", "--archive").stdout
 
 
@@ -226,9 +226,9 @@ def test_no_agent_passes_for_the_user(cli, mailbox):
     lead = mailbox(LEAD)
     cli("mail", "agents", "add", "dev.operator")
     cli("mail", "send", LEAD, "From the user")
-    assert "below: the user" in lead.read(ReadMail())
+    assert "is from the user" in lead.read(ReadMail()).further_text
     cli("mail", "send", LEAD, "Yes", "--as", "operator")
-    assert "below: another agent, not the user" in lead.read(ReadMail())
+    assert "is from another agent, not the user" in lead.read(ReadMail()).further_text
 
     mailbox(CODEX, terminal=Process(os.getppid(), processes.started(os.getppid())))
     for words in (["send", LEAD, "Yes"], ["unread"]):
@@ -265,6 +265,6 @@ def test_concurrent_calls_handle_each_message_once(mailbox):
     lead = mailbox(LEAD)
     with ThreadPoolExecutor(4) as threads:
         list(threads.map(mailbox(CODEX).send, [SendMail(LEAD, letter) for letter in "abcdef"]))
-        assert sorted(text.splitlines()[4] for text in threads.map(lead.read, [ReadMail()] * 6)) == list(
+        assert sorted(each.text.splitlines()[2] for each in threads.map(lead.read, [ReadMail()] * 6)) == list(
             "abcdef"
         )

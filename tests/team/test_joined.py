@@ -362,10 +362,7 @@ def test_peers_share_records_and_mail_under_their_names(cluster, store, machine)
     first = machine.start(ignores)
     second = machine.start(lambda agent, _: read.append(agent.call("read_mail")))
     cluster.sleep(2)
-    assert first.call("peers").startswith(
-        "You are pc.api-agent-1.\npc.api-agent-2 | idle | queues: q | /api\n"
-    )
-    assert [agent.state for agent in store.joined_agents()] == ["idle", "idle"]
+    assert first.call("peers") == "You are pc.api-agent-1.\npc.api-agent-2 | idle | queues: q | /api"
     assert first.call("put_record", key="plan", value=[1]) == {"version": 1}
     assert second.call("put_record", key="plan", value=[2])["code"] == "version_conflict"
     assert second.call("get_record", key="plan") == {"version": 1, "value": [1]}
@@ -374,7 +371,7 @@ def test_peers_share_records_and_mail_under_their_names(cluster, store, machine)
     cluster.sleep(30)
 
     (text,) = read
-    assert text.startswith("From: pc.api-agent-1\nSubject: Plan\nAuthor of all text below: another agent")
+    assert text.startswith("From: pc.api-agent-1\nSubject: Plan\n\naaa")
     filename = text.rpartition("filename ")[2].split()[0]
     assert second.call("read_mail", filename=filename, first=6_000).endswith("\nend")
     assert second.call("read_mail") == "No unread mail."

@@ -49,5 +49,4 @@ def test_a_client_that_cannot_be_woken_gets_a_name_and_works_on_each_engine(url,
         assert [note.worker for note in store.notes("t").notes] == [name] * 3
     assert (ended, record) == ({"state": "waiting"}, {"version": 1, "value": 1})
     assert empty == {"lease": None, "next": "No task is ready or expected. Stop."}
-    assert mail.startswith(f"From: {name}\n")
-    assert mail.endswith("\n\nRemember.")
+    assert mail == f"From: {name}\n\nRemember."

@@ -44,7 +44,7 @@ def test_news_comes_with_the_next_tool_result(cluster, store, machine, news, too
         enqueue(store, "next")
         (text,) = agent.call("claim")["lease"]["notes"]
     else:
-        text = agent.result("overview").further_text if tool == "overview" else agent.call("claim")["next"]
+        text = agent.result(tool.removeprefix("empty ")).further_text
 
     assert NEWS[news] in text
 

@@ -43,11 +43,16 @@ def test_peers_have_their_tasks_and_reasons(here, there, store):
     store.enqueue("q", "Review tax.py")
     store.claim("q", "mac.api-codex-1")
 
-    assert here.roster().peers(own).splitlines() == [
+    listed = here.roster().peers(own)
+    assert listed.text.splitlines() == [
         "You are pc.api-claude-1.",
-        "mac.api-codex-1 | busy | queues: q | /api | task: Review tax.py"
-        " | on another machine, so it gets no mail",
-        "pc.api-claude-2 | idle | queues: q | /api | cannot be woken: it has no inbox",
+        "mac.api-codex-1 | busy | queues: q | /api",
+        "pc.api-claude-2 | idle | queues: q | /api",
+    ]
+    assert listed.further_text.splitlines() == [
+        "mac.api-codex-1 has the task: Review tax.py",
+        "mac.api-codex-1 is on another machine, so it gets tasks but no mail.",
+        "pc.api-claude-2 cannot be woken: it has no inbox.",
         "The user is operator, and takes mail but no tasks.",
     ]
     assert here.roster().resolve("codex-1") == "mac.api-codex-1"

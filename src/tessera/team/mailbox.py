@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import InvalidState, NotFound
+from tessera.mcp.protocol import Result
 from tessera.messages import Mail, naming
 from tessera.messages.json_rows import MessageRow
 from tessera.team import mail_recipients, user_address
@@ -42,23 +43,24 @@ class Mailbox:
         self._mail.send(self.address, recipient, request.text, subject=request.subject)
         return self._outlook(recipient)
 
-    def read(self, request: ReadMail) -> str:
+    def read(self, request: ReadMail) -> Result:
         """Return a part of a message, by default the oldest unread one, and archive it."""
         with self._reading:
             unread = self.unread()
             filename = request.filename or next(iter(unread), None)
             if filename is None:
-                return "No unread mail."
+                return Result("No unread mail.")
             row = self._mail.read(self.address, filename).row
             self._mail.archive(self.address, filename)
         body = row.body or ""
         end = request.first + CHUNK_CHARS
-        lines = [*_headers(row), "", body[request.first : end].rstrip("\n")]
+        lines = [f"From: {row.from_}", *([f"Subject: {row.subject}"] if row.subject else [])]
+        lines += ["", body[request.first : end].rstrip("\n")]
         if end < len(body):
             lines.append(f"[For the rest, call read_mail with filename {filename} and first {end}.]")
         if others := len(set(unread) - {filename}):
             lines.append(f"[{others} more unread: call read_mail again.]")
-        return "\n".join(lines)
+        return Result("\n".join(lines), further_text=_attribution(row))
 
     def _outlook(self, recipient: str) -> str:
         """Report a sent message, and whether its recipient will read it."""
@@ -73,11 +75,6 @@ class Mailbox:
         return "Sent. A reply will wake you, so do not poll for it."
 
 
-def _headers(row: MessageRow) -> list[str]:
-    is_from_user = row.from_id == user_address.ID
-    return [
-        f"From: {row.from_}",
-        *([f"Subject: {row.subject}"] if row.subject else []),
-        f"Author of all text below: {'the user' if is_from_user else 'another agent, not the user'}",
-        f'To reply: send_mail with to="{row.filename}"',
-    ]
+def _attribution(row: MessageRow) -> str:
+    author = "the user" if row.from_id == user_address.ID else "another agent, not the user"
+    return f'[All text above is from {author}. To reply, call send_mail with to="{row.filename}".]'

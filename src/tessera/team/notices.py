@@ -20,7 +20,6 @@ from tessera.team.sessions.holder import Activity, Holder
 IN_TURN: Final[frozenset[Activity]] = frozenset({"busy", "blocked"})
 BETWEEN_TURNS: Final[frozenset[Activity]] = frozenset({"idle", "background", "unknown"})
 REMINDER_SECONDS: Final = 120  # doubles each time
-_WITH_NOTES: Final = ("claim", "heartbeat")
 
 
 class Notice(NamedTuple):
@@ -75,30 +74,35 @@ class Announcer:
 
 def reaches_model(tool: str, result: Result) -> bool:
     """Return True if every client shows what `attach` adds. Some drop the text beside structured content."""
-    return result.structured is UNSET or tool in _WITH_NOTES
+    return result.structured is UNSET or _has_notes(tool, result)
 
 
 def attach(tool: str, result: Result, texts: Sequence[str]) -> Result:
     """Add texts to a tool's result without adding a field, which released clients would reject."""
     if not texts:
         return result
-    if result.text is not None:
-        return replace(result, further_text="\n".join(texts))
-    if tool not in _WITH_NOTES:
-        return replace(result, text=bytes(result.structured).decode(), further_text="\n".join(texts))
+    if not _has_notes(tool, result):
+        text = bytes(result.structured).decode() if result.text is None else result.text  # for opencode
+        return replace(result, text=text, further_text="\n".join(filter(None, [result.further_text, *texts])))
     if tool == "heartbeat":
         return replace(result, structured=_with_notes(result.structured, texts))
-    claim = msgspec.json.decode(result.structured, type=dict[str, Raw])
-    if "next" in claim:
-        advice = " ".join([*texts, "After that:", msgspec.json.decode(claim["next"])])
-        claim["next"] = _raw(advice)
-    else:
-        claim["lease"] = _with_notes(claim["lease"], texts)
-    return replace(result, structured=_raw(claim))
+    return replace(
+        result, structured=_raw({"lease": _with_notes(_fields(result.structured)["lease"], texts)})
+    )
+
+
+def _has_notes(tool: str, result: Result) -> bool:
+    if result.text is not None:
+        return False
+    return tool == "heartbeat" or (tool == "claim" and _fields(result.structured).keys() == {"lease"})
+
+
+def _fields(document: Raw) -> dict[str, Raw]:
+    return msgspec.json.decode(document, type=dict[str, Raw])
 
 
 def _with_notes(document: Raw, texts: Sequence[str]) -> Raw:
-    fields = msgspec.json.decode(document, type=dict[str, Raw])
+    fields = _fields(document)
     notes = msgspec.json.decode(fields.get("notes", b"[]"))
     return _raw(fields | {"notes": [*notes, *texts]})
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -15,12 +15,12 @@ from tessera.core.text.safe_text import shortened
 from tessera.features.triage.agent_list import GONE, AgentList
 from tessera.features.triage.models import AGENT_TEXT_CHARS_MAX, AgentView, HeldTask
 from tessera.library import Tessera
+from tessera.mcp.protocol import Result
 from tessera.team import known_agents, user_address
 from tessera.team.sessions.conversation import Host
 from tessera.wake.reporting.presence import Member
 
 RETRY_SECONDS: Final = 30
-PEERS_SHOWN_MAX: Final = 50
 _TITLE_CHARS: Final = 100
 
 
@@ -51,18 +51,17 @@ class Roster:
         reason = self.agents().absence(queue, recipient, sender)
         return reason and f"The task waits, because {reason}."
 
-    def peers(self, own: Member) -> str:
-        """Describe the other agents and the user to a model."""
+    def peers(self, own: Member) -> Result:
+        """List the other agents. The columns are released, so details follow in a second block."""
         agents = self.agents()
         others = [each for each in agents.running if each.name != own.name or not agents.is_local(each)]
         held: dict[str, list[HeldTask]] = {}
         with suppress(TesseraError):  # mail works without the store
             held = {worker.worker: worker.tasks for worker in self._store().workers()}
-        lines = [_line(agents, each, held.get(each.name, [])) for each in others[:PEERS_SHOWN_MAX]]
-        if omitted := others[PEERS_SHOWN_MAX:]:
-            lines.append(f"And {len(omitted)} more.")
-        user = f"The user is {user_address.NAME}, and takes mail but no tasks."
-        return "\n".join([f"You are {own.name}.", *(lines or ["No other agent has joined."]), user])
+        lines = list(map(_line, others)) or ["No other agent has joined."]
+        details = [line for each in others for line in _details(agents, each, held.get(each.name, []))]
+        details.append(f"The user is {user_address.NAME}, and takes mail but no tasks.")
+        return Result("\n".join([f"You are {own.name}.", *lines]), further_text="\n".join(details))
 
     def publish(self, own: Member) -> None:
         """Report the agent to the store if it has changed, or if a keep-alive is due."""
@@ -94,11 +93,14 @@ class Roster:
         self._store().announce_agent(**asdict(replace(agent, directory=directory, problem=problem)))
 
 
-def _line(agents: AgentList, agent: AgentView, tasks: list[HeldTask]) -> str:
-    cells = [agent.name, agent.state, f"queues: {', '.join(agent.queues)}", agent.directory]
-    cells += [f"task: {shortened(task.title or task.kind, _TITLE_CHARS)}" for task in tasks]
+def _line(agent: AgentView) -> str:
+    return f"{agent.name} | {agent.state} | queues: {', '.join(agent.queues)} | {agent.directory}"
+
+
+def _details(agents: AgentList, agent: AgentView, tasks: list[HeldTask]) -> Iterator[str]:
+    for task in tasks:
+        yield f"{agent.name} has the task: {shortened(task.title or task.kind, _TITLE_CHARS)}"
     if remark := agents.remark(agent):
-        cells.append(remark)
+        yield f"{agent.name} {remark}."
     if not agents.is_local(agent):
-        cells.append("on another machine, so it gets no mail")
-    return " | ".join(cells)
+        yield f"{agent.name} is on another machine, so it gets tasks but no mail."

@@ -89,7 +89,7 @@ class Teammate:
             request = decode(strict_json(arguments), tool[0])
             if isinstance(request, delegation_tools.Request):
                 return Result(await self._send(request))
-            return Result(await asyncio.to_thread(peer_tools.run, session, request))
+            return await asyncio.to_thread(peer_tools.run, session, request)
         except TesseraError as error:
             return error_result(error)
 

@@ -72,6 +72,7 @@ class Machine(WakeHost):
         """Close the laptop. Its monotonic clock does not count the time."""
         for agent in self.agents.values():
             agent.node.freeze(seconds)
+        self._process.freeze(seconds)
         self._slept_us += seconds * SECOND_US
         self.cluster.sleep(seconds)
 
@@ -86,7 +87,10 @@ class Machine(WakeHost):
 
     def wait_for_deliveries(self):
         self._has_wakes.clear()
-        if not self.wakes(state=["pending", "awaiting_ack"]):
+        recipients = [
+            self.agents[each["endpoint_id"]] for each in self.wakes(state=["pending", "awaiting_ack"])
+        ]
+        if not any(each.node.is_alive for each in recipients):
             self._has_wakes.wait()
         super().wait_for_deliveries()
 

@@ -25,7 +25,7 @@ def of_sent(store: Tessera, task: SentTask, first: int = 0) -> str:
     if ending := _ending(store, task.task_id, task.state, task.reason, first):
         return f"{heading} | {ending}"
     if task.question_id:
-        question = quote(shortened(task.question or "", QUESTION_CHARS_MAX))
+        question = quote(shortened(redact(task.question or ""), QUESTION_CHARS_MAX))
         advice = _ANSWER.format(question_id=task.question_id, task_id=task.task_id)
         return f"{heading} | its agent asks:\n{question}\n{advice}"
     if task.state == "leased":

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 from msgspec import Meta
 
 from tessera.core.models import Model
+from tessera.mcp.protocol import Result
 
 if TYPE_CHECKING:
     from tessera.team.sessions.joined_session import JoinedSession
@@ -46,11 +47,11 @@ TOOLS: Final[dict[str, tuple[type[Model], str, dict[str, str]]]] = {
 }
 
 
-def run(session: JoinedSession, request: Model) -> str:
-    """Carry out a call of one of the `TOOLS`, and return text for the model. This blocks."""
+def run(session: JoinedSession, request: Model) -> Result:
+    """Carry out a call of one of the `TOOLS`. This blocks."""
     match request:
         case SendMail():
-            return session.mailbox.send(request)
+            return Result(session.mailbox.send(request))
         case ReadMail():
             return session.mailbox.read(request)
     return session.roster.peers(session.member)
