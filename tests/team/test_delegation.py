@@ -43,10 +43,11 @@ def test_a_lead_is_woken_once_with_all_results(cluster, store, machine):
     assert store.sent_tasks().tasks == []
 
 
-def test_only_the_recipient_is_woken_and_the_sender_learns_that_it_is_absent(cluster, store, machine):
+@pytest.mark.parametrize("to", ["codex", "codex-1"])
+def test_only_the_recipient_is_woken_and_the_sender_learns_that_it_is_absent(cluster, machine, to):
     lead = machine.start(reads)
     other = machine.start(works())
-    assert "running" in lead.call("delegate", text="Review", to="codex")
+    assert "running" in lead.call("delegate", text="Review", to=to)
     cluster.sleep(100)
     assert (lead.prompts, other.prompts, other.claim()) == ([], [], None)
     assert "waits for codex" in lead.call("status")

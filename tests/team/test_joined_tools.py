@@ -10,6 +10,7 @@ from mcp.client.stdio import stdio_client
 
 import tessera
 from tests.mcp.test_remaining_work import url  # noqa: F401
+from tests.service.running import serving
 
 
 @pytest.mark.costly
@@ -50,3 +51,44 @@ def test_a_client_that_cannot_be_woken_gets_a_name_and_works_on_each_engine(url,
     assert (ended, record) == ({"state": "waiting"}, {"version": 1, "value": 1})
     assert empty == {"lease": None, "next": "No task is ready or expected. Stop."}
     assert mail == f"From: {name}\n\nRemember."
+
+
+async def delegate_across_a_restart(store, directory, keys=("", "")):
+    """Have one client delegate to another with a separate home. Return what it reads after a restart."""
+
+    def client(home, key):
+        (directory / home).mkdir(exist_ok=True)
+        arguments = ["-m", "tessera", "mcp", "stdio", "--queue", "q", "--store", str(store)]
+        env = {**os.environ, "XDG_STATE_HOME": str(directory / home), "TESSERA_KEY": key}
+        server = StdioServerParameters(command=sys.executable, args=arguments, env=env, cwd=directory / home)
+        return Client(stdio_client(server))
+
+    async with client("lead", keys[0]) as lead:
+        sent = await lead.call_tool("delegate", {"text": "Check tax.py", "to": "worker-agent-1"})
+        assert "call status with wait_seconds" in sent.content[0].text
+    async with client("worker", keys[1]) as worker, client("lead", keys[0]) as lead:
+        lease = (await worker.call_tool("claim", {})).structured_content["lease"]
+        held = {name: lease[name] for name in ("task_id", "fencing_token")}
+        status = asyncio.ensure_future(lead.call_tool("status", {"wait_seconds": 45}))
+        await lead.call_tool("tell", {"task_id": lease["task_id"], "text": "Only 2026."})
+        (note,) = (await worker.call_tool("heartbeat", held)).structured_content["notes"]
+        await worker.call_tool("submit", {**held, "output": note})
+        return (await status).content[0].text
+
+
+@pytest.mark.costly
+def test_delegation_on_each_engine(url, tmp_path):  # noqa: F811
+    with tessera.open(url) as store:
+        store.define_queue("q")
+
+    assert "lead-agent-1: Only 2026." in asyncio.run(delegate_across_a_restart(url, tmp_path))
+
+
+@pytest.mark.costly
+def test_delegation_through_a_service_with_worker_keys(tmp_path):
+    with serving(tmp_path) as service, tessera.open(service.store) as store:
+        store.define_queue("q")
+        keys = [service.key(queues=["q"]) for _ in range(2)]
+        report = asyncio.run(delegate_across_a_restart(f"http://127.0.0.1:{service.port}", tmp_path, keys))
+
+    assert "lead-agent-1: Only 2026." in report

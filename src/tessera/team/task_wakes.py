@@ -11,6 +11,7 @@ from tessera.bridge.rules import queue_rule
 from tessera.bridge.sent_wakes import RESPONSE_MS, Task
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
 from tessera.features.queue.models import ClaimableTask
+from tessera.features.triage import agent_list
 from tessera.library import Tessera
 from tessera.team.leases.declines import NOTE_PREFIX
 from tessera.team.sessions.conversation import Host
@@ -21,7 +22,7 @@ JOINED_WAKES_MAX: Final = 28  # for one task in a row; they span six hours, and 
 
 def addresses(member: Member) -> list[str]:
     """Return the recipients whose tasks a session gets."""
-    return [member.name, member.program]
+    return agent_list.addresses(member.name, member.program)
 
 
 def lacks_addresses(error: InvalidRequest) -> bool:

@@ -95,7 +95,8 @@ class Teammate:
 
     async def _send(self, request: delegation_tools.Request) -> str:
         await self._follow_leases()
-        if isinstance(request, delegation_tools.Status):
+        if isinstance(request, delegation_tools.Status) and request.seconds:
+            await self._poll()
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._until_needed(), request.seconds)
         async with self._sending:

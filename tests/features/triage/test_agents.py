@@ -94,7 +94,7 @@ def test_an_ambiguous_name_is_refused():
         ("pc.api-claude-1", "pc.api-claude-1 does not take the tasks that it sends"),
         ("pc.api-claude-2", "pc.api-claude-2 is not running"),
         ("pc.api-codex-1", "pc.api-codex-1 takes no tasks"),
-        ("codx", "codx is not running, and is not the full name of any known agent or program"),
+        ("codx", "codx is not running, and no agent or program of that name has joined so far"),
     ],
 )
 def test_why_no_agent_takes_a_task(recipient, reason):

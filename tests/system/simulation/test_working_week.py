@@ -113,9 +113,12 @@ class Week:
 
     def _lead(self, day):
         """Have an agent delegate, also to an absent program. Another delegates, and exits for good."""
-        lead, other = self._random.sample(self._agents, 2)
-        while any(task.worker == lead.holder.name for task in self._store.tasks(state="leased").tasks):
+        self._pass(2 * MINUTE)  # leases that expired during the night are reclaimed
+        while len(holders := {task.worker for task in self._store.tasks(state="leased").tasks}) > 1:
             self._pass(MINUTE)
+        lead, other = sorted(
+            self._agents, key=lambda each: (each.holder.name in holders, self._random.random())
+        )
         check = _delegate(lead, f"Check on day {day}")
         _delegate(lead, f"Review on day {day}", to=other.program, after=[check])
         _delegate(lead, f"Translate on day {day}", to="gemini")
@@ -130,8 +133,11 @@ class Week:
             if self._dying:
                 self._reboot()
             for task_id, since in list(self._idle_since.items()):
-                if self._store.task(task_id).state != "leased":
+                worker = self._store.task(task_id).worker
+                if worker is None:
                     del self._idle_since[task_id]
+                elif any(each.holder.name == worker for each in self._working.values()):
+                    self._idle_since[task_id] = self._cluster.now + MINUTE  # it was woken for another task
                 else:
                     assert self._cluster.now - since < IDLE_SECONDS_MAX, f"{task_id} stays with an idle agent"
             if self._random.random() < 0.02:

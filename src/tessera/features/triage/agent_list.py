@@ -42,7 +42,7 @@ class AgentList:
         if any(agent.name == to for agent in self.known):
             return to
         for agents in (self.running, self.known):
-            if names := {agent.name for agent in agents if _is_short_for(wanted, agent.name)}:
+            if names := {agent.name for agent in agents if wanted in _addresses(agent)}:
                 return only_name(to, names)
         return to
 
@@ -69,9 +69,9 @@ class AgentList:
             return f"no {other}{recipient} agent is running"
         if recipient == sender:
             return f"{sender} does not take the tasks that it sends"
-        if any(agent.name == recipient for agent in self.known):
+        if any(recipient in _addresses(agent) for agent in self.known):
             return f"{recipient} is not running"
-        return f"{recipient} is not running, and is not the full name of any known agent or program"
+        return f"{recipient} is not running, and no agent or program of that name has joined so far"
 
     def remark(self, agent: AgentView) -> str:
         """Return what the user should know about an agent, as the rest of a sentence, or ""."""
@@ -84,10 +84,15 @@ class AgentList:
         return ""
 
     def _addressed(self, recipient: str | None) -> Sequence[AgentView]:
-        return [agent for agent in self.running if recipient in (None, agent.name, agent.program)]
+        return [agent for agent in self.running if recipient in (None, *_addresses(agent))]
 
     def _is_program(self, name: str) -> bool:
         return name in PROGRAMS or any(agent.program == name for agent in self.known)
+
+
+def addresses(name: str, program: str) -> list[str]:
+    """Return the recipients that stand for an agent. A short name is stored if it had not joined yet."""
+    return [name, name.rpartition(".")[2], "-".join(name.split("-")[-2:]), program]
 
 
 def only_name(to: str, matches: set[str]) -> str:
@@ -99,17 +104,15 @@ def only_name(to: str, matches: set[str]) -> str:
     return first
 
 
+def _addresses(agent: AgentView) -> list[str]:
+    return addresses(agent.name, agent.program)
+
+
 def _normalized(to: str) -> str:
     name = re.sub(r"[\s_]+", "-", to.strip().removeprefix("@").lower())
     for product, program in _PRODUCT_NAMES.items():
         name = re.sub(rf"^{product}(?=(-\d+)?$)", program, name)
     return name
-
-
-def _is_short_for(short: str, name: str) -> bool:
-    if "." in short:  # `pc.api-codex-1` is not short for `my-pc.api-codex-1`
-        return name == short
-    return short in (name.partition(".")[2], "-".join(name.split("-")[-2:]))
 
 
 def _obstacle(agent: AgentView, queue: str) -> str:

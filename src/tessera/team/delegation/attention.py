@@ -6,10 +6,11 @@ from collections.abc import Collection, Container, Iterator, Sequence
 from typing import Final
 
 from tessera.core.limits import SECOND_US
+from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN
 from tessera.core.times.timestamps import instant_us
 from tessera.models import SentTask
-from tessera.team.delegation.new_tasks import ENDED, origin_of
+from tessera.team.delegation.new_tasks import origin_of
 
 STALLED_SECONDS: Final = 600
 
@@ -38,7 +39,7 @@ def stall_of(task: SentTask) -> str:
 
 
 def _reasons(group: list[SentTask], waiter: str | None, now_us: int) -> Iterator[tuple[str, str]]:
-    is_complete = all(task.state in ENDED for task in group)
+    is_complete = all(task.state in ENDED_STATES for task in group)
     is_stalled = _is_stalled(group, now_us)
     for task in group:
         if task.state in ("dead", "cancelled"):

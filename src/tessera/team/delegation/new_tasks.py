@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
+from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import DEPTH, ORIGIN
 from tessera.core.text import label_text
 from tessera.features.queue.models import Lease
@@ -20,7 +21,6 @@ from tessera.mcp import delegation
 DEPTH_MAX: Final = 3
 PER_TASK_MAX: Final = 20
 PER_CONVERSATION_MAX: Final = 200
-ENDED: Final = ("done", "dead", "cancelled")
 
 
 def origin_of(name: str) -> str:
@@ -62,7 +62,7 @@ def may_wait(store: Tessera, parent: Lease, after: list[str]) -> bool:
     except NotFound:
         raise InvalidRequest("after: a task does not exist", next="Use ids that delegate returned.") from None
     origin = origin_of(parent.task_id)
-    return all(each.state in ENDED or (each.labels or {}).get(ORIGIN) == origin for each in earlier)
+    return all(each.state in ENDED_STATES or (each.labels or {}).get(ORIGIN) == origin for each in earlier)
 
 
 def fields(text: str, sender: str, origin: str, parent: Lease | None) -> dict[str, Any]:

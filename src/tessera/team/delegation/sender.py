@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import recipient_of, sender_of
 from tessera.features.queue.state import removed_tasks
 from tessera.library.user_tasks import steering
@@ -20,13 +21,14 @@ from tessera.mcp import delegation
 from tessera.mcp.delegate_tools import WAIT_SECONDS_MAX
 from tessera.models import Lease, SentTask, TaskView
 from tessera.team.delegation import attention, new_tasks, reports
-from tessera.team.delegation.new_tasks import ENDED, origin_of
+from tessera.team.delegation.new_tasks import origin_of
 from tessera.team.notices import BETWEEN_TURNS, Notice
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Status, Tell
 
 STATUS_BYTES_MAX: Final = 10_000  # Codex shows 12,000 characters of a result
 REMINDERS_MAX: Final = 8  # they span eight hours, and so outlast a usage limit
+_UPGRADE: Final = "Do not retry. Tell the user, who may need to upgrade the Tessera service."
 Held = Mapping[str, Lease]  # the agent's own tasks, by id
 
 
@@ -51,7 +53,7 @@ class Sender:
 
     def waiters(self, held: Held) -> set[str | None]:
         """Return the ids of the held tasks that wait for delegated ones. None is the conversation."""
-        unfinished = [task for task in self._sent.values() if task.state not in ENDED]
+        unfinished = [task for task in self._sent.values() if task.state not in ENDED_STATES]
         return set(attention.by_waiter(unfinished, held))
 
     def refresh(self) -> None:
@@ -65,7 +67,10 @@ class Sender:
 
     def run(self, request: Request, held: Held) -> str:
         """Carry out a tool call, and return text for the model."""
-        self.refresh()
+        try:
+            self.refresh()
+        except NotFound as error:
+            raise NotFound(f"cannot delegate: {error.detail}", next=_UPGRADE) from None
         match request:
             case Delegate():
                 return self._delegate(request, held)
@@ -78,13 +83,13 @@ class Sender:
             case Cancel():
                 return self._cancel(request)
 
-    def take_over(self, task_id: str) -> int:
-        """Wait for what earlier attempts at a task have delegated. Return the number of those tasks."""
+    def take_over(self, task_id: str) -> bool:
+        """Wait for what earlier attempts at a task have delegated. Return False if there is nothing."""
         store = self._session.store()
         if task_ids := new_tasks.delegated_from(store, origin_of(task_id)):
             store.mark_sent_tasks(self._session.name, task_ids, unread=True)
             self.refresh()
-        return len(task_ids)
+        return bool(task_ids)
 
     def cancel_parts(self, task_id: str) -> None:
         """Cancel what was delegated for a task that has been cancelled."""
@@ -157,7 +162,7 @@ class Sender:
         reasons = self._reasons(held)
 
         def urgency(task: SentTask) -> tuple[bool, bool]:
-            return task.state in ENDED, not reasons.keys().isdisjoint(_subjects(task))
+            return task.state in ENDED_STATES, not reasons.keys().isdisjoint(_subjects(task))
 
         shown: dict[str, str] = {}
         room = STATUS_BYTES_MAX
@@ -170,7 +175,7 @@ class Sender:
         others = [task for task in self._sent.values() if task.task_id not in shown]
         if any(any(urgency(task)) for task in others):
             closing = f"{len(others)} more: call status again."
-        elif unfinished := sum(task.state not in ENDED for task in self._sent.values()):
+        elif unfinished := sum(task.state not in ENDED_STATES for task in self._sent.values()):
             closing = f"{unfinished} unfinished. {self._how_to_wait()}"
         else:
             closing = "All your delegated tasks have ended."
@@ -185,7 +190,7 @@ class Sender:
             return reports.of_task(store, task, first)
         text = self._describe(sent, first)
         self._mark_shown([sent], held)
-        return text if sent.state in ENDED else f"{text}\n{self._how_to_wait()}"
+        return text if sent.state in ENDED_STATES else f"{text}\n{self._how_to_wait()}"
 
     def _describe(self, task: SentTask, first: int = 0) -> str:
         session = self._session
@@ -217,7 +222,7 @@ class Sender:
         task = self._session.store().task(task_id, follow=True)
         if task.task_id not in self._sent and sender_of(task.labels) != self._session.name:
             raise Forbidden("you did not delegate this task", next="Add a note to it, or mail its agent.")
-        if task.state in ENDED:
+        if task.state in ENDED_STATES:
             raise InvalidState(
                 "the task has already ended", next="Call status. If more work is needed, delegate a new task."
             )
@@ -225,7 +230,7 @@ class Sender:
 
     def _mark_shown(self, tasks: list[SentTask], held: Held) -> None:
         self._seen |= self._reasons(held).keys() & {each for task in tasks for each in _subjects(task)}
-        self._mark_read([task.task_id for task in tasks if task.state in ENDED])
+        self._mark_read([task.task_id for task in tasks if task.state in ENDED_STATES])
 
     def _mark_read(self, task_ids: list[str]) -> None:
         if task_ids:

@@ -15,9 +15,9 @@ from tessera.team.leases.agent_session import AgentSession
 from tessera.team.leases.heartbeats import Heartbeats
 from tessera.team.leases.lease_records import LeaseRecords, Record
 from tessera.team.notices import IN_TURN, Notice
-from tessera.team.sessions.holder import Holder
+from tessera.team.sessions.holder import Activity, Holder
 
-_AT_WORK: Final = IN_TURN | {"background"}  # an idle agent has nothing to stop
+_AT_WORK: Final[tuple[Activity, ...]] = (*IN_TURN, "background")  # an idle agent has nothing to stop
 
 
 class OwnLeases:

@@ -15,13 +15,14 @@ import subprocess
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
-from datetime import datetime
 from pathlib import Path
 from typing import Any, Final
 
 import psutil
 
 from tessera.agent_programs.codex import CODEX
+from tessera.core.limits import SECOND_US
+from tessera.core.times.timestamps import instant_us
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import mentioned
@@ -193,7 +194,7 @@ def recorded_status(home: Path, thread_id: str, since: float = 0) -> Status:
 
 def _predates(line: str, since: float) -> bool:
     with suppress(ValueError, LookupError, TypeError):
-        return datetime.fromisoformat(json.loads(line)["timestamp"]).timestamp() < since
+        return instant_us(json.loads(line)["timestamp"]) < since * SECOND_US
     return False
 
 
