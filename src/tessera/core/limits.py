@@ -22,7 +22,7 @@ QUESTIONS_WITH_LEASE_MAX: Final = 20  # the newest questions are kept
 BLOB_BYTES_MAX: Final = 16 << 20
 CHUNK_BYTES_MAX: Final = 1 << 20  # blobs are stored in chunks of this size
 DESCRIPTION_BYTES_MAX: Final = 8 << 10
-DETAIL_CHARS_MAX: Final = 300  # an error message that quotes a parser
+DETAIL_CHARS_MAX: Final = 350  # an error message that quotes a parser
 
 WORKER_CHARS_MAX: Final = 200
 LABEL_CHARS_MAX: Final = 200  # an API key's label

@@ -12,7 +12,7 @@ from typing import Any, Final
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError
 from tessera.core.loggers import get_logger
-from tessera.core.models import decode
+from tessera.core.models import Model, decode
 from tessera.core.runtime import Runtime
 from tessera.mcp.protocol import Result
 from tessera.mcp.short_tools import error_result
@@ -89,7 +89,7 @@ class Teammate:
             request = decode(strict_json(arguments), tool[0])
             if isinstance(request, delegation_tools.Request):
                 return Result(await self._send(request))
-            return await asyncio.to_thread(peer_tools.run, session, request)
+            return await asyncio.to_thread(_run_peer_tool, session, request)
         except TesseraError as error:
             return error_result(error)
 
@@ -154,6 +154,15 @@ class Teammate:
 
     def _held(self) -> Held:
         return {task_id: kept.held.lease for task_id, kept in self._agent.leases.items()}
+
+
+def _run_peer_tool(session: JoinedSession, request: Model) -> Result:
+    match request:
+        case peer_tools.SendMail():
+            return Result(session.mailbox.send(request))
+        case peer_tools.ReadMail():
+            return session.mailbox.read(request)
+    return session.roster.peers(session.member)
 
 
 async def _repeat(step: Callable[[], Awaitable[None]]) -> None:

@@ -5,15 +5,11 @@ They run in the MCP server, so they also work for an agent whose commands run in
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 from msgspec import Meta
 
 from tessera.core.models import Model
-from tessera.mcp.protocol import Result
-
-if TYPE_CHECKING:
-    from tessera.team.sessions.joined_session import JoinedSession
 
 
 class ListPeers(Model, frozen=True):
@@ -45,13 +41,3 @@ TOOLS: Final[dict[str, tuple[type[Model], str, dict[str, str]]]] = {
     ),
     "read_mail": (ReadMail, "Read your oldest unread mail.", {"filename": "to continue a long message"}),
 }
-
-
-def run(session: JoinedSession, request: Model) -> Result:
-    """Carry out a call of one of the `TOOLS`. This blocks."""
-    match request:
-        case SendMail():
-            return Result(session.mailbox.send(request))
-        case ReadMail():
-            return session.mailbox.read(request)
-    return session.roster.peers(session.member)
