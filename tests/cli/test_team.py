@@ -123,7 +123,7 @@ def test_a_task_that_only_its_sender_could_take(cli, store, here, to):
 
 
 def test_views_show_addresses_instead_of_labels(cli, store):
-    labels = {"tessera.depth": "1", "tessera.origin": "abc", "team": "tax"}
+    labels = {"tessera:depth": "1", "tessera:origin": "abc", "team": "tax"}
     task_id = store.enqueue("q", "Review it", sender=LEAD, recipient="codex", labels=labels)
     shown = cli("tasks", "show", task_id).stdout
     assert re.search(rf"from:? +{LEAD}\n *to:? +codex\n *labels:? +team=tax\n", shown)
@@ -245,7 +245,7 @@ def test_no_agent_passes_for_the_user(cli, mailbox):
 )
 def test_mail_that_wakes_no_one_says_so(cli, mailbox, fields, reason):
     codex = mailbox(CODEX, **fields)
-    assert f"Sent, but {CODEX} {reason}" in mailbox(LEAD).send(SendMail("codex-1", "Hello"))
+    assert f"Sent. However, {CODEX} {reason}" in mailbox(LEAD).send(SendMail("codex-1", "Hello"))
     assert f"sent, but {CODEX} {reason}" in cli("mail", "send", "codex-1", "Hello").stderr
     assert len(codex.unread()) == 2
 
@@ -268,3 +268,19 @@ def test_concurrent_calls_handle_each_message_once(mailbox):
         assert sorted(each.text.splitlines()[2] for each in threads.map(lead.read, [ReadMail()] * 6)) == list(
             "abcdef"
         )
+
+
+def test_a_script_with_an_empty_name_is_not_the_user(cli, mailbox):
+    lead = mailbox(LEAD)
+    cli("mail", "send", LEAD, "-m", "Yes", "--as", "", code=2)
+
+    assert lead.unread() == []
+
+
+def test_an_answer_from_an_agents_shell_has_its_name(cli, store, mailbox):
+    mailbox(CODEX, terminal=Process(os.getppid(), processes.started(os.getppid())))
+    task_id = store.enqueue("q", "Clean up")
+    store.park(task_id, store.claim("q", "w").fencing_token, "May I?")
+    cli("answer", task_id, '"yes"')
+
+    assert store.questions().questions[0].answered_by == CODEX

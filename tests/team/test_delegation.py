@@ -43,7 +43,7 @@ def test_a_lead_is_woken_once_with_all_results(cluster, store, machine):
     assert store.sent_tasks().tasks == []
 
 
-@pytest.mark.parametrize("to", ["codex", "codex-1"])
+@pytest.mark.parametrize("to", ["codex", "Codex-1"])
 def test_only_the_recipient_is_woken_and_the_sender_learns_that_it_is_absent(cluster, machine, to):
     lead = machine.start(reads)
     other = machine.start(works())
@@ -112,6 +112,48 @@ def test_results_wait_for_a_restarted_sender(cluster, machine):
     cluster.sleep(10)
 
     assert ["> done" in report for report in restarted.reports] == [True]
+
+
+@pytest.mark.parametrize("keeps_name", [False, True])
+def test_a_resumed_lead_gets_results_that_its_successor_has_read(cluster, machine, keeps_name):
+    lead = machine.start(reads)
+    machine.start(works(10), program="codex")
+    delegate(lead)
+    lead.kill()
+    successor = machine.start(reads)
+    if keeps_name:
+        successor.call("send_mail", to="operator", text="Hello")
+    cluster.sleep(60)
+    resumed = machine.start(reads, resumes=lead)
+    cluster.sleep(20)
+    assert ["> done" in report for report in successor.reports + resumed.reports] == [True, True]
+    resumed.kill()
+    again = machine.start(reads, resumes=lead)
+    cluster.sleep(20)
+
+    assert again.prompts == []
+
+
+@pytest.mark.parametrize("dies", [True, False])
+def test_the_sender_is_told_if_the_recipient_has_died_but_not_if_it_is_busy(coarse, cluster, machine, dies):
+    lead = machine.start(reads)
+    codex = machine.start(ignores, program="codex")
+    codex.status = "busy"
+    delegate(lead, to="codex")
+    if dies:
+        codex.claim()
+        codex.kill()
+    cluster.sleep(HOUR)
+
+    assert ["no codex agent is running" in report for report in lead.reports] == [True] * dies
+
+
+def test_nothing_is_delegated_for_a_task_that_has_just_been_cancelled(cluster, store, machine):
+    agent = holder(cluster, machine)
+    store.cancel("t", "Not needed.")
+
+    assert "Not needed." in agent.call("delegate", text="Help")["detail"]
+    assert store.sent_tasks().tasks == []
 
 
 def test_reminders_for_a_sender_that_does_not_read_are_bounded(coarse, cluster, store, machine):

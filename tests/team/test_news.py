@@ -33,6 +33,9 @@ def test_news_interrupts_a_working_agent_once(cluster, machine, news):
     cluster.sleep(200)
 
     assert (len(heard), agent.prompts) == (1, [])
+    agent.status = "idle"
+    cluster.sleep(20)
+    assert sum(NEWS[news] in prompt for prompt in agent.prompts) == (news != "cancellation")
 
 
 @pytest.mark.parametrize("news", NEWS)

@@ -69,9 +69,9 @@ class Mailbox:
             return "Sent. The user sees it in `tessera status`. A reply will wake you, so do not poll for it."
         local = self._roster.local_agents()
         if all(each.name != agent.shown for each in local.known):
-            return f"Sent, but {agent.shown} has not joined on this machine, so it may not notice."
+            return f"Sent. However, {agent.shown} has not joined on this machine, so it may not notice."
         if reason := mail_recipients.delay(agent.shown, local):
-            return f"Sent, but {reason}. Do not count on a reply."
+            return f"Sent. However, {reason}. Do not count on a reply."
         return "Sent. A reply will wake you, so do not poll for it."
 
 

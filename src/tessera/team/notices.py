@@ -33,7 +33,7 @@ class Notice(NamedTuple):
 
 class _Sent(NamedTuple):
     wake_key: str
-    prompts: int
+    wakes: int  # 0 after a prompt within a turn, which the agent may overlook
     at_us: int
 
 
@@ -56,20 +56,23 @@ class Announcer:
 
     def _is_due(self, notice: Notice) -> bool:
         sent = self._sent.get(notice.key)
-        if sent is None:
+        if sent is None or not sent.wakes:
             return True
         seconds = (self._runtime.elapsed_us() - sent.at_us) / SECOND_US
-        return sent.prompts <= notice.reminders and seconds >= REMINDER_SECONDS << (sent.prompts - 1)
+        return sent.wakes <= notice.reminders and seconds >= REMINDER_SECONDS << (sent.wakes - 1)
 
     def _prompt(self, notice: Notice, activity: Activity) -> None:
         earlier = self._sent.get(notice.key)
+        is_in_turn = activity in IN_TURN
         if earlier is not None:
+            if is_in_turn:
+                return
             self._holder.withdraw(earlier.wake_key)
-        prompts = 1 if earlier is None else earlier.prompts + 1
+        wakes = (earlier.wakes if earlier else 0) + (not is_in_turn)
         wake_key = self._runtime.new_id("notice")
-        send = self._holder.interrupt if activity in IN_TURN else self._holder.wake
+        send = self._holder.interrupt if is_in_turn else self._holder.wake
         if send(wake_key, notice.text):
-            self._sent[notice.key] = _Sent(wake_key, prompts, self._runtime.elapsed_us())
+            self._sent[notice.key] = _Sent(wake_key, wakes, self._runtime.elapsed_us())
 
 
 def reaches_model(tool: str, result: Result) -> bool:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tessera.core.canonical_json import strict_json
-from tessera.core.errors import TesseraError
+from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.loggers import get_logger
 from tessera.core.models import Model, decode
 from tessera.core.runtime import Runtime
@@ -39,7 +39,7 @@ _TAKEN_OVER: Final = (
 
 
 class Teammate:
-    """One joined conversation. Create it on the event loop. `directory` is for the files about its leases."""
+    """One joined conversation. Create it on the event loop. `directory` is for the files about its tasks."""
 
     def __init__(
         self, session: JoinedSession, execute: Execute, directory: Path, runtime: Runtime, form: Form
@@ -49,7 +49,7 @@ class Teammate:
         named = partial(identity.execute, execute, session)
         self._agent = AgentSession(named, session, LeaseTokens(directory), runtime, form)
         self._leases = OwnLeases(self._agent, session, LeaseRecords(directory), runtime.new_id("server"))
-        self._sender = Sender(session, runtime)
+        self._sender = Sender(session, directory, runtime)
         self._sending = asyncio.Lock()
         self._known: set[Heartbeats] = set()  # the leases whose earlier attempts have been looked up
         self._remarks: list[str] = []  # for the next tool result
@@ -95,6 +95,11 @@ class Teammate:
 
     async def _send(self, request: delegation_tools.Request) -> str:
         await self._follow_leases()
+        if isinstance(request, delegation_tools.Delegate) and self._leases.lost:
+            _, loss = self._leases.lost.popitem()
+            raise InvalidState(
+                f"nothing was delegated. {loss.text}", next="Call again if this is for other work."
+            )
         if isinstance(request, delegation_tools.Status) and request.seconds:
             await self._poll()
             with suppress(TimeoutError):
@@ -168,8 +173,11 @@ def _run_peer_tool(session: JoinedSession, request: Model) -> Result:
 async def _repeat(step: Callable[[], Awaitable[None]]) -> None:
     while True:
         try:
-            with suppress(TesseraError):  # the session reports an unreachable store
-                await step()
+            await step()
+        except NotFound:  # the service is too old, or the store is missing
+            await asyncio.sleep(joining.SEARCH_SECONDS)
+        except TesseraError:
+            pass  # the session reports an unreachable store
         except Exception:  # nothing would restart this loop
             log.exception("cannot check the agent's news; trying again")
             await asyncio.sleep(joining.SEARCH_SECONDS)

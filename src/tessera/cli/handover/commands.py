@@ -143,8 +143,10 @@ def answer(store: Tessera, emit: Any, question_id: str, answer: Any, worker: str
     Example:
       tessera questions answer q_0198c2 Apache-2.0 --worker ann
     """
+    from tessera.team.calling_agent import calling_agent
+
     answer = answers.resolve(answer, lambda: [store.question(question_id)])
-    emit(store.answer(question_id, answer, worker=worker))
+    emit(store.answer(question_id, answer, worker=worker or calling_agent()))
 
 
 @questions.command()

@@ -61,7 +61,7 @@ def send(
     body = options.body_text(text, message)
     recipient = team.recipient(mail, to or "", actor) if to_id is None else options.agent_id(to_id)
     tag_list = [tag.strip() for tag in (tags or "").split(",") if tag.strip()]
-    filename = mail.send(actor or team.user(mail), recipient, body, tags=tag_list, **draft)
+    filename = mail.send(actor or team.user(mail, as_), recipient, body, tags=tag_list, **draft)
     emit({"filename": filename}, filename)
     team.warn_of_delay(mail, recipient)
     if wake:
@@ -96,7 +96,7 @@ def reply(
     """
     from tessera.cli.message import team
 
-    sender = options.optional_actor(as_) or team.user(mail)
+    sender = options.optional_actor(as_) or team.user(mail, as_)
     sent = mail.reply(sender, filename, options.body_text(text, message), **draft)
     emit({"filename": sent}, sent)
     recipient = mail.author(sender, filename)

@@ -17,8 +17,9 @@ from tessera.core.text.safe_text import visible
 from tessera.features.triage.agent_list import NAMES_SHOWN_MAX, AgentList
 from tessera.messages import AgentId, Mail
 from tessera.team import known_agents, mail_recipients, user_address
+from tessera.team.calling_agent import calling_agent
 from tessera.wake.paths import state_directory
-from tessera.wake.reporting.presence import Member, Presence, store_id
+from tessera.wake.reporting.presence import Presence, store_id
 
 
 @click.command()
@@ -41,8 +42,10 @@ def unread(mail: Mail, emit: Any) -> None:
         hint(f"\nTo reply: {command('mail', 'reply', rows[-1].filename, 'Thank you')}")
 
 
-def user(mail: Mail) -> AgentId:
-    """Return the sender of a message for which no agent was specified."""
+def user(mail: Mail, as_: str | None) -> AgentId:
+    """Return the sender of a message without an agent. An empty name or a task's command is not the user."""
+    if as_ is not None or os.environ.keys() & {"TESSERA_AGENT", "ST_AGENT", "TESSERA_TASK_ID"}:
+        raise click.UsageError(options.NO_ACTOR)
     _refuse_agents()
     return user_address.register(mail)
 
@@ -77,10 +80,5 @@ def _agents() -> AgentList:
 
 
 def _refuse_agents() -> None:
-    """Keep an agent's shell command from passing for the user's by mistake. This is no security boundary."""
-    import psutil
-
-    terminals = {each.terminal.pid for each in Presence(state_directory()).running(Member) if each.terminal}
-    # Codex may run commands in a daemon, outside its terminal.
-    if "CODEX_THREAD_ID" in os.environ or any(each.pid in terminals for each in psutil.Process().parents()):
+    if "CODEX_THREAD_ID" in os.environ or calling_agent():
         raise click.UsageError("an agent cannot act as the user: use the tools send_mail and read_mail")

@@ -70,7 +70,10 @@ def answer(
         else:
             emit(pending, wire=views.document(pending))
     elif given:
-        emit(store.answer(asked.question_id, answers.resolve(given[0], lambda: [asked]), worker=worker))
+        from tessera.team.calling_agent import calling_agent
+
+        value = answers.resolve(given[0], lambda: [asked])
+        emit(store.answer(asked.question_id, value, worker=worker or calling_agent()))
     else:
         emit(asked)
 

@@ -44,7 +44,7 @@ class AgentList:
         for agents in (self.running, self.known):
             if names := {agent.name for agent in agents if wanted in _addresses(agent)}:
                 return only_name(to, names)
-        return to
+        return wanted if wanted.rpartition("-")[0].endswith(PROGRAMS) else to
 
     def takers(self, queue: str, recipient: str | None = None, sender: str | None = None) -> list[AgentView]:
         """Return the running agents that are meant to be woken for a task."""

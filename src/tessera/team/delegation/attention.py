@@ -25,35 +25,36 @@ def by_waiter(sent: Sequence[SentTask], held: Collection[str]) -> dict[str | Non
 
 
 def reasons(
-    sent: Sequence[SentTask], held: Collection[str], seen: Container[str], now_us: int
+    sent: Sequence[SentTask], held: Collection[str], stranded: Container[str], now_us: int
 ) -> dict[str, str]:
-    """Return why the sender is needed, by the id of a task or question. It already knows those in `seen`."""
+    """Return why the sender is needed, by task or question. No agent takes the `stranded` tasks."""
     groups = by_waiter(sent, held).items()
-    found = (each for waiter, group in groups for each in _reasons(group, waiter, now_us))
-    return {subject: reason for subject, reason in found if subject not in seen}
+    found = {stall_of(task.task_id): "no agent takes one" for task in sent if task.task_id in stranded}
+    return found | dict(each for waiter, group in groups for each in _reasons(group, waiter, now_us))
 
 
-def stall_of(task: SentTask) -> str:
+def stall_of(task_id: str) -> str:
     """Return the key under which `reasons` reports that a task does not start."""
-    return f"stalled {task.task_id}"
+    return f"stalled {task_id}"
 
 
 def _reasons(group: list[SentTask], waiter: str | None, now_us: int) -> Iterator[tuple[str, str]]:
     is_complete = all(task.state in ENDED_STATES for task in group)
-    is_stalled = _is_stalled(group, now_us)
+    is_idle = is_stalled(group, now_us)
     for task in group:
         if task.state in ("dead", "cancelled"):
             yield task.task_id, "one failed" if task.state == "dead" else "one was cancelled"
         elif task.state == "done":
-            if is_complete or is_stalled:  # an absent recipient must not hold back the others' results
+            if is_complete or is_idle:  # an absent recipient must not hold back the others' results
                 yield task.task_id, "results are ready"
         elif task.question_id:
             yield task.question_id, "one has a question"
-        elif waiter and is_stalled and task.state == "ready":  # it may need the held task's place in a limit
-            yield stall_of(task), "one has not started, while you hold the task that needs it"
+        elif waiter and is_idle and task.state == "ready":  # it may need the held task's place in a limit
+            yield stall_of(task.task_id), "one has not started, while you hold the task that needs it"
 
 
-def _is_stalled(group: list[SentTask], now_us: int) -> bool:
+def is_stalled(group: list[SentTask], now_us: int) -> bool:
+    """Return True if none of these tasks has run for a while."""
     if any(task.state == "leased" or task.wait_reason == "children" for task in group):
         return False
     return now_us - max(instant_us(task.since) for task in group) >= STALLED_SECONDS * SECOND_US

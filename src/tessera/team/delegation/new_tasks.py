@@ -65,11 +65,11 @@ def may_wait(store: Tessera, parent: Lease, after: list[str]) -> bool:
     return all(each.state in ENDED_STATES or (each.labels or {}).get(ORIGIN) == origin for each in earlier)
 
 
-def fields(text: str, sender: str, origin: str, parent: Lease | None) -> dict[str, Any]:
+def fields(store: Tessera, text: str, sender: str, origin: str, parent: Lease | None) -> dict[str, Any]:
     """Return a delegated task's fields. Raise `Forbidden` if it would be too far from the user's request."""
     if not text.strip():
         raise InvalidRequest("text: the text is empty; describe what the agent should do")
-    inherited = label_text.extended(parent.labels or {}, {}) if parent else {}
+    inherited = label_text.extended(store.task(parent.task_id).labels or {}, {}) if parent else {}
     depth = inherited.get(DEPTH, "0")
     if not depth.isdecimal() or int(depth) >= DEPTH_MAX:
         raise Forbidden(f"your task has already been delegated {depth} times", next="Do the work yourself.")

@@ -15,7 +15,7 @@ from tessera.models import SentTask, TaskView
 QUESTION_CHARS_MAX: Final = 3_000
 _ANSWER: Final = (
     "If you know, call answer with question_id {question_id}. If only the user can decide, ask them to run: "
-    "tessera answer {task_id}"
+    "tessera answer"
 )
 
 
@@ -26,7 +26,7 @@ def of_sent(store: Tessera, task: SentTask, first: int = 0) -> str:
         return f"{heading} | {ending}"
     if task.question_id:
         question = quote(shortened(redact(task.question or ""), QUESTION_CHARS_MAX))
-        advice = _ANSWER.format(question_id=task.question_id, task_id=task.task_id)
+        advice = _ANSWER.format(question_id=task.question_id)
         return f"{heading} | its agent asks:\n{question}\n{advice}"
     if task.state == "leased":
         progress = store.handover(task.task_id).progress

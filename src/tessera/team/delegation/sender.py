@@ -1,13 +1,11 @@
-"""Add, follow, correct and cancel the tasks of one joined agent.
-
-The store keeps the list of what the agent has yet to hear about, so a restart loses nothing.
-"""
+"""Add, follow, correct and cancel the tasks of one joined agent."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
 from itertools import count
+from pathlib import Path
 from typing import Any, Final
 
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
@@ -22,6 +20,7 @@ from tessera.mcp.delegate_tools import WAIT_SECONDS_MAX
 from tessera.models import Lease, SentTask, TaskView
 from tessera.team.delegation import attention, new_tasks, reports
 from tessera.team.delegation.new_tasks import origin_of
+from tessera.team.delegation.sent_list import SentList
 from tessera.team.notices import BETWEEN_TURNS, Notice
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Status, Tell
@@ -35,11 +34,12 @@ Held = Mapping[str, Lease]  # the agent's own tasks, by id
 class Sender:
     """One agent's delegated tasks. Only one method may run at a time, and all but the first two block."""
 
-    def __init__(self, session: JoinedSession, runtime: Runtime) -> None:
+    def __init__(self, session: JoinedSession, directory: Path, runtime: Runtime) -> None:
         self._session = session
         self._runtime = runtime
         self._run_id = runtime.new_id("run")  # stands for the conversation of an unknown client
-        self._sent: dict[str, SentTask] = {}  # unfinished or unread, by id
+        self._list = SentList(session, directory)
+        self._stranded: set[str] = set()  # the ids of the tasks that no running agent takes
         self._seen: set[str] = set()  # the questions and stalls that `status` has shown
 
     def notice(self, held: Held) -> Notice | None:
@@ -53,17 +53,24 @@ class Sender:
 
     def waiters(self, held: Held) -> set[str | None]:
         """Return the ids of the held tasks that wait for delegated ones. None is the conversation."""
-        unfinished = [task for task in self._sent.values() if task.state not in ENDED_STATES]
+        unfinished = [task for task in self._list.tasks.values() if task.state not in ENDED_STATES]
         return set(attention.by_waiter(unfinished, held))
 
     def refresh(self) -> None:
         """Read the agent's list from the store."""
-        page = self._session.store().sent_tasks(self._session.name)
-        found = list(page.tasks)
-        while page.next is not None:
-            page = self._session.store().sent_tasks(self._session.name, after=page.next)
-            found += page.tasks
-        self._sent = {task.task_id: task for task in found}
+        self._list.refresh()
+        now_us = self._runtime.now_us()
+        unreported = [
+            task for task in self._list.tasks.values() if attention.stall_of(task.task_id) not in self._seen
+        ]
+        if late := [
+            task for task in unreported if task.state == "ready" and attention.is_stalled([task], now_us)
+        ]:
+            agents = self._session.roster.agents()
+            late = [
+                task for task in late if agents.absence(task.queue, recipient_of(task.labels), task.sender)
+            ]
+        self._stranded = {task.task_id for task in late}
 
     def run(self, request: Request, held: Held) -> str:
         """Carry out a tool call, and return text for the model."""
@@ -87,18 +94,18 @@ class Sender:
         """Wait for what earlier attempts at a task have delegated. Return False if there is nothing."""
         store = self._session.store()
         if task_ids := new_tasks.delegated_from(store, origin_of(task_id)):
-            store.mark_sent_tasks(self._session.name, task_ids, unread=True)
+            self._list.add(task_ids)
             self.refresh()
         return bool(task_ids)
 
     def cancel_parts(self, task_id: str) -> None:
         """Cancel what was delegated for a task that has been cancelled."""
-        parts = attention.by_waiter(list(self._sent.values()), [task_id]).get(task_id, [])
+        parts = attention.by_waiter(list(self._list.tasks.values()), [task_id]).get(task_id, [])
         canceller = Canceller(self._session.store(), f"It was part of {task_id}, which was cancelled")
         for part in parts:
             with suppress(InvalidState):  # it has ended
                 canceller.cancel(part.task_id)
-        self._mark_read([part.task_id for part in parts])
+        self._list.mark_read([part.task_id for part in parts])
 
     def _delegate(self, request: Delegate, held: Held) -> str:
         session = self._session
@@ -114,7 +121,7 @@ class Sender:
             "recipient": recipient,
             "depends_on": after,
         }
-        fields |= new_tasks.fields(request.text, session.name, origin, parent)
+        fields |= new_tasks.fields(session.store(), request.text, session.name, origin, parent)
         identity = [
             origin if waiter else session.name,
             fields["queue"],
@@ -123,7 +130,7 @@ class Sender:
             after,
         ]
         task_id = self._id_for(identity)
-        if task_id in self._sent:
+        if task_id in self._list.tasks:
             lines = [f"Already delegated as {task_id}."]
         else:
             new_tasks.require_room(session.store(), origin, is_task=waiter is not None)
@@ -132,6 +139,7 @@ class Sender:
             lines = [f"Delegated as {task_id}."]
         if absence := session.roster.absence(fields["queue"], recipient, session.name):
             lines.append(f"{absence} Tell the user, or cancel the task.")
+            self._seen.add(attention.stall_of(task_id))
         if parent and not waiter:
             lines.append(f"It may have to wait for your task {parent.task_id}, so finish that without it.")
         else:
@@ -152,12 +160,12 @@ class Sender:
             except NotFound as error:
                 if not removed_tasks.was_removed(error):
                     break
-            if task_id in self._sent:
+            if task_id in self._list.tasks:
                 break
         return task_id
 
     def _status(self, held: Held) -> str:
-        if not self._sent:
+        if not self._list.tasks:
             return "You have no unfinished or unread delegated tasks."
         reasons = self._reasons(held)
 
@@ -166,26 +174,26 @@ class Sender:
 
         shown: dict[str, str] = {}
         room = STATUS_BYTES_MAX
-        for task in sorted(self._sent.values(), key=urgency, reverse=True):
+        for task in sorted(self._list.tasks.values(), key=urgency, reverse=True):
             text = self._describe(task)
             room -= len(text.encode())
             if room < 0 and shown:
                 break
             shown[task.task_id] = text
-        others = [task for task in self._sent.values() if task.task_id not in shown]
+        others = [task for task in self._list.tasks.values() if task.task_id not in shown]
         if any(any(urgency(task)) for task in others):
             closing = f"{len(others)} more: call status again."
-        elif unfinished := sum(task.state not in ENDED_STATES for task in self._sent.values()):
+        elif unfinished := sum(task.state not in ENDED_STATES for task in self._list.tasks.values()):
             closing = f"{unfinished} unfinished. {self._how_to_wait()}"
         else:
             closing = "All your delegated tasks have ended."
-        self._mark_shown([self._sent[task_id] for task_id in shown], held)
+        self._mark_shown([self._list.tasks[task_id] for task_id in shown], held)
         return "\n\n".join([*shown.values(), closing])
 
     def _status_of(self, task_id: str, first: int, held: Held) -> str:
         store = self._session.store()
         task = store.task(task_id, follow=True)
-        sent = self._sent.get(task.task_id)
+        sent = self._list.tasks.get(task.task_id)
         if sent is None:
             return reports.of_task(store, task, first)
         text = self._describe(sent, first)
@@ -207,20 +215,20 @@ class Sender:
         text = steering.checked(request.text)
         if steering.is_coding_task(store, task_id):  # a swarm shares the queue
             return steering.tell(store, task_id, delegation.quoted("message", text), name)
-        store.note(text, task_id, worker=name)
+        store.note(text.replace("\n", "\n> "), task_id, worker=name)  # no line can name another author
         task = self._unfinished(task_id)
         return f"Sent to {task.worker}." if task.worker else "Added. The agent that claims the task gets it."
 
     def _cancel(self, request: Cancel) -> str:
         task_id = self._unfinished(request.task_id).task_id
         Canceller(self._session.store(), f"{self._session.name}: {request.reason}").cancel(task_id)
-        self._mark_read([task_id])
+        self._list.mark_read([task_id])
         return "Cancelled. Any task that was to run after it still runs, without its result."
 
     def _unfinished(self, task_id: str) -> TaskView:
         """Return an unfinished task of this sender, or raise an error that tells the agent what to do."""
         task = self._session.store().task(task_id, follow=True)
-        if task.task_id not in self._sent and sender_of(task.labels) != self._session.name:
+        if task.task_id not in self._list.tasks and sender_of(task.labels) != self._session.name:
             raise Forbidden("you did not delegate this task", next="Add a note to it, or mail its agent.")
         if task.state in ENDED_STATES:
             raise InvalidState(
@@ -230,15 +238,13 @@ class Sender:
 
     def _mark_shown(self, tasks: list[SentTask], held: Held) -> None:
         self._seen |= self._reasons(held).keys() & {each for task in tasks for each in _subjects(task)}
-        self._mark_read([task.task_id for task in tasks if task.state in ENDED_STATES])
-
-    def _mark_read(self, task_ids: list[str]) -> None:
-        if task_ids:
-            self._session.store().mark_sent_tasks(self._session.name, task_ids, unread=False)
-            self._sent = {key: task for key, task in self._sent.items() if key not in task_ids}
+        self._list.mark_read([task.task_id for task in tasks if task.state in ENDED_STATES])
 
     def _reasons(self, held: Held) -> dict[str, str]:
-        return attention.reasons(list(self._sent.values()), held, self._seen, self._runtime.now_us())
+        found = attention.reasons(
+            list(self._list.tasks.values()), held, self._stranded, self._runtime.now_us()
+        )
+        return {subject: reason for subject, reason in found.items() if subject not in self._seen}
 
     def _how_to_wait(self) -> str:
         if self._session.member.is_wakeable:
@@ -247,4 +253,4 @@ class Sender:
 
 
 def _subjects(task: SentTask) -> list[str]:
-    return [task.question_id or "", attention.stall_of(task)]
+    return [task.question_id or "", attention.stall_of(task.task_id)]

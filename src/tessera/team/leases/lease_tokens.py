@@ -67,8 +67,8 @@ class LeaseTokens:
         return self._directory and self._directory / name
 
 
-def write(file: Path, value: Struct) -> None:
-    """Save a file about a lease, and remove the old ones beside it."""
+def write(file: Path, value: object) -> None:
+    """Save a JSON file, and remove the old ones beside it."""
     file.parent.mkdir(parents=True, exist_ok=True)
     with atomic_write(file) as opened:
         opened.write(msgspec.json.encode(value))
