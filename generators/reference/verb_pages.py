@@ -26,6 +26,7 @@ FORMS = {
     names.KEY_PATTERN: "record or object key",
     names.RESOURCE_PATTERN: "resource",
     names.RESOURCES_PATTERN: "resource, optionally ending in `*`",
+    names.LABEL_KEY_PATTERN: "label key",
     names.LABEL_VALUE_PATTERN: "label value",
     names.SHA256_PATTERN: "SHA-256 in hex",
     names.STEP_KEY_PATTERN: "step key",

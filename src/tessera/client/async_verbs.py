@@ -192,11 +192,11 @@ class AsyncVerbs:
                     person is asked.
                 budget_tokens: The tokens that a durable task, its children and their retries may use before a
                     person is asked.
-                labels: Pairs that never change, such as `{"tenant": "acme"}`. Children, retries and reruns
-                    inherit them. Up to 8.
+                labels: Up to 8 fixed pairs, such as `{"tenant": "acme"}`. Children, retries and reruns
+                    inherit them.
                 sender: The agent that waits for the result and does not claim the task. Shown as the label
-                    `tessera.from`.
-                recipient: The only agent or program that may claim the task. Shown as the label `tessera.to`.
+                    `tessera:from`.
+                recipient: The only agent or program that may claim the task. Shown as the label `tessera:to`.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.
@@ -3573,7 +3573,7 @@ class AsyncVerbs:
                 max_priority: Only tasks with at most this priority. From -1000 to 1000.
                 id_prefix: Only tasks whose id starts with this text. They are listed in id order.
                 labels: Only tasks with all these labels. In a URL, write `tenant=acme,user=7` or a JSON
-                    object. Up to 8.
+                    object.
                 runs: List each workflow once: omit children, clean-up tasks, and tasks that a requeue has
                     replaced. Default: False.
                 as_shown: Let `state` match as in the web UI, where a `ready` task with a `wait_reason` is

@@ -47,8 +47,9 @@ BudgetTokens = Annotated[int, Meta(ge=1, le=limits.INTEGER_MAX)]
 Resource = Annotated[str, Meta(pattern=names.RESOURCE_PATTERN)]
 ResourceOrAll = Annotated[str, Meta(pattern=names.RESOURCES_PATTERN)]
 Resources = Annotated[list[Resource], Meta(max_length=limits.RESOURCES_PER_TASK_MAX)]
+LabelKey = Annotated[str, Meta(pattern=names.LABEL_KEY_PATTERN)]
 LabelValue = Annotated[str, Meta(pattern=names.LABEL_VALUE_PATTERN)]
-Labels = Annotated[dict[Name, LabelValue], Meta(max_length=limits.LABELS_PER_TASK_MAX)]
+Labels = dict[LabelKey, LabelValue]  # `label_text.check_count` limits their number
 Prefix = Annotated[str, Meta(max_length=256)]
 Version = Annotated[int, Meta(ge=1, le=limits.INTEGER_MAX)]
 

@@ -22,6 +22,7 @@ TASK_ID_PATTERN: Final = rf"^(?!(?:{PATH_WORDS})$)[A-Za-z0-9][A-Za-z0-9_.:-]{{0,
 KEY_PATTERN: Final = r"^[A-Za-z0-9][A-Za-z0-9_.:-]{0,255}$(?!\n)"
 RESOURCE_PATTERN: Final = r"^[^\x00-\x20\x7f*][^\x00-\x1f\x7f*]{0,199}$(?!\n)"
 RESOURCES_PATTERN: Final = r"^(?!\*$)[^\x00-\x20\x7f*][^\x00-\x1f\x7f*]{0,198}[^\x00-\x1f\x7f]?$(?!\n)"
+LABEL_KEY_PATTERN: Final = r"^(?:[a-z0-9][a-z0-9_.-]{0,63}|tessera:(?:from|to|origin|depth))$(?!\n)"
 LABEL_VALUE_PATTERN: Final = r"^[^\x00-\x1f\x7f,\uFDD0]{1,128}$(?!\n)"
 SHA256_PATTERN: Final = r"^[0-9a-f]{64}$(?!\n)"
 STREAM_ID_PATTERN: Final = r"^[A-Za-z0-9._-]{1,40}$(?!\n)"
@@ -53,6 +54,8 @@ FORMS: Final = {
     KEY_PATTERN: "a key (up to 256 letters, digits or . _ : -, starting with a letter or digit)",
     RESOURCE_PATTERN: "a resource such as account:acme (up to 200 characters, no * or control characters)",
     RESOURCES_PATTERN: "a resource such as account:acme, or a prefix followed by * such as account:*",
+    LABEL_KEY_PATTERN: "a name (up to 64 lowercase letters, digits or . _ -, starting with a letter or "
+    "digit)",
     LABEL_VALUE_PATTERN: "a label's value (1 to 128 characters, no commas or control characters)",
     SHA256_PATTERN: "a SHA-256 hash (64 lowercase hex digits)",
     STEP_KEY_PATTERN: "a key or name (1 to 200 characters, except U+0000 and U+FDD0)",

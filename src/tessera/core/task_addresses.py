@@ -1,4 +1,7 @@
-"""Who sent a task, and whom it is for. Both are stored as labels, so retries and exports keep them."""
+"""Who sent a task, and whom it is for. Both are stored as labels, so retries and exports keep them.
+
+The keys contain a colon, which a user's own keys cannot.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +10,11 @@ from typing import Final
 
 from tessera.core.text_tasks import without_mark
 
-SENDER: Final = "tessera.from"  # an agent's name
-RECIPIENT: Final = "tessera.to"  # an agent's name, or a program such as `codex`
-ORIGIN: Final = "tessera.origin"  # a digest of the task or conversation that a task was delegated from
-DEPTH: Final = "tessera.depth"  # how many delegations led to a task; children inherit only this label
+SENDER: Final = "tessera:from"  # an agent's name
+RECIPIENT: Final = "tessera:to"  # an agent's name, or a program such as `codex`
+ORIGIN: Final = "tessera:origin"  # a digest of the task or conversation that a task was delegated from
+DEPTH: Final = "tessera:depth"  # how many delegations led to a task; children inherit only this label
+KEYS: Final = (SENDER, RECIPIENT, ORIGIN, DEPTH)
 
 
 def sender_of(labels: object) -> str | None:
@@ -21,6 +25,17 @@ def sender_of(labels: object) -> str | None:
 def recipient_of(labels: object) -> str | None:
     """Return the recipient of a task with these labels, which may be None or unset."""
     return labels.get(RECIPIENT) if isinstance(labels, Mapping) else None
+
+
+def barred_agent(labels: object, sender: str | None) -> str | None:
+    """Return the agent that must not claim a task, given the `sender` on whose list it is now, if any.
+
+    That is the current sender, except that taking a task over does not bar its recipient.
+    """
+    original = sender_of(labels)
+    if sender in (None, original):
+        return original
+    return None if recipient_of(labels) else sender
 
 
 def with_addresses(labels: Mapping[str, str], sender: str | None, recipient: str | None) -> dict[str, str]:
@@ -40,6 +55,11 @@ def addresses_of(labels: object) -> dict[str, str]:
     return {word: name for word, name in both.items() if name}
 
 
+def without_delegation(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return a task's labels without any of `KEYS`."""
+    return {key: value for key, value in labels.items() if key not in KEYS}
+
+
 def shown_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels that the user chose."""
-    return {key: value for key, value in inheritable(without_mark(labels)).items() if key != DEPTH}
+    return without_delegation(without_mark(labels))

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import RECIPIENT, SENDER, recipient_of, sender_of
+from tessera.core.task_addresses import RECIPIENT, SENDER, barred_agent, recipient_of, sender_of
 from tessera.core.times.timestamps import instant_us
 
 if TYPE_CHECKING:
@@ -94,11 +94,14 @@ def _waiting(
     """Yield the tasks that only their own sender could take, and the others of each recipient."""
     remaining = Counter(counts)
     ready = (task for task in sent if (task.queue, task.state, task.wait_reason) == (queue, "ready", None))
-    routes = Counter((sender_of(task.labels), recipient_of(task.labels)) for task in ready)
-    for (sender, to), count in routes.items():
-        absence = agents.absence(queue, to, sender)
+    routes = Counter(
+        (barred_agent(task.labels, task.sender), sender_of(task.labels), recipient_of(task.labels))
+        for task in ready
+    )
+    for (barred, original, to), count in routes.items():
+        absence = agents.absence(queue, to, barred)
         if absence and not agents.absence(queue, to):
-            yield Waiting(queue, f"an agent other than {sender}", count, f"{SENDER}={sender}", absence)
+            yield Waiting(queue, f"an agent other than {barred}", count, f"{SENDER}={original}", absence)
             remaining[to or ""] -= count
     for to, count in remaining.items():
         if count > 0:

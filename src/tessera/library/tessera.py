@@ -318,11 +318,11 @@ class Tessera(
                     person is asked.
                 budget_tokens: The tokens that a durable task, its children and their retries may use before a
                     person is asked.
-                labels: Pairs that never change, such as `{"tenant": "acme"}`. Children, retries and reruns
-                    inherit them. Up to 8.
+                labels: Up to 8 fixed pairs, such as `{"tenant": "acme"}`. Children, retries and reruns
+                    inherit them.
                 sender: The agent that waits for the result and does not claim the task. Shown as the label
-                    `tessera.from`.
-                recipient: The only agent or program that may claim the task. Shown as the label `tessera.to`.
+                    `tessera:from`.
+                recipient: The only agent or program that may claim the task. Shown as the label `tessera:to`.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.

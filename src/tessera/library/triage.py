@@ -54,7 +54,7 @@ class TriageMethods:
                 max_priority: Only tasks with at most this priority. From -1000 to 1000.
                 id_prefix: Only tasks whose id starts with this text. They are listed in id order.
                 labels: Only tasks with all these labels. In a URL, write `tenant=acme,user=7` or a JSON
-                    object. Up to 8.
+                    object.
                 runs: List each workflow once: omit children, clean-up tasks, and tasks that a requeue has
                     replaced. Default: False.
                 as_shown: Let `state` match as in the web UI, where a `ready` task with a `wait_reason` is

@@ -27,7 +27,7 @@ def service(tmp_path_factory):
             store.claim("q", "ann")
         store.submit("ended", 1, "Two bugs.", "once")
         store.enqueue(
-            "q", "Review", task_id="t", sender="lead", recipient="codex", labels={"tessera.depth": "1"}
+            "q", "Review", task_id="t", sender="lead", recipient="codex", labels={"tessera:depth": "1"}
         )
     with serving(directory) as running:
         yield running
@@ -55,4 +55,4 @@ def test_tasks_show_addresses_instead_of_labels(service, ui_client):
     assert "The task waits, because no codex agent is running." in page
     assert "FromleadTocodex" in "".join(page.split())
     assert "To codex" in listing
-    assert not any(label in page + listing for label in ("tessera.to", "tessera.from", "tessera.depth"))
+    assert not any(label in page + listing for label in ("tessera:to", "tessera:from", "tessera:depth"))

@@ -31,3 +31,11 @@ def test_lists_of_tasks_and_questions_show_labels(service, queue, ui_client):
         page = ui.get(path)
         assert "tenant=<acme>" in page.text, path
         assert "/admin/tasks?labels=tenant%3D%3Cacme%3E" in links(page), path
+
+
+def test_a_recipient_is_a_label_like_any_other(service, queue, ui_client):
+    with tessera.open(str(service.store)) as store:
+        task_id = store.enqueue(queue, "Review it", recipient=queue)
+    ui = ui_client(service.admin)
+    assert f"/admin/tasks/{task_id}" in links(ui.get(f"/admin/tasks?labels=tessera:to={queue}"))
+    assert "By label" in ui.get("/admin/costs?by_label=tessera:to").text

@@ -83,7 +83,7 @@ TASK_HELP: Final = {
     "before a person is asked.",
     "budget_tokens": "The tokens that a durable task, its children and their retries may use "
     "before a person is asked.",
-    "labels": 'Pairs that never change, such as {"tenant": "acme"}. Up to 8.',
+    "labels": 'Up to 8 fixed pairs, such as {"tenant": "acme"}.',
     "sender": "The agent that waits for the result and does not claim the task.",
     "recipient": "The only agent or program that may claim the task.",
 }

@@ -11,7 +11,9 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
 from tessera.core.errors import TesseraError
-from tessera.core.task_addresses import recipient_of, sender_of
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_pages
+from tessera.core.task_addresses import barred_agent, recipient_of, sender_of
 from tessera.core.text.safe_text import shortened, visible
 
 if TYPE_CHECKING:
@@ -110,7 +112,7 @@ def _obstacle(store: Tessera, task: TaskView) -> str | None:
 
 def _awaited_agent(store: Tessera, task: TaskView) -> str | None:
     """Return for whom a queued task waits, or None if its sender and recipient do not hold it up."""
-    sender = sender_of(task.labels)
+    sender = barred_agent(task.labels, _current_sender(store, task))
     recipient = recipient_of(task.labels)
     if sender is None and recipient is None:
         return None
@@ -122,6 +124,13 @@ def _awaited_agent(store: Tessera, task: TaskView) -> str | None:
         return f"it is for {recipient}: {absence}"
     is_busy = all(agent.state == "busy" for agent in agents.takers(task.queue, recipient, sender))
     return f"it is for {recipient}, which {'is busy' if is_busy else 'has not claimed it yet'}"
+
+
+def _current_sender(store: Tessera, task: TaskView) -> str | None:
+    if sender_of(task.labels) is None:
+        return None
+    listed = (each for page in all_pages(store.sent_tasks, limit=PAGE_MAX) for each in page.tasks)
+    return next((each.sender for each in listed if each.task_id == task.task_id), None)
 
 
 def _why_unclaimed(store: Tessera, queue: str) -> str:

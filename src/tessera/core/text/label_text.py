@@ -10,16 +10,29 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import LABELS_PER_TASK_MAX
 
 LABELS_BYTES_MAX: Final = 1_024  # of a task's labels as text, which must fit in an index entry of PostgreSQL
+_TOO_LARGE: Final = (
+    f"labels: a task can have {LABELS_PER_TASK_MAX} labels of {LABELS_BYTES_MAX:,} bytes in total, "
+    "including inherited ones: use fewer or shorter labels"
+)
+
+
+def check_count(labels: Mapping[str, str]) -> None:
+    """Raise `InvalidRequest` if there are too many labels. Tessera's own do not count."""
+    if len(labels) > LABELS_PER_TASK_MAX and len(task_addresses.shown_labels(labels)) > LABELS_PER_TASK_MAX:
+        raise InvalidRequest(_TOO_LARGE)
+
+
+def fits_version_0_6(labels: Mapping[str, str]) -> bool:
+    """Return True if version 0.6, which knows none of Tessera's own labels, accepts these labels."""
+    return len(labels) <= LABELS_PER_TASK_MAX and labels.keys().isdisjoint(task_addresses.KEYS)
 
 
 def encode(labels: Mapping[str, str]) -> str | None:
     """Return the text of labels, or None if there are none. Raise `InvalidRequest` if they exceed a limit."""
+    check_count(labels)
     text = ",".join(f"{key}={value}" for key, value in sorted(labels.items()))
-    if len(labels) > LABELS_PER_TASK_MAX or len(text.encode()) > LABELS_BYTES_MAX:
-        raise InvalidRequest(
-            f"labels: a task can have {LABELS_PER_TASK_MAX} labels of {LABELS_BYTES_MAX:,} bytes in total, "
-            "including inherited ones: use fewer or shorter labels"
-        )
+    if len(text.encode()) > LABELS_BYTES_MAX:
+        raise InvalidRequest(_TOO_LARGE)
     return text or None
 
 

@@ -16,6 +16,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BATCH_BYTES_MAX, RESOURCES_PER_TASK_MAX, TASKS_PER_BATCH_MAX
 from tessera.core.loggers import get_logger
 from tessera.core.names import NAME_PATTERN
+from tessera.core.text import label_text
 from tessera.core.text.text_sizes import fitting
 from tessera.durable.costs.pauses import ExceptionClasses, Limit
 
@@ -106,6 +107,7 @@ def check_request(model: type[models.Model], where: str, **fields: Any) -> None:
     """Raise `ValueError` now if the store would later reject a request with these fields."""
     try:
         models.decode(strict_json(fields), model)
+        label_text.check_count(fields.get("labels", {}))
     except InvalidRequest as error:
         raise ValueError(f"{where}: {error.detail}") from None
 

@@ -183,7 +183,7 @@ class SentTask(Answer, frozen=True):
     queue: str
     title: str
     sender: str
-    """The agent that waits for the result. After a takeover, it differs from the label `tessera.from`."""
+    """The agent that waits for the result. After a takeover, it differs from the label `tessera:from`."""
     labels: dict[str, str]
     """The task's labels."""
     state: str
@@ -194,7 +194,7 @@ class SentTask(Answer, frozen=True):
     """When the task entered its state."""
     question_id: str | None
     question: str | None
-    """The latest open question of an unfinished task."""
+    """The latest open question of an unfinished task, or of a descendant for which it waits."""
     reason: str | None
     """Why the task was cancelled, or else its last error. Null once it is done."""
 

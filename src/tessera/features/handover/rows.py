@@ -18,3 +18,11 @@ class OverviewRow(Row, frozen=True):
     question: str | None
     question_id: str | None
     last_worker: str | None
+
+
+class FamilyQuestion(Row, frozen=True):
+    """An open question of the task `serial`, or of one of its descendants."""
+
+    serial: int
+    question_id: str
+    question: str

@@ -8,7 +8,7 @@ from __future__ import annotations
 from tessera.core.canonical_json import json_text
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.states import CANCELLED, DONE, ENDED, STATES
+from tessera.core.states import CANCELLED, DONE, ENDED, READY, STATES
 from tessera.core.task_addresses import SENDER
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
@@ -21,7 +21,7 @@ from tessera.features.handover.models import (
     SentTask,
     SentTasks,
 )
-from tessera.features.handover.rows import OverviewRow
+from tessera.features.handover.rows import FamilyQuestion, OverviewRow
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import sent_lists, tasks
@@ -35,19 +35,18 @@ def sent_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListS
     The list includes unfinished tasks, and covers the queues and kinds that the caller can access. A requeued
     task is replaced by its successor.
     """
-    conditions = {
+    access = {
         "queues": tasks.all_covered(tx, caller),
         "kinds": None if caller.kinds is None else json_text(sorted(caller.kinds)),
-        "after": request.after or 0,
-        "limit": request.limit + 1,
     }
+    conditions = {**access, "after": request.after or 0, "limit": request.limit + 1}
     if request.sender is None:
         rows = tx.all("sent_page", **conditions)
     else:
         rows = tx.all("sent_page_of", sender=request.sender, **conditions)
     page, after = page_of(rows, request.limit, "serial")
     senders = {row.serial: row.sender for row in page}
-    return SentTasks(_summaries(tx, senders) if senders else [], after)
+    return SentTasks(_summaries(tx, senders, access) if senders else [], after)
 
 
 def mark_sent_tasks(
@@ -74,11 +73,13 @@ def mark_sent_tasks(
     sent_lists.remove(tx, [task.serial for task in changed])
     if request.unread:
         sent_lists.add(tx, dict.fromkeys(task_ids, request.sender))
+        for queue in sorted({task.queue for task in changed if task.state == READY}):
+            tx.ready(queue)  # the former sender may be waiting in a claim
     runtime.reach("mark_sent_tasks.written")
     return MarkedSentTasks(task_ids)
 
 
-def _summaries(tx: Transaction, senders: dict[int, str]) -> list[SentTask]:
+def _summaries(tx: Transaction, senders: dict[int, str], access: dict[str, str | None]) -> list[SentTask]:
     """Describe the tasks whose serials are the keys of `senders`."""
     serials = list(senders)
     rows = tasks.numbered(tx, serials)
@@ -87,6 +88,10 @@ def _summaries(tx: Transaction, senders: dict[int, str]) -> list[SentTask]:
     }
     titles = handover.titles_of(tx, serials)
     waits = wait_reasons(tx, list(rows.values()))
+    asked: dict[int, OverviewRow | FamilyQuestion] = dict(details)
+    if parents := [serial for serial in serials if waits.get(serial) == "children"]:
+        found = tx.all("family_questions", serials=json_text(parents), now=tx.now, **access)
+        asked |= {row.serial: row for row in found}
     return [
         SentTask(
             task_id=task.task_id,
@@ -98,8 +103,8 @@ def _summaries(tx: Transaction, senders: dict[int, str]) -> list[SentTask]:
             wait_reason=waits.get(serial),
             worker=task.worker or details[serial].last_worker,
             since=rfc3339(task.claimed_at or task.updated_at),
-            question_id=None if task.state in ENDED else details[serial].question_id,
-            question=None if task.state in ENDED else details[serial].question,
+            question_id=None if task.state in ENDED else asked[serial].question_id,
+            question=None if task.state in ENDED else asked[serial].question,
             reason=_reason(task),
         )
         for serial, task in sorted(rows.items())

@@ -124,3 +124,25 @@ where s.sender = :sender and s.serial > :after and (
   where t.serial = s.serial and (:queues::text is null or t.queue + 0 in integers(:queues))
     and (:kinds::text is null or l.kind in texts(:kinds))) = 1
 order by s.serial limit :limit;
+
+-- name: family_questions
+-- row: FamilyQuestion
+-- Get the latest open question of each task in `serials` (a JSON array) or its descendants, in `queues` and `kinds`.
+-- Only leased and waiting descendants are read, so that the queued part of a large fan-out costs nothing.
+-- The subqueries and `coalesce` keep PostgreSQL from scanning all tasks or all open questions.
+with recursive family (root, serial) as (
+  select j.value::bigint, j.value::bigint from json_each(:serials) j
+  union all select dependent, dependency from task_deps where dependent in integers(:serials) and is_child = 1
+  union all select f.root, t.serial from family f cross join tasks t on t.parent = f.serial and t.state in (1, 2)
+), latest (root, question) as (
+  select f.root, max((select max(q.question) from questions q
+    where q.serial = f.serial and coalesce(q.answered_at, 0) = 0 and q.is_withdrawn = 0
+      and (q.expires_at is null or q.expires_at > :now)))
+  from family f
+  where (select 1 from tasks t cross join lanes l on l.lane = t.lane
+    where t.serial = f.serial and t.state + 0 < 3 and (:queues::text is null or t.queue + 0 in integers(:queues))
+      and (:kinds::text is null or l.kind in texts(:kinds))) = 1
+  group by f.root
+)
+select x.root as serial, q.question_id, q.text as question from latest x cross join questions q on q.question = x.question
+order by x.root;

@@ -376,11 +376,11 @@ class TaskSpec(Model, frozen=True):
     budget_tokens: BudgetTokens | None = None
     """The tokens that a durable task, its children and their retries may use before a person is asked."""
     labels: Labels = {}
-    """Pairs that never change, such as `{"tenant": "acme"}`. Children, retries and reruns inherit them."""
+    """Up to 8 fixed pairs, such as `{"tenant": "acme"}`. Children, retries and reruns inherit them."""
     sender: LabelValue | UnsetType | None = UNSET
-    """The agent that waits for the result and does not claim the task. Shown as the label `tessera.from`."""
+    """The agent that waits for the result and does not claim the task. Shown as the label `tessera:from`."""
     recipient: LabelValue | UnsetType | None = UNSET
-    """The only agent or program that may claim the task. Shown as the label `tessera.to`."""
+    """The only agent or program that may claim the task. Shown as the label `tessera:to`."""
 
 
 class TaskBatch(Model, frozen=True):
@@ -751,7 +751,7 @@ class Lease(Answer, frozen=True):
     has_budget: bool | UnsetType = UNSET
     """True if the task may count against a budget. Call `start_step` before spending."""
     labels: dict[str, str] | UnsetType = UNSET
-    """The task's labels, if it has any."""
+    """The task's labels, if it has any, except those that start with `tessera:`."""
 
 
 class Leases(Answer, frozen=True):

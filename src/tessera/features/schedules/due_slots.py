@@ -107,6 +107,8 @@ def validated_spec(task: str) -> TaskSpec:
     spec = spec_of(task)
     briefs.accepted(spec.brief, "task.brief")
     label_text.encode(spec.labels)
+    if not label_text.fits_version_0_6(spec.labels):  # which may run the schedule
+        raise InvalidRequest("task.labels: a scheduled task can have 8 labels, and no `tessera:` keys")
     unique_tasks.validate_uniqueness(spec)
     return spec
 

@@ -16,6 +16,7 @@ from tessera.core.models import (
     EffectClass,
     Expiry,
     KnownId,
+    LabelKey,
     Labels,
     Limit,
     Model,
@@ -499,7 +500,7 @@ class AskCosts(Model, frozen=True):
     until: Instant | None = None  # exclusive
     labels: Labels | None = None
     """Only tasks with all these labels. In a URL, write `tenant=acme,user=7` or a JSON object."""
-    by_label: Name | None = None
+    by_label: LabelKey | None = None
     """A label's key, such as `tenant`, by whose values to group the costs."""
 
 

@@ -57,7 +57,7 @@ from tessera.features.steps.models import (
 from tessera.features.transcripts.models import EntryText, ExitCode, Label, StoredKind
 
 FORMAT: Final = 8
-ADDRESSES_FORMAT: Final = 8  # added senders and recipients, whose labels an earlier release would ignore
+ADDRESSES_FORMAT: Final = 8  # added Tessera's own labels, such as senders and recipients
 TURNS_FORMAT: Final = 7  # added the `JSON_SETTINGS` of queues, such as `turns_by`
 MEANINGS_FORMAT: Final = 6  # added labels, the purposes of questions and the kinds of notes
 # An export has the lowest format that holds its data, so that earlier releases can read it if possible.

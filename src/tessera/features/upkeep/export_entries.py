@@ -113,7 +113,7 @@ class _Reader:
         self.format_needed = self._format_needed() if request.what == "notes" else UNSET
 
     def _format_needed(self) -> int | UnsetType:
-        if self._tx.one("has_addresses", queues=self._numbers):
+        if self._tx.one("has_own_labels", queues=self._numbers):
             return ADDRESSES_FORMAT
         settings = queue_settings.json_by_queue(self._tx)
         if any(settings.get(queue) for queue in self._names):
@@ -229,9 +229,10 @@ class _Reader:
         first = cursor_number(self._request.after)
         while (last := self._tx.one("next_cost_day", first=first, limit=PAGE_MAX).value) is not None:
             rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
-            if self._request.format < MEANINGS_FORMAT and any(row.labels for row in rows):
-                self.left_out["costs"] = export_tasks.LABELS_NEED_FORMAT
-                rows = [row for row in rows if not row.labels]
+            needed = max((export_tasks.format_for(row.labels) for row in rows), default=1)
+            if self._request.format < needed:
+                self.left_out["costs"] = export_tasks.LABELS_NEED_FORMAT.format(needed)
+                rows = [row for row in rows if export_tasks.format_for(row.labels) <= self._request.format]
             for day, group in groupby(rows, lambda row: row.day):
                 date = removed_tasks.day_text(day)
                 yield (

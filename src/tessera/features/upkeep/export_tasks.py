@@ -15,7 +15,6 @@ from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL, raw
 from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
 from tessera.core.states import DEAD, ENDED, INPUT, STATES, WAIT_REASONS, WAITING
-from tessera.core.task_addresses import recipient_of, sender_of
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.queue.leasing import handover
@@ -46,9 +45,15 @@ from tessera.features.upkeep.rows import ExportedLeaf, ExportedLink, ExportedNot
 from tessera.storage.port import Transaction
 
 _DEPENDENCY, _INHERITED, _OUTSIDE = range(3)  # the roles of an ExportedLink
-_ADDRESSES_NEED_FORMAT: Final = "its addresses need export format 8: upgrade the client, or export again"
-LABELS_NEED_FORMAT: Final = "labels need export format 6: upgrade the client, or export again"
+LABELS_NEED_FORMAT: Final = "labels need export format {}: upgrade the client, or export again"
 _DAMAGED: Final = "is damaged in the exported store: run `tessera verify` there"
+
+
+def format_for(labels: str | None) -> int:
+    """Return the lowest export format that can hold the labels of a row."""
+    if not labels:
+        return 1
+    return MEANINGS_FORMAT if label_text.fits_version_0_6(label_text.decode(labels)) else ADDRESSES_FORMAT
 
 
 class TaskPage:
@@ -94,11 +99,8 @@ class TaskPage:
     def entries(self, row: TaskRow) -> list[Entry]:
         """Return a task's entry, followed by the entries for its related data."""
         task = self._task(row)
-        if row.labels and self._format < MEANINGS_FORMAT:
-            self._left_out[row.task_id] = LABELS_NEED_FORMAT
-            return []
-        if (sender_of(task.labels) or recipient_of(task.labels)) and self._format < ADDRESSES_FORMAT:
-            self._left_out[row.task_id] = _ADDRESSES_NEED_FORMAT
+        if self._format < (needed := format_for(row.labels)):
+            self._left_out[row.task_id] = LABELS_NEED_FORMAT.format(needed)
             return []
         waits = self._waits.get(row.serial)
         if waits is not None:

@@ -164,6 +164,7 @@ class ExportEntries(Model, frozen=True):
     - 5: `groups`, `messages`, `budgets` and `step_inputs`.
     - 6: `named_budgets` and `budget_rules`. Tasks get labels, questions their purpose, and notes their kind.
     - 7: `erased`. Queues get `turns_by`.
+    - 8: Tasks and costs get Tessera's own labels, such as `tessera:to`.
 
     Notes on a task come with `tasks`, so `notes` covers only notes on queues. `removed` and `costs` describe
     deleted tasks. `blobs` returns only hashes; use `get_blob` for the content.

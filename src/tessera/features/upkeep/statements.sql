@@ -458,12 +458,17 @@ union all
 select 1 from removed_label_costs where queue in (select value::bigint from json_each(:queues))
 limit 1;
 
--- name: has_addresses
+-- name: has_own_labels
 -- row: Scalar
--- A row if the given queues (a JSON array of numbers) have a task with a sender or a recipient. `>` follows `=`.
+-- A row if the given queues (a JSON array of numbers) have a task or a cost with a `tessera:` label, or with a ninth label.
 select 1 as value from task_labels
-where (label between 'tessera.from=' and 'tessera.from>' or label between 'tessera.to=' and 'tessera.to>')
-  and lane in (select lane from lanes where queue in integers(:queues))
+where label between 'tessera:a' and 'tessera:z' and lane in (select lane from lanes where queue in integers(:queues))
+union all
+select 1 from task_labels b cross join tasks t on t.serial = b.serial
+where b.label = 'tessera.format=text' and t.queue + 0 in integers(:queues) and t.labels like '%,%,%,%,%,%,%,%,%'
+union all
+select 1 from removed_label_costs
+where queue in integers(:queues) and (',' || labels like '%,tessera:%' or labels like '%,%,%,%,%,%,%,%,%')
 limit 1;
 
 -- name: exported_notes

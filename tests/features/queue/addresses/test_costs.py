@@ -29,6 +29,15 @@ def test_a_task_without_addresses_runs_no_statement_for_them(harness):
     assert not [sql for sql in statements if "sent_tasks" in sql or "~ *" in sql or "task_groups" in sql]
 
 
+def test_an_agent_claims_a_task_without_a_sender_without_reading_the_lists(harness):
+    statements = []
+    harness.enqueue(recipient="codex")
+    harness.store.door._engine._writer.connection.exec_trace = lambda _, sql, __: not statements.append(sql)
+
+    assert harness.claim(addresses=["codex"])
+    assert not [sql for sql in statements if "sent_tasks" in sql]
+
+
 @pytest.mark.parametrize("analyzed_after", [0, 1, 4])
 def test_postgres_does_not_read_the_tasks_of_others(dsn, analyzed_after):
     with psycopg.connect(dsn, autocommit=True) as server:

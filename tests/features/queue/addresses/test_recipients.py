@@ -85,7 +85,7 @@ def test_a_task_keeps_its_recipient_throughout_its_life(team, is_limited):
     store.requeue(task_id)
     team.ok(claimed_only_by_codex(team, "other"))
     store.rerun(task_id)
-    assert claimed_only_by_codex(team, "other").labels == {RECIPIENT: "codex"}
+    assert store.task(claimed_only_by_codex(team, "other").task_id).labels == {RECIPIENT: "codex"}
 
 
 @on_every_engine
@@ -164,12 +164,12 @@ def test_other_workers_do_not_wait_for_addressed_tasks(team):
 
 def test_children_and_copied_labels_have_no_addresses(team):
     team.enqueue(sender="lead", recipient="codex", labels={ORIGIN: "o", DEPTH: "1", SENDER: "other"})
-    parent = team.claim(addresses=CODEX)
+    parent = team.store.task(team.claim(addresses=CODEX).task_id)
     assert parent.labels == {SENDER: "lead", RECIPIENT: "codex", ORIGIN: "o", DEPTH: "1"}
     team.store.split(parent.task_id, 1, [{"brief": {}}, {"brief": {}, "labels": parent.labels}])
     team.enqueue(labels=parent.labels)
 
-    labels = [lease.labels for lease in team.store.claim_batch("q", "w", 9)]
+    labels = [team.store.task(lease.task_id).labels for lease in team.store.claim_batch("q", "w", 9)]
 
     assert labels == [{DEPTH: "1"}, *[{ORIGIN: "o", DEPTH: "1"}] * 2]
     assert ids(team.store.sent_tasks().tasks) == [parent.task_id]

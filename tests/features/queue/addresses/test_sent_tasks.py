@@ -102,3 +102,40 @@ def test_addresses_survive_import_and_export(team, tmp_path):
     assert len(team.store.export_entries("tasks", format=7).left_out) == 3
     assert team.store.claim("r", "w") is None
     assert team.claim("r", addresses=["codex"]).task_id == "ready"
+
+
+@on_every_engine
+@pytest.mark.parametrize("uses", [[], ["db"]])
+def test_a_claim_skips_by_the_current_sender(team, uses):
+    store = team.store
+    team.enqueue(sender="lead", task_id="free", uses=uses)
+    team.enqueue(sender="lead", task_id="addressed", recipient="heir", uses=uses)
+    store.mark_sent_tasks("heir", ["free", "addressed"], unread=True)
+
+    assert [lease.task_id for lease in store.claim_batch("q", "w", 2, addresses=["heir"])] == ["addressed"]
+    assert store.claimable("q", addresses=["heir"]) == []
+    assert team.claim(addresses=["lead"]).task_id == "free"
+
+
+@on_every_engine
+def test_a_task_reports_the_questions_of_its_descendants(team):
+    store = team.store
+    store.split(team.leased(sender="lead").task_id, 1, [{"brief": {}}])
+    store.split(team.claim().task_id, 1, [{"brief": {}}] * 2)
+    store.ask(team.claim().task_id, 1, "Which year?")
+    store.park(team.claim().task_id, 1, "Which month?")
+
+    for question in ("Which month?", "Which year?"):
+        (task,) = store.sent_tasks("lead").tasks
+        assert task.question == question
+        store.answer(task.question_id, "The last")
+    assert store.sent_tasks("lead").tasks[0].question is None
+
+
+def test_a_key_sees_no_question_of_a_descendant_that_it_cannot_access(harness, store):
+    child = {"brief": {}, "kind": "l", "queue": harness.queue("r")}
+    store.split(harness.leased(sender="lead").task_id, 1, [child])
+    store.park(harness.claim("r").task_id, 1, "Which?")
+
+    keys = store, harness.key(queues=["q"]), harness.key(queues=["q", "r"], kinds=["k"])
+    assert [key.sent_tasks().tasks[0].question for key in keys] == ["Which?", None, None]

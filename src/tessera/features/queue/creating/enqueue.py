@@ -235,6 +235,8 @@ def _planned(
     inserted in that case.
     """
     unique_tasks.validate_uniqueness(spec)
+    if spec.labels:
+        label_text.check_count(spec.labels)
     target = spec.queue, spec.kind, spec.effect_class
     queue = known.queues.get(target)
     if queue is None:

@@ -11,6 +11,7 @@ from tessera.core.limits import LEASE_OUTPUTS_BYTES_MAX
 from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import LEASED, STATES
+from tessera.core.task_addresses import without_delegation
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
@@ -102,8 +103,13 @@ def shown(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
         inputs=contents.inputs,
         handover=contents.handover,
         has_budget=task.budget is not None or task.labels is not None or UNSET,
-        labels=label_text.decode(task.labels) if task.labels else UNSET,
+        labels=_labels(task.labels) if task.labels else UNSET,
     )
+
+
+def _labels(text: str) -> dict[str, str] | UnsetType:
+    """Return a lease's labels. Durable workers copy them to new tasks, and 0.6 rejects `tessera:` keys."""
+    return without_delegation(label_text.decode(text)) or UNSET
 
 
 def heartbeat_contents(tx: Transaction, task: TaskRow, brief: Brief | None = None) -> Contents:

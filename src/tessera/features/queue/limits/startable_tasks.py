@@ -20,7 +20,7 @@ from msgspec import Struct, structs
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import GROUPS_RECHECKED, NEVER_US, PRIORITY_MAX
 from tessera.core.runtime import Runtime
-from tessera.core.task_addresses import SENDER
+from tessera.core.task_addresses import SENDER, barred_agent
 from tessera.core.text import label_text
 from tessera.features.queue.limits import recipients, reservations, resources
 from tessera.features.queue.limits.capacity import QUEUE, Capacity, Hold, used_by
@@ -57,9 +57,18 @@ class Filters(Struct, frozen=True):
         """Return the matching lanes of a queue, as a JSON array."""
         return tx.one("lanes_matching", queue=queue, kinds=self.kinds, effects=self.effects).value
 
-    def is_own(self, task: TaskRow) -> bool:
-        """Return True if the claiming agent has sent `task`, and therefore must not get it."""
-        return bool(self.addresses) and label_text.value_of(task.labels, SENDER) in self.addresses
+    def own_among(self, tx: Transaction, tasks: Sequence[TaskRow]) -> frozenset[int]:
+        """Return the serials of the tasks that the claiming agent must not get, as it is their sender."""
+        sent = [task for task in tasks if label_text.value_of(task.labels, SENDER)] if self.addresses else []
+        if not sent:
+            return frozenset()
+        rows = tx.all("sent_among", serials=json_text([task.serial for task in sent]))
+        senders = {row.serial: row.sender for row in rows}
+        return frozenset(
+            task.serial
+            for task in sent
+            if barred_agent(label_text.decode(task.labels), senders.get(task.serial)) in self.addresses
+        )
 
 
 class GroupUpdate(Struct, frozen=True):
@@ -472,7 +481,7 @@ class StartableTasks:
         if addressed:
             ungrouped = self._with_usage_loaded(ungrouped)
         ordered = _merged(ungrouped, self._round_robin(grouped))
-        own = frozenset(task.serial for task in ordered if filters.is_own(task))
+        own = filters.own_among(tx, ordered)
         return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX), own)
 
     def _with_usage_loaded(self, tasks: list[TaskRow]) -> list[TaskRow]:

@@ -1,0 +1,121 @@
+"""Tessera's own labels take neither keys nor room from those of users."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+import tessera
+from tessera.core import text_tasks
+from tessera.core.errors import InvalidRequest
+from tessera.core.task_addresses import DEPTH, KEYS, ORIGIN
+from tessera.team.delegation import new_tasks
+from tests.features.queue.addresses.conftest import on_every_engine
+from tests.service.running import serving
+from tests.support.last_release import released_source
+
+pytestmark = pytest.mark.costly
+
+EIGHT = dict.fromkeys("abcdefgh", "x")
+NINE = EIGHT | {"i": "x"}
+TOO_NEW = [{DEPTH: "1"}, {ORIGIN: "o"}, EIGHT | {text_tasks.LABEL: text_tasks.TEXT}]
+OLD_APP = """
+import tessera
+
+app = tessera.App(queue="q")
+
+@app.task
+def part(context):
+    pass
+
+@app.task
+def whole(context):
+    context.call(part)
+    context.enqueue(part)
+
+app.work(drain=True)
+assert app.store.task("t").labels["tessera:from"] == "lead"
+"""
+
+
+@on_every_engine
+def test_keys_that_version_0_6_could_store_mean_nothing(team):
+    labels = dict.fromkeys(("tessera.to", "tessera.from", "tessera.origin", "tessera.depth"), "fr")
+    team.store.requeue(team.dead(labels=labels))
+    team.store.split(team.claim().task_id, 1, [{"brief": {}}])
+
+    assert team.claim().labels == labels
+    assert team.store.sent_tasks().tasks == []
+    assert next(team.store.export())["format"] == 6
+
+
+@on_every_engine
+def test_a_task_with_eight_labels_can_be_delegated(team, tmp_path):
+    store = team.store
+    fields = new_tasks.fields(store, "Review it", "lead", "o", team.leased(labels=EIGHT))
+    task = store.task(store.enqueue(**fields, recipient="codex"))
+    assert task.labels.keys() == {*EIGHT, *KEYS, text_tasks.LABEL}
+    assert store.count_tasks(labels=task.labels) == 1
+
+    team.claim(addresses=["codex"])
+    with pytest.raises(InvalidRequest, match="8 labels"):
+        store.split(task.task_id, 1, [{"brief": {}, "labels": {"i": "x"}}])
+    store.split(task.task_id, 1, [{"brief": {}}])
+    assert store.task(team.claim().task_id).labels == EIGHT | {DEPTH: "1"}
+    with tessera.open(str(tmp_path / "copy.db"), runtime=team.world.runtime()) as copy:
+        copy.import_lines(store.export())
+        assert copy.task(task.task_id).labels == task.labels
+
+
+@pytest.mark.parametrize("labels", [NINE, {"tessera:other": "x"}])
+def test_other_labels_stay_invalid(harness, store, labels):
+    for task_id in (None, harness.enqueue()):
+        with pytest.raises(InvalidRequest, match="labels"):
+            harness.enqueue(labels=labels, task_id=task_id)
+    with pytest.raises(InvalidRequest, match="labels"):
+        store.tasks(labels=labels)
+    with pytest.raises(ValueError, match="labels"):
+        tessera.App(store).task(name="k")(lambda context: None).options(labels=labels)
+
+
+@pytest.mark.parametrize("labels", TOO_NEW)
+def test_a_schedule_has_no_labels_that_version_0_6_rejects(store, labels):
+    with pytest.raises(InvalidRequest, match="a scheduled task can have"):
+        store.define_schedule(
+            "s", task={"queue": "q", "kind": "k", "brief": {}, "labels": labels}, every_seconds=60
+        )
+
+
+@on_every_engine
+@pytest.mark.parametrize("labels", TOO_NEW)
+def test_tasks_and_their_remaining_costs_need_format_8(team, labels):
+    store = team.store
+    lease = team.leased(labels=labels)
+    store.record_steps(lease.task_id, 1, [{"key": "a", "name": "ask", "model": "large", "cost_usd": 1}])
+    team.ok(lease)
+    assert next(store.export())["format"] == 8
+    assert "format 8" in store.export_entries("tasks", format=7).left_out[lease.task_id]
+
+    newest = team.leased()  # retention keeps it
+    store.record_steps(newest.task_id, 1, [{"key": "a", "name": "ask", "model": "large", "cost_usd": 1}])
+    team.ok(newest)
+    team.world.pass_seconds(86_400)
+    store.set_retention("tasks", "q", 0)
+    store.remove_expired()
+    assert next(store.export())["format"] == 8
+    assert "format 8" in store.export_entries("costs", format=7).left_out["costs"]
+
+
+def test_a_durable_worker_of_version_0_6_runs_a_delegated_task(tmp_path):
+    with serving(tmp_path) as service, tessera.open(str(service.store)) as store:
+        store.define_queue("q")
+        store.enqueue("q", "whole", {}, task_id="t", sender="lead", labels=EIGHT | {ORIGIN: "o", DEPTH: "1"})
+        environment = os.environ | {
+            "PYTHONPATH": str(released_source("03a7432c")),
+            "TESSERA_STORE": f"http://127.0.0.1:{service.port}",
+            "TESSERA_KEY": service.admin,
+        }
+        subprocess.run([sys.executable, "-c", OLD_APP], env=environment, check=True, timeout=60)
+
+        assert [task.state for task in store.tasks(labels=EIGHT).tasks] == ["done"] * 3
