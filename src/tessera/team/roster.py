@@ -46,7 +46,7 @@ class Roster:
         user_address.refuse_tasks(to)
         return self.agents().resolve(to)
 
-    def absence(self, queue: str, recipient: str | None, sender: str) -> str | None:
+    def absence(self, queue: str, recipient: str | None, sender: str | None) -> str | None:
         """Return a sentence on why no agent other than `sender` would take a task, or None if one would."""
         reason = self.agents().absence(queue, recipient, sender)
         return reason and f"The task waits, because {reason}."

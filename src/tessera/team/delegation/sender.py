@@ -11,7 +11,7 @@ from typing import Any, Final
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import recipient_of, sender_of
+from tessera.core.task_addresses import barred_agent, recipient_of, sender_of
 from tessera.features.queue.state import removed_tasks
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
@@ -67,9 +67,7 @@ class Sender:
             task for task in unreported if task.state == "ready" and attention.is_stalled([task], now_us)
         ]:
             agents = self._session.roster.agents()
-            late = [
-                task for task in late if agents.absence(task.queue, recipient_of(task.labels), task.sender)
-            ]
+            late = [task for task in late if agents.absence(*_route(task))]
         self._stranded = {task.task_id for task in late}
 
     def run(self, request: Request, held: Held) -> str:
@@ -205,7 +203,7 @@ class Sender:
         text = reports.of_sent(session.store(), task, first)
         if task.state != "ready":
             return text
-        absence = session.roster.absence(task.queue, recipient_of(task.labels), session.name)
+        absence = session.roster.absence(*_route(task))
         return f"{text}\n{absence}" if absence else text
 
     def _tell(self, request: Tell) -> str:
@@ -250,6 +248,11 @@ class Sender:
         if self._session.member.is_wakeable:
             return "When you have nothing else to do, end your turn. You will be woken, so do not poll."
         return f"You cannot be woken. To wait, call status with wait_seconds {WAIT_SECONDS_MAX}."
+
+
+def _route(task: SentTask) -> tuple[str, str | None, str | None]:
+    """Return a task's queue, its recipient, and the agent that may not claim it."""
+    return task.queue, recipient_of(task.labels), barred_agent(task.labels, task.sender)
 
 
 def _subjects(task: SentTask) -> list[str]:
