@@ -13,6 +13,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import TesseraError
+from tessera.core.limits import DETAIL_CHARS_MAX
 from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 
@@ -109,7 +110,7 @@ def _expect_error(code: str, operation: Callable[..., Any], *args: Any, **fields
     error = caught.value
     assert error.code == code, f"{error.code}: {error.detail}"
     assert error.definite is (code != "internal")
-    assert 0 < len(error.detail) <= 300
+    assert 0 < len(error.detail) <= DETAIL_CHARS_MAX
     return error
 
 

@@ -148,6 +148,19 @@ def test_the_sender_is_told_if_the_recipient_has_died_but_not_if_it_is_busy(coar
     assert ["no codex agent is running" in report for report in lead.reports] == [True] * dies
 
 
+def test_status_explains_returned_tasks_and_dead_workers(cluster, machine):
+    lead = machine.start(ignores)
+    worker = machine.start(ignores)
+    delegate(lead)
+    worker.call("release", **worker.claim(), reason="No shell.")
+    assert "No shell." in lead.call("status")
+    cluster.sleep(35)
+    worker.claim()
+    worker.kill()
+
+    assert "has exited" in lead.call("status")
+
+
 def test_nothing_is_delegated_for_a_task_that_has_just_been_cancelled(cluster, store, machine):
     agent = holder(cluster, machine)
     store.cancel("t", "Not needed.")

@@ -52,6 +52,16 @@ def test_news_comes_with_the_next_tool_result(cluster, store, machine, news, too
     assert NEWS[news] in text
 
 
+def test_a_cancellation_that_was_heard_is_not_repeated_with_the_next_task(cluster, store, machine):
+    agent = holder(cluster, machine)
+    agent.holder.interrupt = lambda key, text: True
+    store.cancel("t", "Wrong file")
+    enqueue(store, "next")
+    cluster.sleep(3)
+
+    assert "notes" not in agent.call("claim")["lease"]
+
+
 def test_mail_is_mentioned_until_it_is_read_and_adds_no_field(cluster, machine):
     agent = holder(cluster, machine)
     cause("mail", cluster, machine)

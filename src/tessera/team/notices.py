@@ -54,6 +54,10 @@ class Announcer:
             if activity in notice.prompts_when:
                 self._prompt(notice, activity)
 
+    def has_prompted(self, notice: Notice) -> bool:
+        """Return True if the agent has been sent a prompt for a notice."""
+        return notice.key in self._sent
+
     def _is_due(self, notice: Notice) -> bool:
         sent = self._sent.get(notice.key)
         if sent is None or not sent.wakes:

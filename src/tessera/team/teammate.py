@@ -66,6 +66,8 @@ class Teammate:
         with suppress(TesseraError, TimeoutError):  # the agent must get its result
             async with asyncio.timeout(NEWS_SECONDS_MAX):
                 await self._follow_leases()
+        if name == "claim" and all(map(self._announcer.has_prompted, self._leases.lost.values())):
+            self._leases.lost.clear()  # the agent has moved on, and could take it for news of its next task
         texts = [*self._remarks, *(each.text for each in await self._notices(without=name))]
         if notices.reaches_model(name, result):
             self._remarks.clear()

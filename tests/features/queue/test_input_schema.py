@@ -11,6 +11,7 @@ import pytest
 
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest
+from tessera.core.limits import DETAIL_CHARS_MAX
 from tessera.features.queue.parking.input_schema import validate_input, validate_schema
 from tessera.features.queue.parking.schema_text import INPUT_SCHEMA_BYTES_MAX
 
@@ -69,7 +70,7 @@ def test_invalid_schema(schema: Any) -> None:
     """Schemas that are invalid, need backtracking or fail to compile are rejected with a clear message."""
     with pytest.raises(InvalidRequest, match=r"^input_schema(\.[^ ]+|): ") as refusal:
         validate_schema(text_of(schema))
-    assert len(refusal.value.detail) <= 300
+    assert len(refusal.value.detail) <= DETAIL_CHARS_MAX
     assert "\n" not in refusal.value.detail
 
 

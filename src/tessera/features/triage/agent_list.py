@@ -28,6 +28,10 @@ class AgentList:
         """Return True if the agent shares this machine's mail and wakes."""
         return agent.machine == self._machine
 
+    def has_exited(self, name: str | None) -> bool:
+        """Return True if a worker is a joined agent that no longer runs."""
+        return {agent.state for agent in self.known if agent.name == name} == {GONE}
+
     def resolve(self, to: str) -> str:
         """Return the program or full name that `to` stands for. An unknown name is returned as it is.
 

@@ -13,6 +13,7 @@ from tessera.models import SentTask
 from tessera.team.delegation.new_tasks import origin_of
 
 STALLED_SECONDS: Final = 600
+RESTART_SECONDS: Final = 120  # for which a missing recipient may just be restarting
 
 
 def by_waiter(sent: Sequence[SentTask], held: Collection[str]) -> dict[str | None, list[SentTask]]:
@@ -33,6 +34,11 @@ def reasons(
     return found | dict(each for waiter, group in groups for each in _reasons(group, waiter, now_us))
 
 
+def is_late(task: SentTask, now_us: int) -> bool:
+    """Return True if a task has been queued for so long that a missing recipient is worth a wake."""
+    return task.state == "ready" and now_us - instant_us(task.since) >= RESTART_SECONDS * SECOND_US
+
+
 def stall_of(task_id: str) -> str:
     """Return the key under which `reasons` reports that a task does not start."""
     return f"stalled {task_id}"
@@ -40,21 +46,20 @@ def stall_of(task_id: str) -> str:
 
 def _reasons(group: list[SentTask], waiter: str | None, now_us: int) -> Iterator[tuple[str, str]]:
     is_complete = all(task.state in ENDED_STATES for task in group)
-    is_idle = is_stalled(group, now_us)
+    is_stalled = _is_stalled(group, now_us)
     for task in group:
         if task.state in ("dead", "cancelled"):
             yield task.task_id, "one failed" if task.state == "dead" else "one was cancelled"
         elif task.state == "done":
-            if is_complete or is_idle:  # an absent recipient must not hold back the others' results
+            if is_complete or is_stalled:  # an absent recipient must not hold back the others' results
                 yield task.task_id, "results are ready"
         elif task.question_id:
             yield task.question_id, "one has a question"
-        elif waiter and is_idle and task.state == "ready":  # it may need the held task's place in a limit
+        elif waiter and is_stalled and task.state == "ready":  # it may need the held task's place in a limit
             yield stall_of(task.task_id), "one has not started, while you hold the task that needs it"
 
 
-def is_stalled(group: list[SentTask], now_us: int) -> bool:
-    """Return True if none of these tasks has run for a while."""
+def _is_stalled(group: list[SentTask], now_us: int) -> bool:
     if any(task.state == "leased" or task.wait_reason == "children" for task in group):
         return False
     return now_us - max(instant_us(task.since) for task in group) >= STALLED_SECONDS * SECOND_US

@@ -34,7 +34,12 @@ def of_sent(store: Tessera, task: SentTask, first: int = 0) -> str:
         return f"{heading} | {task.worker} is working on it{line}"
     if task.wait_reason:
         return f"{heading} | waits for its {task.wait_reason}"
-    return f"{heading} | waits for {recipient_of(task.labels) or 'a free agent'}"
+    lines = [f"{heading} | waits for {recipient_of(task.labels) or 'a free agent'}"]
+    if task.reason:
+        lines += ["An attempt failed:", _excerpt(task.reason)]
+    if notes := [note for note in store.handover(task.task_id).notes if note.task_id]:
+        lines += [f"Last note, from {notes[-1].worker or 'somebody'}:", _excerpt(notes[-1].text)]
+    return "\n".join(lines)
 
 
 def of_task(store: Tessera, task: TaskView, first: int) -> str:
@@ -48,8 +53,12 @@ def _ending(store: Tessera, task_id: str, state: str, reason: str | None, first:
         return _result(store, task_id, first)
     if state not in ("dead", "cancelled"):
         return None
-    cause = quote(shortened(redact(reason or "No reason was given."), TEXT_CHARS_MAX))
+    cause = _excerpt(reason or "No reason was given.")
     return f"{'failed, and is not retried again' if state == 'dead' else 'was cancelled'}:\n{cause}"
+
+
+def _excerpt(text: str) -> str:
+    return quote(shortened(redact(text), TEXT_CHARS_MAX))
 
 
 def _result(store: Tessera, task_id: str, first: int) -> str:

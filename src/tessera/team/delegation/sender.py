@@ -28,6 +28,10 @@ from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Statu
 STATUS_BYTES_MAX: Final = 10_000  # Codex shows 12,000 characters of a result
 REMINDERS_MAX: Final = 8  # they span eight hours, and so outlast a usage limit
 _UPGRADE: Final = "Do not retry. Tell the user, who may need to upgrade the Tessera service."
+_REASSIGN: Final = (
+    "If another agent can do it, cancel any tasks that run after it, then this one, and delegate them again. "
+    "Otherwise tell the user."
+)
 Held = Mapping[str, Lease]  # the agent's own tasks, by id
 
 
@@ -63,9 +67,7 @@ class Sender:
         unreported = [
             task for task in self._list.tasks.values() if attention.stall_of(task.task_id) not in self._seen
         ]
-        if late := [
-            task for task in unreported if task.state == "ready" and attention.is_stalled([task], now_us)
-        ]:
+        if late := [task for task in unreported if attention.is_late(task, now_us)]:
             agents = self._session.roster.agents()
             late = [task for task in late if agents.absence(*_route(task))]
         self._stranded = {task.task_id for task in late}
@@ -201,10 +203,11 @@ class Sender:
     def _describe(self, task: SentTask, first: int = 0) -> str:
         session = self._session
         text = reports.of_sent(session.store(), task, first)
-        if task.state != "ready":
-            return text
-        absence = session.roster.absence(*_route(task))
-        return f"{text}\n{absence}" if absence else text
+        if task.state == "ready" and (absence := session.roster.absence(*_route(task))):
+            return f"{text}\n{absence} {_REASSIGN}"
+        if task.state == "leased" and session.roster.agents().has_exited(task.worker):
+            return f"{text}\nThat agent has exited. The task is retried when its lease expires."
+        return text
 
     def _tell(self, request: Tell) -> str:
         store = self._session.store()

@@ -55,7 +55,7 @@ TOOLS: Final[dict[str, tuple[type[Model], str, dict[str, str]]]] = {
         "step now, then end your turn: you are woken when all have ended.",
         {
             "text": "a title line, then complete instructions; the agent cannot see this conversation",
-            "to": "only if it matters who: a program such as codex, or a name from peers",
+            "to": "a program such as codex, or a name from peers; default: anyone, even a later reviewer",
             "after": "ids of tasks that must end first; the agent gets their results",
             "part_of": "only if you hold several tasks: the one that this is for",
         },

@@ -110,7 +110,8 @@ _ROWS: Final = (
     ),
     structs.replace(
         _SHORT["release"],
-        description="Return a task that you cannot do. It is offered again later, and then goes to the user.",
+        description="Return a task that you cannot do, then claim the next. Others get it after a pause, and "
+        "finally the user. If you lack a permission, use ask instead.",
     ),
     *(_SHORT[name] for name in ("read_lease", "submit", "split", "park", "overview", "answer", "resume")),
     Row(
