@@ -284,3 +284,8 @@ def test_an_answer_from_an_agents_shell_has_its_name(cli, store, mailbox):
     cli("answer", task_id, '"yes"')
 
     assert store.questions().questions[0].answered_by == CODEX
+
+
+def test_a_label_cannot_address_a_task(cli, store):
+    assert "--to" in cli("enqueue", "q", "Review it", "--label", "tessera:to=codex", code=1).stderr
+    assert store.tasks().tasks == []

@@ -44,6 +44,14 @@ def test_a_swarm_knows_its_own_workers(be):
     assert other_clones.foreign([worker], root) == {"home:/api"}
 
 
+def test_swarms_on_cloned_machines_stay_apart(be, monkeypatch):
+    monkeypatch.setattr("sys.platform", "linux")
+    for name in ("vm1", "vm2"):
+        be(name)
+        monkeypatch.setattr(host_name, "_boot_id", name.encode)
+        assert other_clones.worker_name("c", Path("/api")) == f"c@{name}:/api"
+
+
 def test_without_a_machine_id_or_a_writable_home_the_current_name_is_used(be):
     for name in ("home", "office"):
         be(name, machine=b"")

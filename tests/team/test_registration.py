@@ -164,9 +164,20 @@ def test_two_homes_on_one_store_get_different_names(join, daemon):
     assert [each.own.name for each in servers] == ["pc.c-1", "pc.c-2"]
 
 
-def test_mail_but_no_tasks_lasts_until_it_is_undone(join, daemon, store):
+def test_only_a_plain_detach_stops_all_wakes(join, daemon):
     server = join("a")
-    response = json.loads(daemon.run("detach", "pc.c-1", "--json").stdout)
+    daemon.run("detach", "pc.c-1", "--keep-mail")
+    assert server.own.wake("first", "You have mail.")
+    daemon.run("detach", "pc.c-1")
+
+    assert not server.own.wake("second", "You have mail.")
+    assert "new conversation" in daemon.run("detach", "pc.c-1", "--undo", code=1).stderr
+
+
+@pytest.mark.parametrize("flags", [[], ["--keep-mail"]])
+def test_mail_but_no_tasks_lasts_until_it_is_undone(join, daemon, store, flags):
+    server = join("a")
+    response = json.loads(daemon.run("detach", "pc.c-1", "--json", *flags).stdout)
     assert (response["state"], response["pending"]) == ("detached", 0)
     store.enqueue(queue="q", kind="k", brief={})
     server.change(sessionId="cleared")
@@ -184,12 +195,10 @@ def test_mail_but_no_tasks_lasts_until_it_is_undone(join, daemon, store):
 def test_a_detached_session_is_never_chosen_and_its_successor_takes_tasks(join, daemon):
     detached = join("a")
     other = join("b").own.member.endpoint_id
+    file = daemon.register("file", {"path": str(daemon.directory / "file")})
     responses = [
-        daemon.run("detach", each, "--json").stdout
-        for each in (
-            detached.own.member.endpoint_id,
-            daemon.register("file", {"path": str(daemon.directory / "file")})["endpoint_id"],
-        )
+        daemon.run("detach", detached.own.member.endpoint_id, "--keep-mail", "--json").stdout,
+        daemon.run("detach", file["endpoint_id"], "--json").stdout,
     ]
     live = daemon.client.call("endpoints", live=True)["endpoints"]
 

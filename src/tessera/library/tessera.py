@@ -322,7 +322,8 @@ class Tessera(
                     inherit them.
                 sender: The agent that waits for the result and does not claim the task. Shown as the label
                     `tessera:from`.
-                recipient: The only agent or program that may claim the task. Shown as the label `tessera:to`.
+                recipient: The only agent or program that may claim the task. Shown as the read-only label
+                    `tessera:to`.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.

@@ -478,13 +478,11 @@ class WorkerRun:
             return False
         if await self._unless_stopped(self._is_all_addressed(response)):
             return True
-        if any(counts.ready for counts in named):
-            return False
         waiting = sum(counts.waiting for counts in named)
         if waiting and not self._has_reported_waits:
             self._has_reported_waits = True
             log.info("draining: %d waiting for an answer or another task (see `tessera status`)", waiting)
-        return not waiting
+        return not (waiting or any(counts.ready for counts in named))
 
     async def _is_all_addressed(self, before: Counts) -> bool:
         """Return True if tasks remain in the worker's queues, but each of them has a recipient."""

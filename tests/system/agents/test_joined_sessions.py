@@ -165,7 +165,7 @@ def test_names_and_detachment_last_through_resuming_and_clearing(project, progra
         conversations[number] = project.finish_task(number)
     assert conversations[1] != conversations[2]
     name = project.member(1).name
-    project.home.run("tessera", "wake", "detach", name)
+    project.home.run("tessera", "wake", "detach", name, "--keep-mail")
     for terminal in terminals:
         terminal.kill()
     for number in (2, 1):

@@ -171,7 +171,7 @@ def read_dashboard(
     ]
     attention += _timed_pauses(store, totals)
     if root is not None:
-        suffix = f"@{host_name()}:{root}"  # of the names of this repository's workers
+        suffix = f"@{host_name(per_boot=True)}:{root}"  # of the names of this repository's workers
         problems, running = ([_without_suffix(row, suffix) for row in rows] for rows in (problems, running))
     time = f"{counts.as_of[11:19]} UTC"
     return Dashboard(

@@ -16,6 +16,7 @@ from tessera.cli.tasks.file_options import Reading, file_options
 from tessera.cli.tasks.waiting_hints import agents_of, hint_at_agents, hint_at_recipient
 from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.task_addresses import RECIPIENT
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -166,6 +167,8 @@ def enqueue(
     """
     reading = Reading.taken_from(spec)
     fields = options.given(**spec)
+    if RECIPIENT in fields.get("labels", ()):
+        raise InvalidRequest(f"labels: {RECIPIENT} is read-only: use --to")
     is_addressed = "recipient" in fields
     if is_addressed:
         fields["recipient"] = _recipient(store, fields["recipient"])

@@ -211,17 +211,20 @@ def alias(client: Client, emit: Any, name: str, endpoint: str | None, repo: str 
 @click.command()
 @click.argument("endpoint_id", metavar="ENDPOINT")
 @click.option("--reason", metavar="TEXT", help="Reason to record in the log.")
+@click.option("--keep-mail", is_flag=True, help="Still wake a joined agent for mail and results.")
 @click.option("--undo", is_flag=True, help="Wake a joined agent for tasks again.")
 @common.prints
 @common.takes_socket
-def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None, undo: bool) -> None:
+def detach(
+    client: Client, emit: Any, endpoint_id: str, reason: str | None, keep_mail: bool, undo: bool
+) -> None:
     """Stop sending wake-up prompts to a registered session.
 
     ENDPOINT is an id or name from `tessera wake endpoints`. Undelivered prompts are kept. To move a prompt
     to another session, use `tessera wake retry`, or send the prompt again with the same --key.
 
-    An agent that has joined a queue is no longer woken for tasks, but still gets mail and the prompts that
-    name it. That lasts when its conversation is cleared or resumed, until you pass --undo.
+    An agent that has joined a queue gets no tasks until you pass --undo, even if its conversation is cleared
+    or resumed.
 
     \b
     Example:
@@ -229,7 +232,10 @@ def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None, undo
     """
     from tessera.team.sessions import detaching
 
-    response = detaching.undo(client, endpoint_id) if undo else detaching.detach(client, endpoint_id, reason)
+    if keep_mail or undo:
+        response = detaching.switch_tasks(client, endpoint_id, is_on=undo)
+    else:
+        response = detaching.detach(client, endpoint_id, reason)
     emit(response, f"{response['state']}, {response['pending']} waiting")
 
 

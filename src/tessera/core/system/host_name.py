@@ -21,10 +21,15 @@ _HOST_NAMESPACE: Final = "pid:[4026531836]"  # a constant of Linux
 _START_FIELD: Final = 19  # of /proc/PID/stat, counted from the end of the program's name
 
 
-def host_name(environ: Mapping[str, str] = os.environ) -> str:
-    """Return the host name that this machine had at first use, or the current one if it cannot be stored."""
+def host_name(environ: Mapping[str, str] = os.environ, *, per_boot: bool = False) -> str:
+    """Return the host name that this machine had at first use, or the current one if it cannot be stored.
+
+    Cloned Linux machines can share their id. With `per_boot`, they never share a stored name.
+    """
     with suppress(OSError, UnicodeError, RuntimeError):
         if machine := system_id():
+            if per_boot and sys.platform == "linux":
+                machine += _boot_id()
             state = Path(environ.get("XDG_STATE_HOME", ""))
             if not state.is_absolute():
                 state = Path(environ.get("HOME") or Path.home(), ".local", "state")
@@ -54,9 +59,12 @@ def _linux_id() -> bytes:
     if namespace == _HOST_NAMESPACE:
         return Path("/etc/machine-id").read_bytes().strip()
     # The containers of one image share its machine id, so each run of a container counts as a machine.
-    boot = Path("/proc/sys/kernel/random/boot_id").read_bytes()
     started = Path("/proc/1/stat").read_bytes().rpartition(b")")[2].split()[_START_FIELD]
-    return boot + namespace.encode() + started
+    return _boot_id() + namespace.encode() + started
+
+
+def _boot_id() -> bytes:
+    return Path("/proc/sys/kernel/random/boot_id").read_bytes()
 
 
 def _hardware_uuid() -> bytes:

@@ -380,7 +380,7 @@ class TaskSpec(Model, frozen=True):
     sender: LabelValue | UnsetType | None = UNSET
     """The agent that waits for the result and does not claim the task. Shown as the label `tessera:from`."""
     recipient: LabelValue | UnsetType | None = UNSET
-    """The only agent or program that may claim the task. Shown as the label `tessera:to`."""
+    """The only agent or program that may claim the task. Shown as the read-only label `tessera:to`."""
 
 
 class TaskBatch(Model, frozen=True):

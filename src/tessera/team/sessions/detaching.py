@@ -1,4 +1,4 @@
-"""`tessera wake detach`, which for a joined session means mail, but no tasks."""
+"""`tessera wake detach`, which also turns off the tasks of a joined session."""
 
 from __future__ import annotations
 
@@ -16,20 +16,23 @@ from tessera.wake.reporting.presence import Member, Presence
 
 
 def detach(client: Client, name: str, reason: str | None) -> dict[str, Any]:
-    """Turn off a joined session's tasks, or unregister any other endpoint. Return its state and backlog."""
+    """Unregister an endpoint. If it has joined a queue, its terminal's next conversation gets only mail."""
     endpoint = addressing.find(client, name)
-    has_joined = _set_mail_only(name, endpoint, is_mail_only=True)
-    if has_joined and (endpoint is None or endpoint["kind"] == states.FOUND_KIND):
-        return _response(client, endpoint, states.DETACHED)
-    return client.call("detach", endpoint_id=endpoint["endpoint_id"] if endpoint else name, reason=reason)
+    response = client.call("detach", endpoint_id=endpoint["endpoint_id"] if endpoint else name, reason=reason)
+    _set_mail_only(name, endpoint, is_mail_only=True)
+    return response
 
 
-def undo(client: Client, name: str) -> dict[str, Any]:
-    """Turn a joined session's tasks on again. Raise `NotFound` for any other name."""
+def switch_tasks(client: Client, name: str, *, is_on: bool) -> dict[str, Any]:
+    """Turn a joined session's tasks on or off. Raise `NotFound` unless it can be woken."""
     endpoint = addressing.find(client, name)
-    if not _set_mail_only(name, endpoint, is_mail_only=False):
+    if not _set_mail_only(name, endpoint, is_mail_only=not is_on):
         raise NotFound(f"no running agent has joined a queue as {name}: see `tessera status`")
-    return _response(client, endpoint, states.LIVE)
+    if endpoint is None:
+        raise NotFound(f"the setting is saved, but {name} cannot be woken: start a new conversation in it")
+    client.call("sessions")  # makes the service read the new setting now
+    state = states.LIVE if is_on else states.DETACHED
+    return {"ok": True, "protocol": PROTOCOL, "op": "detach", "state": state, "pending": endpoint["pending"]}
 
 
 def _set_mail_only(name: str, endpoint: dict[str, Any] | None, *, is_mail_only: bool) -> bool:
@@ -53,9 +56,3 @@ def _member(presence: Presence, name: str, endpoint: dict[str, Any] | None) -> M
     if endpoint is not None and endpoint["kind"] == states.FOUND_KIND:
         found += [each for each in members if each.endpoint_id == endpoint["endpoint_id"]]
     return found[0] if found else None
-
-
-def _response(client: Client, endpoint: dict[str, Any] | None, state: str) -> dict[str, Any]:
-    client.call("sessions")  # makes the service read the new setting now
-    pending = endpoint["pending"] if endpoint else 0
-    return {"ok": True, "protocol": PROTOCOL, "op": "detach", "state": state, "pending": pending}

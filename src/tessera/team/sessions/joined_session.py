@@ -228,7 +228,7 @@ class JoinedSession(Conversation):
         elif self.name not in endpoint["aliases"]:
             self._host.wakes.call("alias", name=self.name, endpoint_id=endpoint["endpoint_id"])
         self._endpoint = endpoint
-        self._membership.report(is_wakeable=self._wake_problem is None)
+        self._membership.report(is_wakeable=self._wake_problem is None and not self._is_unregistered)
 
     def _explain_missing_endpoint(self, session: Session) -> None:
         found = self._host.wakes.call("sessions")["sessions"]
