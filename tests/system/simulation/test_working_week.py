@@ -184,7 +184,8 @@ class Week:
         task = self._store.task(task_id)
         kind = task.kind
         assert recipient_of(task.labels) in (None, agent.program), f"{task_id} ran at the wrong recipient"
-        assert sender_of(task.labels) != agent.holder.name
+        if sender_of(task.labels) == agent.holder.name:  # then another agent has taken over as its sender
+            assert task_id not in [each.task_id for each in self._store.sent_tasks(agent.holder.name).tasks]
         if kind in ("delegates", "dies"):
             return self._share(agent, lease, kind)
         if kind == "declined":
