@@ -64,7 +64,11 @@ class Project:
         """Have an agent woken for a task that only it can claim, and return its conversation."""
         task_id = self.store.enqueue(queue="jobs", kind="k", brief={}, recipient=self.member(number).name)
         self.member(number, lambda _: self.store.task(task_id).state == "done")
+        until(self._is_at_rest, "the end of the turn")  # a member's state can predate the turn
         return self.member(number).conversation
+
+    def _is_at_rest(self):
+        return all(each["status"] != "busy" for each in self.wakes.call("sessions")["sessions"])
 
     def send(self, member, text, **options):
         fields = {"client_id": "test", "sender_repo": "api", "target_repo": "api", **options}
@@ -193,6 +197,7 @@ def test_resuming_within_a_session_changes_its_name(project):
     second = project.start()
     project.finish_task(2)
     first.leave()
+    second.until("Done")
     second.enter(f"/resume {conversation}")
 
     assert project.finish_task(1) == conversation
