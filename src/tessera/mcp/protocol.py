@@ -113,7 +113,7 @@ class Result(Struct, frozen=True):
     text: str | None  # None if there is only structured content
     structured: Any = UNSET
     is_error: bool = False
-    further_text: str | None = None  # a second block, for news that is no part of the result
+    further_text: str | None = None  # a second block, for news that is not part of the result
 
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Result]]  # takes a tool's name and arguments

@@ -1,4 +1,4 @@
-"""Keep an agent's shell command from passing for the user's by mistake. This is no security boundary."""
+"""Keep an agent's shell command from passing for the user's by mistake. Not a security boundary."""
 
 from __future__ import annotations
 
