@@ -6,9 +6,11 @@ Like any label, it survives retries and exports. Children do not inherit it: the
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.errors import InvalidRequest
 
 DEFAULT_KIND: Final = "task"
@@ -16,6 +18,13 @@ LABEL: Final = "tessera.format"
 TEXT: Final = "text"
 WORDS: Final = "do"  # the field of the input, as in plans
 PLAN_ITEM: Final = "plan_item"  # the field that says where in a plan the words came from
+_BOOKKEEPING: Final = (PLAN_ITEM, "forge_issue", "not_landed", "tessera_call")  # fields that a swarm adds
+_TITLES: Final = ("title", "subject")
+# Stored tasks keep these wordings, so a new wording needs a further alternative.
+_DELEGATED: Final = r".{1,300} wrote this task, not a person\..*\n\n((?:>.*\n?)+)"
+_PLAN_CONTEXT: Final = (
+    r"\n\n(?:Plan: .* \(do only|Section: |Item: |It is a part of: |Background from the plan)"
+)
 
 
 def fields(words: str, labels: Mapping[str, str] | None = None) -> dict[str, Any]:
@@ -41,3 +50,39 @@ def words_of(brief: object, labels: object) -> str | None:
 def without_mark(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels that the user chose, which are the ones to display and to pass on to children."""
     return {key: value for key, value in labels.items() if (key, value) != (LABEL, TEXT)}
+
+
+def own_words(brief: Any) -> tuple[str, str]:
+    """Return the title and the body of any decoded input, as its author wrote them.
+
+    This omits credentials, and what unrelated tasks have in common: field names, and all that delegation or a
+    swarm adds. Without a field for the title, it is the first line of a task in words, or else empty.
+    """
+    if not isinstance(brief, dict):
+        return "", "\n".join(_values(brief))
+    own = {name: value for name, value in brief.items() if name not in _BOOKKEEPING}
+    title = next((own.pop(name) for name in _TITLES if isinstance(own.get(name), str)), "")
+    words = _unquoted(own.pop(WORDS)) if isinstance(own.get(WORDS), str) else ""
+    if PLAN_ITEM in brief:
+        words = re.split(_PLAN_CONTEXT, words, maxsplit=1)[0]
+    if not title:
+        title, _, words = words.strip().partition("\n")
+    return " ".join(title.split()), "\n".join([words, *_values(own)]).strip()
+
+
+def _unquoted(words: str) -> str:
+    delegated = re.match(_DELEGATED, words)
+    return re.sub(r"(?m)^> ?", "", delegated[1]) if delegated else words
+
+
+def _values(document: Any) -> Iterator[str]:
+    """Yield the strings and numbers of a JSON value in order, however deeply it is nested."""
+    pending = [document]
+    while pending:
+        value = pending.pop()
+        if isinstance(value, dict):
+            pending += [item for name, item in reversed(value.items()) if not holds_secret(name, item)]
+        elif isinstance(value, list):
+            pending += reversed(value)
+        elif value is not None and not isinstance(value, bool):
+            yield str(value)
