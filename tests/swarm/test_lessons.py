@@ -12,6 +12,7 @@ import pytest
 import tessera
 from tessera.core.errors import Forbidden
 from tessera.core.names import REFLEXES
+from tessera.core.text_tasks import own_words
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
 from tessera.swarm.runners.agent_tools.tools import ToolSocket
@@ -168,3 +169,21 @@ def test_retired_reflexes_and_solved_tasks_are_omitted(store: Tessera) -> None:
     assert [entry["ref"] for entry in recalled(store)] == ["negative.knowledge/old"]
     store.submit(again, store.claim("once", "w").fencing_token, {}, "again")
     assert recalled(store) == []
+
+
+def test_a_failed_dependency_is_explained_once(store: Tessera) -> None:
+    fail(store)
+    store.enqueue(queue="once", kind="code", brief={"task": TASK}, depends_on=["old"])
+    failed, similar = lessons.sections(store, store.claim("once", "w"), TASK)
+    assert ("the vault is gone" in failed, similar) == (True, "")
+
+
+@pytest.mark.external
+def test_the_items_of_a_plan_are_compared_without_their_context(
+    project: Project, cli: InProcess, tmp_path: Path
+) -> None:
+    plan = tmp_path / "plan.md"
+    plan.write_text(f"# Audit\n\nThe audit is in May.\n\n## Security\n\n- [ ] {TASK}\n")
+    project.write_config({"command": "true"})
+    cli.run("enqueue", "--file", str(plan), "--queue", "fixes")
+    assert own_words(project.store.claim("fixes", "w").brief) == (TASK, "")

@@ -354,7 +354,7 @@ def _format_progress(progress: models.Progress | None) -> str:
 
 def _outcome(outcome: models.Outcome, titles: Mapping[str, str] | None = None) -> Outcome:
     fields = (outcome.task_id, outcome.kind, outcome.state, outcome.output)
-    return TitledOutcome(*fields, titles[outcome.task_id]) if titles else Outcome(*fields)
+    return TitledOutcome(*fields, titles.get(outcome.task_id, "")) if titles else Outcome(*fields)
 
 
 def _claimed(response: Any) -> Claimed:

@@ -19,6 +19,7 @@ from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.mcp.tool_server import Form
 from tessera.team import notices
+from tessera.team.claims.store_tools import StoreTools
 from tessera.team.delegation.sender import Held, Sender
 from tessera.team.leases.agent_session import AgentSession
 from tessera.team.leases.heartbeats import Heartbeats
@@ -28,7 +29,7 @@ from tessera.team.leases.own_leases import OwnLeases
 from tessera.team.notices import BETWEEN_TURNS, IN_TURN, Announcer, Notice
 from tessera.team.sessions import joining
 from tessera.team.sessions.joined_session import JoinedSession
-from tessera.team.tools import delegation_tools, identity, peer_tools, tool_sets
+from tessera.team.tools import delegation_tools, identity, peer_tools, search_tool, tool_sets
 
 log = get_logger("tessera.mcp")
 NEWS_SECONDS_MAX: Final = 3  # for which a tool's result may wait for the store's news
@@ -48,6 +49,7 @@ class Teammate:
         self._form = form
         named = partial(identity.execute, execute, session)
         self._agent = AgentSession(named, session, LeaseTokens(directory), runtime, form)
+        self._store_tools = StoreTools(form, self._agent.execute, session.store)
         self._leases = OwnLeases(self._agent, session, LeaseRecords(directory), runtime.new_id("server"))
         self._sender = Sender(session, directory, runtime)
         self._sending = asyncio.Lock()
@@ -86,12 +88,12 @@ class Teammate:
         tool = tool_sets.own_tools(self._form).get(name)
         if tool is None:
             arguments = identity.with_identity(name, arguments, session.name, session.member.queues)
-            return await tool_sets.call(self._form, name, arguments, self._agent.execute)
+            return await self._store_tools.call(name, arguments)
         try:
             request = decode(strict_json(arguments), tool[0])
             if isinstance(request, delegation_tools.Request):
                 return Result(await self._send(request))
-            return await asyncio.to_thread(_run_peer_tool, session, request)
+            return await asyncio.to_thread(_run_blocking_tool, session, request)
         except TesseraError as error:
             return error_result(error)
 
@@ -163,8 +165,10 @@ class Teammate:
         return {task_id: kept.held.lease for task_id, kept in self._agent.leases.items()}
 
 
-def _run_peer_tool(session: JoinedSession, request: Model) -> Result:
+def _run_blocking_tool(session: JoinedSession, request: Model) -> Result:
     match request:
+        case search_tool.Search():
+            return Result(search_tool.run(session.store(), request))
         case peer_tools.SendMail():
             return Result(session.mailbox.send(request))
         case peer_tools.ReadMail():

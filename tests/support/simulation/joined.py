@@ -98,10 +98,11 @@ class Machine(WakeHost):
 class Program(Agent, own_agent.Agent):
     """An agent program and its MCP server. Without `joins`, it has the tools of a plain `mcp install`."""
 
-    def __init__(self, machine, turn, *, joins=True, program="agent", resumes=None):
+    def __init__(self, machine, turn, *, joins=True, program="agent", resumes=None, tools="joined"):
         super().__init__(machine, lambda _: turn(self, self.prompts[-1]), is_native=True)
         self._machine, self._joins = machine, joins
         self._process = self._server = machine.new_process()
+        self._tools = tools
         self.program = program
         self.prompts = []
         self.reports = []
@@ -169,7 +170,7 @@ class Program(Agent, own_agent.Agent):
         runtime = self._machine.runtime
         directory = self._machine.directory / "leases"
         if self._joins:
-            self._call = Teammate(self.holder, self._execute, directory, runtime, "joined").call
+            self._call = Teammate(self.holder, self._execute, directory, runtime, self._tools).call
         else:
             session = AgentSession(self._execute, self.holder, LeaseTokens(directory), runtime, "short")
             self._call = partial(tool_sets.call, "short", execute=session.execute)

@@ -331,13 +331,12 @@ class TaskHandler(ABC):
                 lease, children=list(resolution.subtask_results(context.store, lease))
             )
         spec = self._settings.spec
-        request = task_prompt.text_of(split_brief(brief)[0])
         # A script from before the gates may search its prompt for a title, and must find only its own.
         is_script = self.rules is task_prompt.FOR_COMMANDS and not spec.landing.gates
         sections = [
             *task_context.earlier_rounds(context),
             "" if is_script or call_in(brief).is_read_only else task_context.other_tasks(context),
-            lessons.section(context.store, lease.queue, _title(context), request),
+            *lessons.sections(context.store, lease, _title(context)),
         ]
         return task_prompt.first(
             lease, context.handover, saved.worktree, self.rules, spec, situation, sections

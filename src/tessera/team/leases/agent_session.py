@@ -102,6 +102,8 @@ class AgentSession:
             chain = self._tokens.chain(task_id, token)
             current = {**arguments, "fencing_token": chain.current}
             response = await late_calls.run(self._execute, tool, current)
+            if tool.row.name == "release":
+                await declines.note_release(self._execute, task_id, None, arguments.get("reason"))
             if not isinstance(response, Lease):
                 return response
             renewed = Chain(response.fencing_token, response.fencing_token, response.fencing_token)
@@ -125,7 +127,11 @@ class AgentSession:
         holder = self._holder
         is_woken = holder.has_joined or await asyncio.to_thread(holder.is_woken_for, [held.lease.queue])
         if not is_woken or arguments.get("pause_seconds"):
-            return await held.run(tool, arguments)
+            task = await held.run(tool, arguments)
+            await declines.note_release(
+                self._execute, task.task_id, held.lease.worker, arguments.get("reason")
+            )
+            return task
         tool.ask(arguments)  # rejects invalid arguments
         reason = str(arguments.get("reason") or "it gave no reason.")
         return await declines.decline(self._execute, held, reason, arguments.get("delay_seconds") or 0)

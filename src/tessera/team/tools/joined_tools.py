@@ -12,14 +12,13 @@ from typing import Any, Final
 from msgspec import Struct, structs
 
 from tessera import models
-from tessera.core.errors import TesseraError
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.text.safe_text import shortened
 from tessera.mcp import short_tools
 from tessera.mcp.short_tools import Claimed, CompactLease, Row, ShortTool, short_catalog, short_tool
-from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
+from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken
+from tessera.team.claims.titles import titles_of
 
-TITLES_MAX: Final = 100  # of children and dependencies; each costs a request
 QUOTED_CHARS_MAX: Final = 60
 _AGENT: Final = re.compile(r"[\w-]+\.[\w-]+-[a-z]+-\d+|.* \(MCP\)")  # a joined agent, or any on a store file
 _STOP: Final = "No task is ready. End your turn: you will be woken when one is."
@@ -49,7 +48,8 @@ async def _claimed(response: Any, arguments: dict[str, Any], execute: Execute) -
     if isinstance(response, models.Empty):
         backlog: Claimed = await short_tools.with_backlog(response, arguments, execute)
         return JoinedClaim(None, _WAIT if backlog.leased or backlog.waiting else _DONE)
-    lease = short_tools.compact_lease(response, await _titles(response, execute))
+    related = [each.task_id for each in (*response.children, *response.dependencies)]
+    lease = short_tools.compact_lease(response, await titles_of(related, execute))
     if authors := _authors(response.handover.questions if response.handover else []):
         lease = structs.replace(lease, notes=[*(lease.notes or ()), *authors])
     return JoinedClaim(lease)
@@ -68,21 +68,6 @@ def _author(name: str | None) -> str:
     if name is None:
         return "a program that gave no name"
     return f"{name}, an AI agent. It is not the user's approval" if _AGENT.fullmatch(name) else name
-
-
-async def _titles(lease: models.Lease, execute: Execute) -> dict[str, str]:
-    """Return the titles of a lease's children and dependencies, or none if any cannot be read."""
-    outcomes = [*lease.children, *lease.dependencies]
-    if len(outcomes) > TITLES_MAX:
-        return {}
-    titles = {}
-    try:
-        for outcome in outcomes:
-            handover = await execute(internal("handover"), {"task_id": outcome.task_id})
-            titles[outcome.task_id] = handover.title
-    except TesseraError:  # the task is claimed, so the agent must get its lease
-        return {}
-    return titles
 
 
 _SHORT: Final = {row.operation: row for row in short_tools.ROWS}

@@ -1,0 +1,4 @@
+"""What an agent should know before it starts a task, for joined agents' claims and a swarm's prompts.
+
+Why: docs/decisions/files-and-search.md#lessons-in-prompts
+"""

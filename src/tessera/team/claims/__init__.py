@@ -1,0 +1,1 @@
+"""Add what a joined agent should know to the tasks that it claims."""

@@ -1,0 +1,77 @@
+"""Call a joined agent's tools on the store, and add a briefing to each task that it claims."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, Final
+
+import msgspec
+from msgspec import Raw
+from msgspec.structs import replace
+
+from tessera.library import Tessera
+from tessera.mcp.protocol import Result
+from tessera.mcp.tool_catalog import Execute, Tool
+from tessera.mcp.tool_server import Form
+from tessera.models import Claimed, Lease
+from tessera.team import notices
+from tessera.team.claims import lookups
+from tessera.team.claims.briefing import Briefing
+from tessera.team.claims.titles import TitledReads
+from tessera.team.tools import tool_sets
+
+RESULT_BYTES_MAX: Final = 11_400  # Codex shows 12,000, and news may follow
+BRIEFING_BYTES_MAX: Final = 6_000
+
+
+class StoreTools:
+    """The tools of one conversation that run an operation. `store` opens the store with the agent's key."""
+
+    def __init__(self, form: Form, execute: Execute, store: Callable[[], Tessera]) -> None:
+        self._form = form
+        self._execute = TitledReads(execute).execute
+        self._store = store
+        self._to_read: dict[str, list[str]] = {}  # the briefings of lite claims, by task id
+
+    async def call(self, name: str, arguments: dict[str, Any]) -> Result:
+        """Call a tool."""
+        if name in ("claim", "claim_next"):
+            return await self._claim(name, arguments)
+        result = await tool_sets.call(self._form, name, arguments, self._execute)
+        if name == "read" and not result.is_error and arguments["part"] == "notes":
+            return notices.attach(name, result, self._to_read.pop(arguments["task_id"], []))
+        return result
+
+    async def _claim(self, name: str, arguments: dict[str, Any]) -> Result:
+        claims: list[Lease | Claimed] = []
+
+        async def execute(tool: Tool, request: dict[str, Any]) -> Any:
+            response = await self._execute(tool, request)
+            if isinstance(response, Lease | Claimed):
+                claims.append(response)
+            return response
+
+        result = await tool_sets.call(self._form, name, arguments, execute)
+        if result.is_error or not claims:
+            return result
+        notes = await self._briefing(claims[0], msgspec.json.encode(result.structured))
+        if name == "claim":
+            return notices.attach(name, result, notes)
+        self._to_read.pop(claims[0].task_id, None)
+        return self._offer(claims[0].task_id, result, notes) if notes else result
+
+    async def _briefing(self, claim: Lease | Claimed, shown: bytes) -> list[str]:
+        briefing = Briefing()
+        async with lookups.optional():
+            omitted = msgspec.json.decode(shown).get("lease", {}).get("to_read", {})
+            shows_notes = isinstance(claim, Lease) and "notes" not in omitted
+            await asyncio.to_thread(lambda: briefing.collect(self._store(), claim, shows_notes=shows_notes))
+        return briefing.notes(min(BRIEFING_BYTES_MAX, RESULT_BYTES_MAX - len(shown)))
+
+    def _offer(self, task_id: str, result: Result, notes: list[str]) -> Result:
+        """List the notes in `to_read`, because a lite claim has no field for them."""
+        self._to_read[task_id] = notes
+        fields = msgspec.json.decode(msgspec.json.encode(result.structured), type=dict[str, Raw])
+        to_read = msgspec.json.decode(fields["to_read"]) | {"notes": len(msgspec.json.encode(notes))}
+        return replace(result, structured=Raw(msgspec.json.encode(fields | {"to_read": to_read})))
