@@ -112,3 +112,17 @@ def test_validation_and_permissions(bench: Bench) -> None:
         lambda: unauthorized.read_noun("nouns/x"),
     ):
         assert code_of(operation) == "forbidden"
+
+
+def test_one_search_finds_results_and_records(bench: Bench) -> None:
+    """A result is found by its task's input and shows its output, beside a record with the same word."""
+    queue = bench.queue()
+    store = bench.name("s")
+    word = bench.name("both").replace("-", "")
+    task_id = bench.enqueue(queue, brief={"about": word})
+    bench.ok(bench.claim(queue), "the solution")
+    bench.client.put_record(store, "k", {"about": word})
+    hits = {hit.ref: hit for hit in bench.client.search(word).hits}
+    assert (hits[task_id].kind, hits[f"{store}/k"].kind) == ("result", "record")
+    assert "the solution" in hits[task_id].summary
+    audit(bench)

@@ -22,6 +22,7 @@ from tessera.models import (
     Extended,
     Imported,
     Requeued,
+    SearchHits,
     Submitted,
     SubmittedAndClaimed,
 )
@@ -51,6 +52,7 @@ BATCH_ERRORS: dict[type, frozenset[ErrorClass]] = {
     Dismissed: frozenset({ScopeDenied}),
     Edited: frozenset({ScopeDenied, Forbidden, NotFound}),
     Imported: frozenset({ScopeDenied}),
+    SearchHits: frozenset(),  # it omits what the key may not read
 }
 
 

@@ -294,6 +294,7 @@ if TYPE_CHECKING:
         Term,
     )
     from tessera.features.schedules.models import DefineSchedule, Schedule, ScheduleRef, Schedules
+    from tessera.features.search.models import Search, SearchHit, SearchHits
     from tessera.features.statistics.models import (
         AskStatistics,
         Series,
@@ -435,19 +436,19 @@ __all__ = [
     "RecordVersion", "RecordVersions", "Records", "Recovered", "ReflexMatch", "RegisterJob", "Rejected",
     "Release", "RemoveQueue", "Removed", "RemovedQueue", "RemovedRef", "RemovedSharedLimit",
     "RemovedTaskView", "Requeue", "RequeueTasks", "Requeued", "Rerun", "Restored", "Result", "Results",
-    "Resume", "Retention", "Role", "Schedule", "ScheduleRef", "Schedules", "SearchNouns", "SendMessage",
-    "SentTask", "SentTasks", "Series", "SetInstructions", "SetRetention", "SharedLimit", "SharedLimitRef",
-    "SharedLimits", "Split", "StartStep", "Statistics", "StatisticsUpdated", "Step", "StepAdmission",
-    "StepCost", "StepUsage", "Steps", "StepsRecorded", "Stores", "StreamAppend", "StreamCursor", "StreamEnd",
-    "StreamEvent", "StreamPage", "StreamPages", "StreamPart", "StreamsAppended", "Submit", "SubmitAndClaim",
-    "SubmitBatch", "Submitted", "SubmittedAndClaimed", "Successor", "TaskBatch", "TaskCount", "TaskFilter",
-    "TaskLine", "TaskMessage", "TaskMessages", "TaskRef", "TaskSpec", "TaskView", "Tasks", "Term",
-    "TimeFigures", "TopicMessage", "TopicMessages", "TopicRows", "TopicVerified", "TopicsVerified", "Totals",
-    "Transcript", "TranscriptAppended", "TranscriptEntry", "Undone", "UpdateJob", "UpdateWaits", "Verified",
-    "Versions", "WaitAnswer", "WaitGroup", "WaitMailbox", "WaitMessage", "WaitQuestion", "Waits",
-    "WorkerView", "Workers", "WorkflowCost", "WorkflowRef", "WorkflowWait", "WorkflowWaits", "Workspace",
-    "WorkspaceQueue", "WorkspaceRef", "WorkspaceSecret", "WorkspaceView", "Workspaces", "Written", "convert",
-    "decode",
+    "Resume", "Retention", "Role", "Schedule", "ScheduleRef", "Schedules", "Search", "SearchHit",
+    "SearchHits", "SearchNouns", "SendMessage", "SentTask", "SentTasks", "Series", "SetInstructions",
+    "SetRetention", "SharedLimit", "SharedLimitRef", "SharedLimits", "Split", "StartStep", "Statistics",
+    "StatisticsUpdated", "Step", "StepAdmission", "StepCost", "StepUsage", "Steps", "StepsRecorded",
+    "Stores", "StreamAppend", "StreamCursor", "StreamEnd", "StreamEvent", "StreamPage", "StreamPages",
+    "StreamPart", "StreamsAppended", "Submit", "SubmitAndClaim", "SubmitBatch", "Submitted",
+    "SubmittedAndClaimed", "Successor", "TaskBatch", "TaskCount", "TaskFilter", "TaskLine", "TaskMessage",
+    "TaskMessages", "TaskRef", "TaskSpec", "TaskView", "Tasks", "Term", "TimeFigures", "TopicMessage",
+    "TopicMessages", "TopicRows", "TopicVerified", "TopicsVerified", "Totals", "Transcript",
+    "TranscriptAppended", "TranscriptEntry", "Undone", "UpdateJob", "UpdateWaits", "Verified", "Versions",
+    "WaitAnswer", "WaitGroup", "WaitMailbox", "WaitMessage", "WaitQuestion", "Waits", "WorkerView",
+    "Workers", "WorkflowCost", "WorkflowRef", "WorkflowWait", "WorkflowWaits", "Workspace", "WorkspaceQueue",
+    "WorkspaceRef", "WorkspaceSecret", "WorkspaceView", "Workspaces", "Written", "convert", "decode",
 ]  # fmt: skip
 _NAMES = {
     "core": [
@@ -520,6 +521,9 @@ _NAMES = {
     ],
     "features.schedules": [
         "DefineSchedule", "Schedule", "ScheduleRef", "Schedules",
+    ],
+    "features.search": [
+        "Search", "SearchHit", "SearchHits",
     ],
     "features.statistics": [
         "AskStatistics", "Series", "Statistics", "StatisticsUpdated", "Totals",

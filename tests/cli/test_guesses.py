@@ -139,7 +139,6 @@ def test_synonyms_run(cli: Cli, url: str) -> None:
         ("import tasks.csv", 1, "enqueue jobs --file tasks.csv"),
         ("import tasks.jsonl", 1, "enqueue jobs --file tasks.jsonl"),
         ("init", 1, "enqueue jobs 'Summarise the Q3 report'"),
-        ("search zeppelin", 0, "records search zeppelin"),
         ("version", 2, "--version"),
         ("frobnicate", 2, "help --all"),
     ],

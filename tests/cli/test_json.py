@@ -126,6 +126,7 @@ SCRIPT: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("object_meta", ("objects", "show", "b", "key")),
     ("list_objects", ("objects", "list", "b")),
     ("object_history", ("objects", "history", "b", "key")),
+    ("search", ("search", "--ranked", "keys")),
     ("search_nouns", ("nouns", "search", "keys")),
     ("noun", ("nouns", "show", "s/key")),
     ("read_noun", ("nouns", "read", "s/key")),

@@ -286,6 +286,7 @@ RECORDS = {
     "object_meta": Record({"bucket": "nouns", "key": "k"}, _LOOKUP),
     "list_objects": Record({"bucket": "nouns"}, _LOOKUP),
     "object_history": Record({"bucket": "nouns", "key": "k"}, _LOOKUP),
+    "search": Record({"query": "notes"}, {"invalid_request"}),
     "search_nouns": Record({"query": "notes"}, _LOOKUP),
     "noun": Record({"place": "nouns", "key": "k"}, _LOOKUP),
     "read_noun": Record({"place": "nouns", "key": "k"}, _LOOKUP),

@@ -38,7 +38,7 @@ COMMANDS: Final[Headings] = {
         "enqueue": ("tasks.enqueue", "Add a task in words, or many tasks from a file."),
         "enqueue-batch": ("tasks.batches", "Like `enqueue --file`, for files that name their queues."),
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
-        "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
+        "search": ("tasks.search:find", "Search tasks, results, records and files."),
         "tell": ("tasks.tell", "Send text to a task or its agent."),
         "answer": ("tasks.answer", "Answer a task's question, approval or review."),
         "retry": ("tasks.bulk:requeue_many", "Run failed or finished tasks again."),

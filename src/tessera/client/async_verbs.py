@@ -1693,6 +1693,7 @@ class AsyncVerbs:
         queue: str | None = None,
         limit: int = 100,
         after: str | None = None,
+        note_id: str | None = None,
     ) -> models.Notes:
         """List one page of notes, oldest first.
 
@@ -1701,14 +1702,17 @@ class AsyncVerbs:
             queue: Only notes in this queue.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
+            note_id: Return only this note, instead of a page.
 
         Returns:
             The `notes` and the `next` cursor, which is None on the last page.
 
         Raises:
-            NotFound: The task or queue does not exist.
+            NotFound: The task, queue or note does not exist.
         """
-        return await self._call("notes", task_id=task_id, queue=queue, limit=limit, after=after)
+        return await self._call(
+            "notes", task_id=task_id, queue=queue, limit=limit, after=after, note_id=note_id
+        )
 
     async def ask(
         self,
@@ -3455,6 +3459,21 @@ class AsyncVerbs:
             were abandoned (`void`), and how many stored claims passed the check (`verified`).
         """
         return await self._call("recover_claims")
+
+    async def search(self, query: str, *, limit: int = 10, after: str | None = None) -> models.SearchHits:
+        """Search results, records, files, reflexes, dead ends, notes and feed items together.
+
+        An API key without the `store` scope finds only the results and notes of its queues.
+
+        Args:
+            query: Words, a question or an error. Search operators are not supported.
+            limit: The maximum number of hits, up to 100.
+            after: The `next` cursor of an earlier search, to search what that one did not reach.
+
+        Returns:
+            The best `hits`, and a `next` cursor if older results, notes or feed items were not searched.
+        """
+        return await self._call("search", query=query, limit=limit, after=after)
 
     async def search_nouns(
         self, query: str, store: str | None = None, bucket: str | None = None, *, limit: int = 10

@@ -137,6 +137,7 @@ class HandoverMethods:
         queue: str | None = None,
         limit: int = 100,
         after: str | None = None,
+        note_id: str | None = None,
     ) -> models.Notes:
         """List one page of notes, oldest first.
 
@@ -145,14 +146,15 @@ class HandoverMethods:
             queue: Only notes in this queue.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
+            note_id: Return only this note, instead of a page.
 
         Returns:
             The `notes` and the `next` cursor, which is None on the last page.
 
         Raises:
-            NotFound: The task or queue does not exist.
+            NotFound: The task, queue or note does not exist.
         """
-        return self._call("notes", task_id=task_id, queue=queue, limit=limit, after=after)
+        return self._call("notes", task_id=task_id, queue=queue, limit=limit, after=after, note_id=note_id)
 
     def ask(
         self,

@@ -16,6 +16,21 @@ class RecallMethods:
 
     # Recall
 
+    def search(self, query: str, *, limit: int = 10, after: str | None = None) -> models.SearchHits:
+        """Search results, records, files, reflexes, dead ends, notes and feed items together.
+
+        An API key without the `store` scope finds only the results and notes of its queues.
+
+        Args:
+            query: Words, a question or an error. Search operators are not supported.
+            limit: The maximum number of hits, up to 100.
+            after: The `next` cursor of an earlier search, to search what that one did not reach.
+
+        Returns:
+            The best `hits`, and a `next` cursor if older results, notes or feed items were not searched.
+        """
+        return self._call("search", query=query, limit=limit, after=after)
+
     def search_nouns(
         self, query: str, store: str | None = None, bucket: str | None = None, *, limit: int = 10
     ) -> list[models.NounScent]:

@@ -54,6 +54,7 @@ FEATURES = (
     "features/data/recall",
     "features/lite",
     "features/triage",
+    "features/search",
     "features/workflows",
     "features/statistics",
     "features/user_tasks",

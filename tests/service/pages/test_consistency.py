@@ -21,7 +21,7 @@ def test_a_retried_task_counts_once(tmp_path):
         check_counts(store, ui)
 
 
-def test_search_shows_one_dead_end_for_each_failure_and_marks_the_words(service, queue, ui_client):
+def test_search_shows_one_dead_end_for_each_cause_and_marks_the_words(service, queue, ui_client):
     with tessera.open(service.store) as store:
         store.define_queue(queue, max_attempts=1)
         for _ in range(2):
@@ -33,8 +33,8 @@ def test_search_shows_one_dead_end_for_each_failure_and_marks_the_words(service,
             service.enqueue(queue)
             fail_next(store, queue, f"TaskFailed: task {task_id} is dead: gateway timeout")
     page = ui_client(service.admin).http.get("/admin/store/search?text=Gateway+timeout").text
-    assert page.count("/records/negative.knowledge/") == 2
-    assert page.count("<mark>gateway</mark>") == 2
+    assert page.count("Dead end in") == 1
+    assert page.count("<mark>gateway</mark>") == 1
 
 
 @pytest.mark.costly

@@ -119,7 +119,7 @@ def test_search_shows_reflexes_and_only_the_keys_dead_ends(service, store, queue
     store.put_record("tessera.reflexes", "disk", {"trigger": "disk full", "step": "Delete the cache"})
     ui = ui_client(service.key(queues=[queue], scopes=["store"]))
     found = ui.http.get(f"{ROOT}/search?text=disk+full").text
-    assert [text in found for text in ("Delete the cache", "Dead ends", own, other)] == [
+    assert [text in found for text in ("Delete the cache", "Dead end", own, other)] == [
         True,
         True,
         True,
@@ -130,12 +130,12 @@ def test_search_shows_reflexes_and_only_the_keys_dead_ends(service, store, queue
         ui.get(f"{ROOT}/records/negative.knowledge/{other}{suffix}", 404)
 
 
-def test_every_page_needs_the_store_scope(service, ui_client):
+def test_every_page_but_search_needs_the_store_scope(service, ui_client):
     admin = ui_client(service.key(scopes=["admin"]))
     guest = ui_client()
     for route in routes():
         for path in paths(route, STORED) if route.template.startswith(ROOT) else ():
-            assert "store" in admin.get(path, 403).text
+            assert "store" in admin.get(path, 200 if route.template.endswith("/search") else 403).text
             guest.get(path, 401)
 
 

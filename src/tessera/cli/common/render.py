@@ -27,6 +27,7 @@ _VIEW_MODULES: Final = {
     "records": "data.record_views",
     "retention": "maintenance.retention_views",
     "schedules": "queues.schedule_views",
+    "search": "data.hit_views",
     "statistics": "monitoring.statistics",
     "steps": "tasks.step_views",
     "triage": "tasks.search_views",

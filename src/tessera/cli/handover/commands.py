@@ -81,6 +81,7 @@ def add(store: Tessera, emit: Any, text: str, task_id: str, queue: str | None, w
     shell_complete=options.complete_queues,
     help="Only notes on this queue and its tasks.",
 )
+@click.option("--id", "note_id", metavar="ID", help="Only this note.")
 @options.paged("note", "ID")
 @options.prints
 @options.takes_store

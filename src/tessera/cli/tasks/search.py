@@ -4,18 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
+from msgspec.structs import replace
 
 from tessera import models
 from tessera.cli.common import options
-from tessera.cli.tasks import retries
+from tessera.cli.common.command_lines import flags_of
+from tessera.cli.tasks import best_matches, retries
 from tessera.cli.tasks.landing_hints import hint_at_redo
+from tessera.core.errors import NotFound
+from tessera.core.limits import SCENTS_MAX
 from tessera.core.names import LAPSED
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+
+HITS_DEFAULT: Final = 10
 
 filter_options = options.combined(
     options.task_filters,
@@ -54,6 +60,7 @@ filter_options = options.combined(
     help="Sort order. `changed` and `priority` cover only the newest 10,000 tasks.",
 )
 @click.option("--count", is_flag=True, help="Print only the number of matches, counting each retry.")
+@click.option("--ranked", is_flag=True, help="Print only the best matches, 10 by default. Takes no filters.")
 @options.paged("task", "ID")
 @options.prints
 @options.takes_store
@@ -63,24 +70,37 @@ def find(
     words: tuple[str, ...],
     sort: str,
     count: bool,
+    ranked: bool,
     limit: int,
     after: str | None,
     **filters: Any,
 ) -> None:
-    """Find tasks by text, state, error or worker.
+    """Search tasks, results, records and files.
 
-    Every WORD must occur in the task's input, output, error or notes, ignoring case.
+    Shows the best matches for words, a question or an error, among results, records, files, reflexes, dead
+    ends, notes and feed items. Then it lists the other tasks that have every WORD in their input, output,
+    error or notes, ignoring case.
 
-    `tessera tasks find` is an alias of `tessera search`.
+    With a filter, --count or --json, it lists only tasks. For the best matches as JSON, add --ranked.
+
+    `tessera tasks find` is an alias of `tessera search`. Under that name, it also lists only tasks.
 
     \b
     Example:
-      tessera search zeppelin
+      tessera search "Why do thumbnails time out?"
       tessera search --state failed --error timeout --since 2h
       tessera tasks find --state queued --min-priority 5 --sort oldest
     """
-    from tessera.features.triage.full_pages import full_page
-
+    query = " ".join(words)
+    task_flags = flags_of({*filters, "sort", "count"})
+    hits_max = limit if flags_of({"limit"}) else HITS_DEFAULT
+    if ranked:
+        if task_flags or not words:
+            raise click.UsageError(f"--ranked cannot be used with {task_flags or 'an empty search'}")
+        found = best_matches.find(store, query, hits_max, after)
+        emit(found)
+        best_matches.explain(found, query)
+        return
     if words:
         filters["text"] = " ".join(filter(None, (*words, filters["text"])))
     filters = options.given(**filters)
@@ -88,19 +108,63 @@ def find(
         number = store.count_tasks(**filters)
         emit(models.TaskCount(count=number, looked=number, next=None))
         return
-    search = partial(full_page, store.find_tasks, sort=sort, **filters)
-    listing = retries.Listing()
-    if options.wants_json():
-        page = search(limit=limit, after=after)
+    list_tasks = partial(_list_tasks, store, emit, {**filters, "sort": sort}, limit, after, query)
+    context = click.get_current_context()
+    if words and context.parent is context.find_root() and not (task_flags or after or options.wants_json()):
+        _search_everything(store, emit, query, min(hits_max, SCENTS_MAX), list_tasks)
     else:
-        page = _each_task_once(search, listing, limit, after, by_state="state" in filters)
-    emit(page)
-    listing.explain()
-    if words and not page.tasks and not options.wants_json():
-        from tessera.cli.usage.unknown_tasks import for_empty_search
+        list_tasks([])
 
-        for hint in for_empty_search(store, words):
-            options.hint(hint)
+
+def _search_everything(
+    store: Tessera, emit: Any, query: str, limit: int, list_tasks: Callable[[list[models.SearchHit]], None]
+) -> None:
+    from tessera.features.triage.models import FILTER_CHARS_MAX
+
+    try:
+        found = best_matches.find(store, query, limit)
+    except NotFound as error:
+        options.hint(f"Only tasks are listed: {error.detail}")
+        list_tasks([])
+        return
+    fits_filter = len(query) <= FILTER_CHARS_MAX
+    if found.hits or not fits_filter:
+        emit(found)
+    if fits_filter:
+        list_tasks(found.hits)
+    best_matches.explain(found, query)
+
+
+def _list_tasks(
+    store: Tessera,
+    emit: Any,
+    filters: dict[str, Any],
+    limit: int,
+    after: str | None,
+    query: str,
+    hits: list[models.SearchHit],
+) -> None:
+    """Print a page of matching tasks, except those that `hits` have already shown."""
+    from tessera.cli.usage.unknown_tasks import for_empty_search
+    from tessera.features.triage.full_pages import full_page
+
+    search = partial(full_page, store.find_tasks, **filters)
+    if options.wants_json():
+        emit(search(limit=limit, after=after))
+        return
+    listing = retries.Listing()
+    page = _each_task_once(search, listing, limit, after, by_state="state" in filters)
+    shown = {hit.task_id for hit in hits if hit.kind != "note"}
+    others = [task for task in page.tasks if task.task_id not in shown or task.requeued_as]
+    if hits and others:
+        click.echo("Tasks with every word:")
+    if others or not hits:
+        emit(replace(page, tasks=others))
+    elif page.next:
+        options.hint(f"More: --after {page.next}")
+    listing.explain()
+    if query and not page.tasks and (hint := for_empty_search(store, query)):
+        options.hint(hint)
 
 
 def _each_task_once(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -22,13 +22,9 @@ def for_unknown_task(store: Tessera, params: Mapping[str, Any]) -> str:
     return "find its id with `tessera tasks find WORD`"
 
 
-def for_empty_search(store: Tessera, words: Sequence[str]) -> Iterator[str]:
-    """Yield hints for search words that match no task's text, but a task's id, a record or a file."""
-    query = " ".join(words)
+def for_empty_search(store: Tessera, query: str) -> str | None:
+    """Return a hint if a search matches no task's text, but a task's id."""
     with suppress(TesseraError):
         if store.find_tasks(id_prefix=query, limit=1).tasks:
-            yield f"Task ids are not searched. To show a task by its id: {command('logs', query)}"
-    with suppress(TesseraError):  # the key may not be allowed to read records
-        if store.search_nouns(query, limit=1):
-            arguments = ["--", query] if query.startswith("-") else [query]
-            yield f"Records or files match. To see them:\n  {command('records', 'search', *arguments)}"
+            return f"Task ids are not searched. To show a task by its id: {command('logs', query)}"
+    return None

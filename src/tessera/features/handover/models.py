@@ -49,6 +49,8 @@ class ListNotes(Model, frozen=True):
     queue: Name | None = None
     limit: Limit = limits.PAGE_DEFAULT
     after: AfterId | None = None
+    note_id: KnownId | None = None
+    """Return only this note, instead of a page."""
 
 
 class Notes(Answer, frozen=True):

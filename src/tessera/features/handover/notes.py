@@ -82,12 +82,10 @@ def notes_on_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: A
 def notes(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNotes) -> Notes:
     """List the notes on a task, or all notes in the queues that the caller can access, oldest first."""
     queues = tasks.covered(tx, caller, request.queue)
-    last = 0
-    if request.after:
-        found = tx.one("note_numbered", note_id=request.after, queues=queues)
-        if found is None:
-            raise NotFound("the note does not exist")
-        last = found.value
+    if request.note_id:
+        rows = tx.all("notes_page", after=_number(tx, request.note_id, queues) - 1, limit=1)
+        return Notes([handover.note(row) for row in rows if row.note_id == request.note_id], None)
+    last = _number(tx, request.after, queues) if request.after else 0
     paging = dict(after=last, limit=request.limit + 1)
     if request.task_id is not None:
         task = tasks.readable_task(tx, caller, request.task_id)
@@ -98,3 +96,10 @@ def notes(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNotes)
         rows = tx.all("notes_page", **paging)
     page, after = page_of(rows, request.limit, "note_id")
     return Notes([handover.note(row) for row in page], after)
+
+
+def _number(tx: Transaction, note_id: str, queues: str | None) -> int:
+    found = tx.one("note_numbered", note_id=note_id, queues=queues)
+    if found is None:
+        raise NotFound("the note does not exist")
+    return int(found.value)

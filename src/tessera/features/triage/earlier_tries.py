@@ -16,7 +16,6 @@ from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DEAD, FAILED
 from tessera.features.access.grants import Caller
-from tessera.features.queue.state import tasks
 from tessera.features.queue.state.lineages import Lineages
 from tessera.features.triage.rows import HandledTasks
 from tessera.storage.port import Transaction
@@ -57,13 +56,6 @@ def all_handled(tx: Transaction, runtime: Runtime, caller: Caller, request: None
     return count_handled(
         tx, states=json_text(sorted(FAILED)), queues=None, kind=None, effect=None, label=None
     )
-
-
-def original_ids(tx: Transaction, runtime: Runtime, caller: Caller, task_ids: list[str]) -> dict[str, str]:
-    """Map each id to that of the task's first try, for grouping. Access is not checked, so show none."""
-    rows = tasks.tasks_by_id(tx, task_ids) if task_ids else {}
-    lineages = Lineages(tx, (row.serial for row in rows.values()))
-    return {each: lineages.original_id(rows[each]) if each in rows else each for each in task_ids}
 
 
 def _shown_try(lineages: Lineages, serial: int) -> int:

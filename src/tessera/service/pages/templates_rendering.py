@@ -15,6 +15,7 @@ from markupsafe import Markup, escape
 
 from tessera.core.credentials.redaction import redact
 from tessera.core.failures.causes import error_summary
+from tessera.core.failures.subtask_errors import readable_error
 from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
@@ -27,7 +28,7 @@ from tessera.features.user_tasks.work import work_in
 from tessera.service.pages.documents import document, reading, text
 from tessera.service.pages.drawing.charts import sparkline
 from tessera.service.pages.drawing.time_axis import span
-from tessera.service.pages.wording import kind_hint, readable_error, readable_title, state_name, yes_or_no
+from tessera.service.pages.wording import kind_hint, readable_title, state_name, yes_or_no
 
 HERE: Final = Path(__file__).parent
 _JUST_NOW_SECONDS: Final = 5

@@ -13,7 +13,6 @@ from tessera.core.text_tasks import DEFAULT_KIND
 
 _STATE_NAMES: Final = {"working": "running", "parked": "needs you"}
 _JSON_TOKEN: Final = re.compile(r'"((?:[^"\\]|\\.)*)"?|[{}]|[:,] ?')
-_FAILED_TASK: Final = re.compile(r"TaskFailed: task (\S+) is dead: ")
 
 
 def state_name(state: str) -> str:
@@ -41,13 +40,3 @@ def kind_hint(kind: str, title: str, queue: str) -> str:
     """Return a task's kind, or an empty string if it adds nothing to its title and queue."""
     first_word = title.partition(" ")[0].removesuffix(":")
     return "" if kind.casefold() in (DEFAULT_KIND, queue.casefold(), first_word.casefold()) else kind
-
-
-def failed_subtasks(error: str | None) -> set[str]:
-    """Return the ids of the subtasks whose failures `error` passes on."""
-    return set(_FAILED_TASK.findall(error or ""))
-
-
-def readable_error(error: str) -> str:
-    """Remove each "TaskFailed: task ID is dead: " prefix from `error`, leaving the subtask's message."""
-    return _FAILED_TASK.sub("", error)

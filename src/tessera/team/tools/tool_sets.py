@@ -12,7 +12,7 @@ from tessera.mcp.protocol import Result
 from tessera.mcp.tool_catalog import Execute, Tool
 from tessera.mcp.tool_schemas import input_schema, shortened
 from tessera.mcp.tool_server import Form
-from tessera.team.tools import delegation_tools, peer_tools
+from tessera.team.tools import delegation_tools, peer_tools, search_tool
 from tessera.team.tools.joined_tools import joined_catalog
 
 
@@ -34,7 +34,7 @@ def tool_list(form: Form) -> str:
 
 def own_tools(form: Form) -> dict[str, tuple[type[Model], str, dict[str, str]]]:
     """Return the tools that the MCP server itself carries out. The wide set keeps the store's `cancel`."""
-    tools = peer_tools.TOOLS | delegation_tools.TOOLS if form.startswith("joined") else {}
+    tools = peer_tools.TOOLS | delegation_tools.TOOLS | search_tool.TOOLS if form.startswith("joined") else {}
     return {name: tool for name, tool in tools.items() if name not in _store_tools(form)}
 
 

@@ -10,31 +10,28 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import INTEGER_MAX, QUERY_CHARS_MAX, SCENTS_MAX
+from tessera.core.limits import INTEGER_MAX, QUERY_CHARS_MAX
 from tessera.core.models import Model
 from tessera.core.names import APP_DECLARATIONS, APP_SIGNATURES, REFLEXES, TOMBSTONES
 from tessera.core.operations.paging import page_of
 from tessera.features.access.guard import Guarded
 from tessera.features.data import browsing
-from tessera.features.triage.earlier_tries import original_ids
 from tessera.features.triage.list_details import word_pattern
 from tessera.service.http.responses import Response
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.monitoring.attention import TITLES
 from tessera.service.pages.page_request import PageRequest, check_query, query_number
 from tessera.service.pages.templates_rendering import path_of
-from tessera.service.pages.wording import failed_subtasks
 
 LISTED_MAX: Final = 50
 OLDER_MAX: Final = 20  # versions or feed items on a page
-RECALLED_MAX: Final = 20  # reflexes, and dead ends before the tries of each task are merged
+HITS_MAX: Final = 30
 INTERNAL_STORES: Final = {
     REFLEXES: "Reflexes: saved procedures, and when to use them",
     TOMBSTONES: "Dead ends: the errors of failed tasks in your queues",
     APP_SIGNATURES: "The parameters of durable tasks",
     APP_DECLARATIONS: "The limits and schedules that apps declare",
 }
-_ORIGINAL_IDS: Final = Guarded(original_ids)
 FILES_NAMED: Final = Guarded(browsing.files_named_in)
 _RECORD_VERSIONS: Final = Guarded(browsing.record_versions)
 _OBJECT_VERSIONS: Final = Guarded(browsing.object_versions)
@@ -89,43 +86,24 @@ class StorePages(Handlers):
         return await self._page(request, "feed.html", **items)
 
     async def search(self, request: PageRequest) -> Response:
-        """Show the reflexes, dead ends, records and files that match a text, or the blob with that hash."""
-        check_query(request.fields, "text")
+        """Show the hits of a search, and the blob whose hash is the searched text."""
+        check_query(request.fields, "text", "after")
         read = self._actions.read
         text = request.fields.get("text", "").strip()
-        search = models.convert({"query": text, "limit": str(SCENTS_MAX)}, models.SearchNouns)
-        found: models.Nouns = await read(request, "search_nouns", search)
-        recalled: models.Recalled = await read(
-            request, "match_reflex", models.MatchReflex(text, RECALLED_MAX)
-        )
-        shown = {f"{REFLEXES}/{match.key}" for match in recalled.matches}
-        shown |= {f"{TOMBSTONES}/{warning.task_id}" for warning in recalled.warnings}
-        repeated = await self._repeated_failures(request, recalled, found)
-        shown |= {f"{TOMBSTONES}/{task_id}" for task_id in repeated}
-        named = await read(request, FILES_NAMED, json_text(text))
+        search = models.Search(text, HITS_MAX, request.fields.get("after"))
+        found: models.SearchHits = await read(request, "search", search)
+        named = await read(request, FILES_NAMED, json_text(text)) if found.store_searched else []
         return await self._page(
             request,
             "search.html",
             query=text,
             query_chars_max=QUERY_CHARS_MAX,
             searched=_searched_words(text),
-            matches=recalled.matches,
-            warnings=[warning for warning in recalled.warnings if warning.task_id not in repeated],
-            documents=[noun for noun in found.nouns if noun.bucket or noun.ref not in shown],
-            is_cut=len(found.nouns) == SCENTS_MAX,
+            hits=[(hit, _path_of_hit(hit)) for hit in found.hits],
+            is_cut=len(found.hits) == HITS_MAX,
             blobs=[file for file in named if not file.bucket],
+            **_page_links(request, "after", found.next),
         )
-
-    async def _repeated_failures(
-        self, request: PageRequest, recalled: models.Recalled, found: models.Nouns
-    ) -> set[str]:
-        """Return the ids of the dead ends that repeat another: further tries, and parents that failed too."""
-        task_ids = [warning.task_id for warning in recalled.warnings]
-        parents = {each.task_id for each in recalled.warnings if failed_subtasks(each.error) & set(task_ids)}
-        task_ids += [noun.ref.partition("/")[2] for noun in found.nouns if noun.store == TOMBSTONES]
-        originals: dict[str, str] = await self._actions.read(request, _ORIGINAL_IDS, task_ids)
-        first = {originals[task_id]: task_id for task_id in reversed(task_ids) if task_id not in parents}
-        return set(task_ids) - set(first.values())
 
     async def _list(
         self, request: PageRequest, operation: str, model: type[Model], template: str, *filters: str
@@ -166,6 +144,17 @@ def reference(request: PageRequest) -> dict[str, str]:
     """Return the fields of a URL that identify a record, a file or one of their versions."""
     version = request.fields.get("version")
     return request.path_params | ({"version": version} if version else {})
+
+
+def _path_of_hit(hit: models.SearchHit) -> str:
+    if hit.task_id:
+        return path_of("admin", "tasks", hit.task_id)
+    if hit.kind == "note":
+        return path_of("admin", "queues", hit.queue or "")
+    place, _, key = hit.ref.partition("/")
+    if hit.kind == "feed_item":
+        return path_of("admin", "store", "feeds", place, before=str(int(key) + 1))
+    return path_of("admin", "store", "buckets" if hit.kind == "file" else "records", place, key)
 
 
 def _searched_words(query: str) -> re.Pattern[str]:

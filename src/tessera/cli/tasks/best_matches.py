@@ -1,0 +1,38 @@
+"""The ranked part of `tessera search`, which covers results and stored data."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from tessera import models
+from tessera.cli.common import options
+from tessera.cli.common.command_lines import command
+from tessera.core.errors import NotFound
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+
+def find(store: Tessera, query: str, limit: int, after: str | None = None) -> models.SearchHits:
+    """Run a search. Raise `NotFound` with advice if the service does not have the operation."""
+    try:
+        return store.search(query, limit=limit, after=after)
+    except NotFound:
+        raise NotFound(
+            "the service is too old to rank results and stored data. Upgrade it, or search its records and "
+            f"files:\n  {command('records', 'search', *_words(query))}"
+        ) from None
+
+
+def explain(found: models.SearchHits, query: str) -> None:
+    """Say what a search has left out."""
+    if not found.store_searched:
+        options.hint("Stored data and dead ends were not searched: the API key lacks the `store` scope.")
+    if found.next:
+        older = command("search", "--ranked", "--after", found.next, *_words(query))
+        options.hint(f"Only the newest results, notes and feed items were ranked. For older ones:\n  {older}")
+
+
+def _words(query: str) -> list[str]:
+    line = " ".join(query.split())
+    return ["--", line] if line.startswith("-") else [line]

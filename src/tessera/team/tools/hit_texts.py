@@ -1,0 +1,107 @@
+"""Read a search hit in slices, without its secrets.
+
+An agent names a hit with one string. A record's is `store/key`, and the others start with their kind, as in
+`result:t_1`. No store has a colon in its name.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from tessera.core.canonical_json import json_text
+from tessera.core.credentials import redaction
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound
+from tessera.core.limits import PAGE_MAX, SLICE_BYTES_DEFAULT
+from tessera.core.names import TOMBSTONES
+from tessera.core.text import text_slices
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.models import SearchHit
+
+_RECORD_KINDS: Final = ("record", "reflex", "dead_end")
+
+
+class Part(NamedTuple):
+    """A slice of a hit, and the byte offset of the next one, if any."""
+
+    text: str
+    next: int | None
+
+
+def ref_of(hit: SearchHit) -> str:
+    """Return the name by which `read` finds a hit."""
+    return hit.ref if hit.kind in _RECORD_KINDS else f"{hit.kind}:{hit.ref}"
+
+
+def read(store: Tessera, ref: str, first: int) -> Part:
+    """Read one slice of a hit, from the byte offset `first`."""
+    kind, _, name = ref.partition(":")
+    match kind:
+        case "result":
+            return _slice(_result(store, name), first)
+        case "note":
+            return _slice(store.notes(note_id=name).notes[0].text, first)
+        case "feed_item":
+            return _slice(_feed_item(store, name), first)
+        case "file":
+            return _noun(store, name, first, "bucket")
+    if "/" not in kind:
+        raise InvalidRequest("ref: copy the ref of a hit, such as result:TASK_ID or STORE/KEY")
+    if ref.startswith(f"{TOMBSTONES}/"):
+        return _slice(_dead_end(store, ref.partition("/")[2]), first)
+    try:
+        return _noun(store, ref, first, "store")
+    except NotFound:
+        return _noun(store, ref, first, "bucket")
+
+
+def _noun(store: Tessera, ref: str, first: int, home: str) -> Part:
+    part = store.read_noun(ref, first, home=home)
+    return Part(redaction.redact(part.text), part.next)
+
+
+def _result(store: Tessera, task_id: str) -> str:
+    """Return a task's output, notes and input. The output comes first, because a hit's offset is in it."""
+    task = store.task(task_id)
+    if task.state != "done":
+        raise NotFound(f"the task has no result, because it is {task.state}")
+    result = store.results(task_id)[-1]
+    lines = [json_text(result.output)]
+    if result.error:  # the output has expired or is damaged
+        lines.append(f"Error: {result.error}")
+    page = store.notes(task_id, limit=PAGE_MAX)
+    lines += [f"Note: {note.text}" for note in page.notes]
+    if page.next:
+        lines.append("Later notes are omitted.")
+    if task.brief:
+        lines.append(f"Input: {json_text(task.brief)}")
+    return "\n".join(lines)
+
+
+def _dead_end(store: Tessera, task_id: str) -> str:
+    lines = [json_text(store.get_record(TOMBSTONES, task_id).value)]
+    with suppress(NotFound, Forbidden):  # a dead end can outlive its task
+        lines.append(f"Input: {json_text(store.task(task_id).brief)}")
+    return "\n".join(lines)
+
+
+def _feed_item(store: Tessera, ref: str) -> str:
+    feed, _, number = ref.partition("/")
+    if re.fullmatch("[1-9][0-9]{0,17}", number):
+        for item in store.poll_feed(feed, int(number) - 1, limit=1).items:
+            if item.cursor == int(number):
+                return json_text(item.payload)
+    raise NotFound("the feed item does not exist")
+
+
+def _slice(text: str, first: int) -> Part:
+    data = text.encode()
+    part = text_slices.decode_slice(data[first:], SLICE_BYTES_DEFAULT, first)
+    start = len(data[:first].decode())
+    secrets = redaction.Redactor(redaction.secrets_in(text), by_context=True).spans(text)
+    shown = redaction.excerpt(text, secrets, start, start + len(part))
+    end = first + len(part.encode())
+    return Part(redaction.redact(shown), end if end < len(data) else None)

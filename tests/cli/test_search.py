@@ -1,0 +1,61 @@
+"""`tessera search` shows people the best matches, and gives programs the list of tasks."""
+
+import re
+import shlex
+
+import pytest
+
+from tessera.errors import NotFound
+from tessera.features.search import scan
+from tessera.library import Tessera
+from tests.features.search.scene import ANSWERS, fill, finish
+
+pytestmark = pytest.mark.costly
+
+
+def follow(cli, text):
+    """Run the command that ends a text, and return its output."""
+    return cli(*shlex.split(text.rpartition(" tessera ")[2])).stdout
+
+
+def test_each_hit_has_a_command_that_reads_it(cli, store):
+    fill(store)
+    store.enqueue(queue="q", kind="k", brief={"do": "Crop thumbnails"}, task_id="queued")
+    *hits, tasks = cli("search", "thumbnails").stdout.split("\n\n")
+    read = {hit.partition(":")[0].lower().replace(" ", "_"): follow(cli, hit) for hit in hits}
+
+    assert {kind for kind, text in read.items() if ANSWERS[kind] in text} == set(ANSWERS)
+    assert ("Crop thumbnails" in tasks, "solved" in tasks) == (True, False)
+    assert "libvips" in cli("search", "Traceback\n" * 500 + "thumbnails").stdout
+
+
+def test_programs_and_filters_get_only_tasks(cli, store):
+    fill(store)
+
+    assert cli.json("search", "thumbnail").keys() == {"tasks", "as_of", "looked", "next"}
+    assert cli("search", "thumbnail", "--count").stdout.split()[0] == "2"
+    for line in ("search thumbnail --state done", "tasks find thumbnail", "tasks search thumbnail"):
+        assert re.findall("solved|Dana", cli(*line.split()).stdout) == ["solved"]
+    assert len(cli.json("search", "thumbnail", "--ranked")["hits"]) == len(ANSWERS)
+    assert "--state" in cli("search", "thumbnail", "--ranked", "--state", "done", code=2).stderr
+
+
+def test_an_incomplete_search_can_be_continued(cli, store, monkeypatch):
+    monkeypatch.setattr(scan, "SCANNED_ITEMS_MAX", 1)
+    store.define_queue("q")
+    finish(store, "old", {}, "one needle")
+    finish(store, "new", {}, "hay")
+
+    assert "one needle" in follow(cli, cli("search", "--", "--needles").stderr)
+
+
+def test_an_older_service_still_lists_tasks(cli, store, monkeypatch):
+    def missing(*_, **__):
+        raise NotFound
+
+    fill(store)
+    monkeypatch.setattr(Tessera, "search", missing)
+    result = cli("search", "thumbnail")
+
+    assert "solved" in result.stdout
+    assert "Ask Dana" in follow(cli, result.stderr)

@@ -1,0 +1,183 @@
+"""One search finds everything that a key may read, and says what it has not read."""
+
+import pytest
+
+import tessera
+from tessera.features.search import scan, shortlist
+from tests.features.lite.workspace_helpers import agents_key, put, set_up_workspace, won
+from tests.features.search.scene import ANSWERS, FILLER, end_next, fill, finish
+from tests.mcp.test_remaining_work import url  # noqa: F401
+from tests.support.refusals import refused
+
+pytestmark = pytest.mark.costly
+
+
+def refs(store, query, **options):
+    return [hit.ref for hit in store.search(query, **options).hits]
+
+
+def test_every_kind_is_found_once_on_each_engine(url):  # noqa: F811
+    with tessera.open(url) as store:
+        fill(store)
+        found = store.search("What do we know about thumbnails?")
+
+    assert sorted(hit.kind for hit in found.hits) == sorted(ANSWERS)
+    assert (found.hits[-1].kind, found.next) == ("dead_end", None)
+    for hit in found.hits:
+        assert ANSWERS[hit.kind] in hit.summary
+        assert len((hit.title + hit.summary).encode()) <= 600
+
+
+@pytest.mark.parametrize("rest", ["", FILLER], ids=["short", "long"])
+def test_a_result_is_found_by_all_of_its_task_and_shows_its_output(store, rest):
+    finish(store, "t", {"do": "Why do invoices vanish?"}, f"Raise the quota.\n{rest}", title="Billing bug")
+    store.note("Seen in Lisbon", task_id="t")
+
+    for query in ("billing", "vanishing invoice", "quotas", "Lisbon"):
+        (hit,) = store.search(query).hits
+        assert (hit.kind, hit.title) == ("result", "Billing bug")
+        assert "Raise the quota" in hit.summary
+        assert "vanish" not in hit.summary
+
+
+@pytest.mark.parametrize(
+    ("output", "query"),
+    [
+        ("call getUserProfile", "user profiles"),
+        ("pushed to github", "GitHub"),
+        ("\x1b[31msrc/main.py\x1b[0m", "src/main.py"),
+        ("服务器在夜间重新启动", "重新启动"),
+        ("to be or not", "to be"),
+    ],
+)
+def test_results_match_as_indexed_documents_do(store, output, query):
+    finish(store, "t", {}, output)
+
+    assert refs(store, query) == ["t"]
+
+
+def test_an_old_result_with_a_rare_word_beats_many_with_common_ones(store, monkeypatch):
+    monkeypatch.setattr(shortlist, "_TEXTS_MAX", 2)
+    finish(store, "old", {}, "ERR_LOCKFILE")
+    for number in range(8):
+        finish(store, f"t{number}", {}, "The nightly build failed")
+
+    assert refs(store, "nightly build failed with ERR_LOCKFILE")[0] == "old"
+
+
+def test_the_end_of_a_long_query_counts(store):
+    finish(store, "t", {}, "ERR_LOCKFILE needs a fresh install")
+
+    assert refs(store, f"{FILLER}ERR_LOCKFILE") == ["t"]
+    assert refs(store, " ") == refs(store, '"\x00*') == []
+
+
+def test_failures_with_one_cause_are_one_hit_until_all_are_resolved(store):
+    store.define_queue("q", max_attempts=1)
+    for number in range(4):
+        finish(store, f"t{number}", {}, error=f"upload failed with a gateway timeout after {number + 10} s")
+
+    for _ in range(4):
+        (hit,) = store.search("gateway").hits
+        store.requeue_tasks([hit.task_id])
+        end_next(store)
+    assert refs(store, "gateway") == []
+
+
+def test_a_dead_end_is_found_by_one_word_of_its_task_but_not_by_its_fields(store):
+    store.define_queue("q", max_attempts=1)
+    finish(store, "t", {"do": "Move archived invoices of Lisbon customers to cold storage"}, error="denied")
+
+    assert refs(store, "Lisbon") == ["negative.knowledge/t"]
+    assert refs(store, "Which task had a zebra error?") == []
+
+
+def test_many_results_hide_neither_the_runbook_nor_the_failure(store):
+    store.define_queue("q", max_attempts=1)
+    finish(store, "landing", {"title": "Gateway timeout"}, kind="land")
+    store.put_record("app-signatures", "own", {"title": "Gateway timeout"})
+    store.put_record("docs", "runbook", {"text": "After a gateway timeout, restart the proxy."})
+    finish(store, "failed", {}, error="gateway timeout")
+    for number in range(5):
+        finish(store, f"t{number}", {"title": "Gateway timeout"}, "ok")
+
+    assert refs(store, "gateway timeout", limit=3) == ["t4", "docs/runbook", "negative.knowledge/failed"]
+    assert set(refs(store, "gateway timeout")[-2:]) == {"landing", "app-signatures/own"}
+
+
+def test_a_key_finds_only_what_it_may_read(harness, store):
+    fill(store)
+    other = harness.key(queues=[harness.queue("other")], scopes=["store"])
+    default = harness.key().search("thumbnails")
+    note = next(hit.ref for hit in default.hits if hit.kind == "note")
+
+    assert ({hit.kind for hit in default.hits}, default.store_searched) == ({"result", "note"}, False)
+    assert {hit.kind for hit in other.search("thumbnails").hits} == {"record", "file", "reflex", "feed_item"}
+    assert refs(store, "thumbnails", after="r1-99") == ["solved"]
+    assert refs(other, "thumbnails", after="r1-99") == []
+    refused(harness, "not_found", other.notes, note_id=note)
+    refused(harness, "invalid_request", store.search, "thumbnails", after="solved")
+
+
+def test_secrets_are_redacted(store):
+    store.define_queue("q", max_attempts=1)
+    brief = {"title": "Deploy", "password": "s3cr3t-Xy9"}
+    finish(store, "done", brief, "Logged in with s3cr3t-Xy9")
+    finish(store, "dead", brief, error="deploy rejected s3cr3t-Xy9")
+    store.note("The deploy used s3cr3t-Xy9", task_id="dead")
+    store.put_record("s", "k", brief)
+    store.put_record("tessera.reflexes", "k", {"trigger": "deploy", "step": brief})
+    store.publish_feed("f", brief)
+    hits = store.search("deploy").hits
+
+    assert len(hits) == 6
+    assert "s3cr3t" not in repr(hits)
+
+
+def test_erased_and_expired_tasks_are_not_found(store, world):
+    fill(store)
+    finish(store, "kept", {"title": "Scaling"}, "libvips")
+    store.erase_tasks(["solved", "failed"])
+    assert refs(store, "libvips gallery memory") == ["kept"]
+
+    finish(store, "newest", {})  # retention always keeps this one
+    store.set_retention("outputs", "q", days=1)
+    world.pass_seconds(3 * 86_400)
+    store.remove_expired()
+    assert refs(store, "libvips") == []
+    assert "retention" in store.search("scaling").hits[0].summary
+
+
+@pytest.mark.parametrize(("bound", "size"), [("SCANNED_ITEMS_MAX", 8), ("SCANNED_BYTES_MAX", 900)])
+def test_a_bounded_scan_is_fair_and_can_be_continued(url, monkeypatch, bound, size):  # noqa: F811
+    monkeypatch.setattr(scan, bound, size)
+    with tessera.open(url) as store:
+        for queue in ("q", "busy"):
+            store.define_queue(queue)
+        finish(store, "oldest", {}, "needle")
+        for number in range(8):
+            text = "needle" + " hay" * 40
+            finish(store, f"t{number}", {}, text, queue="busy", kind=f"k{number % 2}")
+            store.note(text, queue="busy")
+            store.publish_feed("f", text)
+        pages = [store.search("needle", limit=100)]
+        while pages[-1].next:
+            pages.append(store.search("needle", limit=100, after=pages[-1].next))
+
+    found = [hit.ref for page in pages for hit in page.hits]
+    assert {"oldest", "t7", "f/8"} <= {hit.ref for hit in pages[0].hits}
+    assert len(pages) > 2
+    assert len(found) == len(set(found)) == 25
+
+
+def test_a_workspace_keeps_its_results_and_its_keys_see_no_inputs(harness, store):
+    set_up_workspace(store)
+    set_up_workspace(store, "ws_b", "letters")
+    put(store, title="Lanterns", brief="Polish the lanterns", task_id="t")
+    harness.ok(won(store), "Used vinegar")
+    own = agents_key(store, "ws_a")
+
+    assert refs(store, "lanterns") == refs(own, "vinegar") == ["t"]
+    assert refs(own, "lanterns") == []
+    assert "anterns" not in repr(own.search("vinegar"))
+    assert refs(agents_key(store, "ws_b"), "vinegar") == refs(harness.key(scopes=["store"]), "vinegar") == []
