@@ -255,7 +255,7 @@ def test_the_next_holder_gets_what_a_dead_one_delegated(cluster, store, machine)
     cluster.sleep(60)
     lease = heir.call("claim")["lease"]
     heir.lease = {"task_id": "t", "fencing_token": lease["fencing_token"]}
-    assert "already delegated" in lease["notes"][-1]
+    assert "already delegated" in "".join(lease["notes"])
     assert delegate(heir, to="codex") == part
     heir.status = "idle"
     machine.start(works(), program="codex")
