@@ -1,131 +1,130 @@
-"""Measure search latency, and the cost that indexing adds to a write.
+"""Measure search latency on SQLite and PostgreSQL, and the cost that indexing adds to a write.
 
     python -m benchmarks.recall [RECORDS]
 
-Every record is also a reflex, so both searches cover all records. Each query is a common, medium or rare word
-(in 1 of 2, 100 or 10,000 records). Searches are interleaved with a bare FTS5 top-ten match on the same file
-and compared by p95. Durable single-record puts are interleaved with unindexed puts and compared by median.
+The records are random sequences of the manual's words, so words have natural frequencies and endings. Each
+also has a ticket number, and one in ten is a reflex. The questions are sentences of the manual. Each search
+alternates with the bare index's top ten for any of the same words, and the total times are compared.
+Durable single-record puts alternate with unindexed puts, and are compared by median.
 """
 
 from __future__ import annotations
 
-import itertools
 import random
+import re
 import sys
 import tempfile
 import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from statistics import median, quantiles
+from statistics import mean, median
 from typing import Any
+from unittest import mock
 
 import apsw
+import psycopg
 
 import tessera
 from tessera.core.limits import WRITES_PER_BATCH_MAX
 from tessera.core.names import REFLEXES
-from tessera.features.data.recall import index
+from tessera.features.data.recall import index, languages
+from tessera.testing_postgres import Server, database
 
 RECORDS = 100_000
-ROUNDS = 400
+QUERIES = 40
 PUTS = 400
-WORDS = 20_000
-CLASSES = {"common": 2, "medium": 100, "rare": 10_000}  # the word occurs in 1 of n records
-TABLES = {"search_nouns": "nouns_words", "match_reflex": "reflexes_words"}
+GUIDES = " ".join(page.read_text() for page in sorted(Path(__file__).parents[1].glob("docs/guides/*.md")))
+WORDS = re.findall(r"[A-Za-z]+", GUIDES)
+BareSearch = Callable[[list[str]], object]
 
 
-def create_store(path: Path, records: int) -> tessera.Tessera:
-    """Create a store with `records` records of about 300 bytes that contain the query words."""
-    store = tessera.open(str(path))
+def fill(store: tessera.Tessera, records: int) -> None:
+    """Write records of about 300 bytes."""
     rng = random.Random(1)
-    words = ["".join(rng.choices("abcdefghijklmnopqrstuvwxyz", k=rng.randint(3, 9))) for _ in range(WORDS)]
-    weights = [1 / (place + 10) for place in range(WORDS)]
     for first in range(0, records, WRITES_PER_BATCH_MAX):
         numbers = range(first, min(first + WRITES_PER_BATCH_MAX, records))
-        store.put_records([_reflex(number, rng.choices(words, weights, k=40)) for number in numbers])
-    return store
+        store.put_records([_record(number, rng.choices(WORDS, k=46)) for number in numbers])
 
 
-def _reflex(number: int, words: list[str]) -> dict[str, Any]:
-    named = [f"{name}word" for name, every in CLASSES.items() if number % every == 0]
-    trigger = " ".join([*words[:6], *named])
-    value = {"trigger": trigger, "step": {"run": " ".join(words[6:])}}
-    return {"store": REFLEXES, "key": f"reflex-{number}", "value": value}
+def _record(number: int, words: list[str]) -> dict[str, Any]:
+    value = {"trigger": " ".join(words[:6]), "step": " ".join(words[6:]), "ticket": f"t{number // 10}"}
+    return {"store": "notes" if number % 10 else REFLEXES, "key": f"k{number}", "value": value}
 
 
-def timed(call: Callable[[], Any]) -> float:
-    """Return the duration of one call in microseconds."""
+def timed(call: Callable[..., Any], *arguments: Any) -> float:
+    """Return the duration of one call in milliseconds."""
     begun = time.perf_counter()
-    call()
-    return (time.perf_counter() - begun) * 1e6
+    call(*arguments)
+    return (time.perf_counter() - begun) * 1e3
 
 
-def p95(times: list[float]) -> float:
-    """Return the 95th percentile."""
-    return quantiles(times, n=20)[-1]
+def bare_sqlite(connection: apsw.Connection, words: list[str]) -> object:
+    """Return FTS5's top ten."""
+    query = " OR ".join(f'"{word}"' for word in words)
+    return connection.execute("select rowid from nouns_words(?) order by rank limit 10", [query]).fetchall()
 
 
-def measure_searches(store: tessera.Tessera, path: Path) -> None:
-    """Compare searches with bare FTS5 matches."""
-    bare = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)
-    bare.execute("pragma cache_size = -4096")
-    for operation, table in TABLES.items():
-        statement = f"select rowid, rank from {table} where {table} match ? order by rank limit 10"
-        for name in CLASSES:
-            search = partial(getattr(store, operation), f"{name}word")
-            bare_query = (statement, (f'"{name}word"',))
-            tessera_times = []
-            bare_times = []
-            for _ in range(ROUNDS if name != "common" else ROUNDS // 16):
-                bare_times.append(timed(lambda bare_query=bare_query: bare.execute(*bare_query).fetchall()))
-                tessera_times.append(timed(search))
-            bare_summary = f"bare p50 {median(bare_times):9,.0f} us, p95 {p95(bare_times):9,.0f} us"
-            tessera_summary = (
-                f"Tessera p50 {median(tessera_times):9,.0f} us, p95 {p95(tessera_times):9,.0f} us"
-            )
-            print(
-                f"{operation:13} {name:9} {bare_summary}   {tessera_summary}"
-                f"   {p95(tessera_times) / p95(bare_times):5.2f} x"
-            )
-    for query in ("comonword", "raerword rotate", "a trigger that nothing is like at all"):
-        times = [timed(partial(store.match_reflex, query)) for _ in range(20)]
-        print(f"match_reflex {query!r}: p50 {median(times):,.0f} us")
+def bare_postgres(connection: psycopg.Connection[Any], words: list[str]) -> object:
+    """Return the top ten by `ts_rank`."""
+    select = "select noun from nouns_words where words @@ %(q)s::tsquery"
+    select += " order by ts_rank(words, %(q)s::tsquery) desc limit 10"
+    return connection.execute(select, {"q": " | ".join(words)}).fetchall()
+
+
+def measure_searches(store: tessera.Tessera, bare: BareSearch) -> None:
+    """Compare searches with the bare index."""
+    sentences = random.Random(2).sample(re.findall(r"[A-Z][a-z]*(?: [a-z]+){7,15}(?=\.)", GUIDES), QUERIES)
+    questions = [sentence.lower().split() for sentence in sentences]
+    classes = {
+        "a whole question": questions,
+        "its keywords": [sorted(languages.without_stop_words(set(words))) for words in questions],
+        "a rare word": [[f"t{number}"] for number in range(QUERIES)],
+    }
+    for name, queries in classes.items():
+        times = [(timed(store.search_nouns, " ".join(words)), timed(bare, words)) for words in queries]
+        ours, theirs = map(mean, zip(*times, strict=True))
+        print(f"  {name:17} {ours:7.1f} ms, bare {theirs:7.1f} ms   {ours / theirs:5.2f} x", flush=True)
+    matching = mean(timed(store.match_reflex, sentence) for sentence in sentences)
+    print(f"  {'match_reflex':17} {matching:7.1f} ms")
 
 
 def measure_writes(store: tessera.Tessera) -> None:
     """Compare puts with and without indexing."""
-    keep = index.index_record
-    numbers = itertools.count()
-    times: dict[bool, list[float]] = {True: [], False: []}
-    text = " ".join(f"word{place * 7919 % 5_003}" for place in range(40))
-    for place in range(2 * PUTS):
-        indexed = place % 2 == 0
-        index.index_record = keep if indexed else lambda tx, row, brief="", together=1: None
-        times[indexed].append(
-            timed(
-                lambda: store.put_record("notes", f"note-{next(numbers)}", {"title": "A note", "text": text})
-            )
-        )
-    index.index_record = keep
-    with_index = median(times[True])
-    without = median(times[False])
-    print(
-        f"put_record: with the index {with_index:,.0f} us, without {without:,.0f} us"
-        f"   {with_index / without:.2f} x"
-    )
+    rng = random.Random(3)
+    indexed = []
+    plain = []
+    for number in range(PUTS):
+        value = {"title": "A note", "text": " ".join(rng.choices(WORDS, k=40))}
+        indexed.append(timed(store.put_record, "notes", f"indexed-{number}", value))
+        with mock.patch.object(index, "index_record"):
+            plain.append(timed(store.put_record, "notes", f"plain-{number}", value))
+    print(f"  {'put_record':17} {median(indexed):7.2f} ms, {median(indexed) / median(plain):.2f} x unindexed")
 
 
 def main() -> None:
-    """Fill a store once, then measure."""
+    """Fill a store on each engine, then measure."""
     records = int(sys.argv[1]) if len(sys.argv) > 1 else RECORDS
-    with tempfile.TemporaryDirectory(prefix="recall-", dir=".") as directory:
-        path = Path(directory) / "store.db"
-        begun = time.perf_counter()
-        with create_store(path, records) as store:
-            print(f"{records:,} records written in {time.perf_counter() - begun:.0f} s")
-            measure_searches(store, path)
-            measure_writes(store)
+    print(f"SQLite, {records:,} records", flush=True)
+    with (
+        tempfile.TemporaryDirectory(prefix="recall-", dir=".") as directory,
+        tessera.open(f"{directory}/store.db") as store,
+    ):
+        fill(store, records)
+        file = apsw.Connection(f"{directory}/store.db", flags=apsw.SQLITE_OPEN_READONLY)
+        measure_searches(store, partial(bare_sqlite, file))
+        measure_writes(store)
+    print(f"PostgreSQL, {records:,} records", flush=True)
+    with (
+        Server() as server,
+        database(server.dsn) as dsn,
+        tessera.open(dsn) as store,
+        psycopg.connect(dsn, autocommit=True, prepare_threshold=None) as connection,
+    ):
+        fill(store, records)
+        connection.execute("analyze")
+        measure_searches(store, partial(bare_postgres, connection))
+        measure_writes(store)
 
 
 if __name__ == "__main__":

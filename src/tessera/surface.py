@@ -618,19 +618,23 @@ _ROWS: tuple[Row, ...] = (
         "GET", flag="history",
     ),
     Row(
+        "search.search.search", "Search", "SearchHits", "/v1/search",
+        "any key; results are limited to its queues and scopes", "search --ranked", is_query=True,
+    ),
+    Row(
         "data.recall.search.search_nouns", "SearchNouns", "Nouns", "/v1/nouns", _STORE, "documents search",
         "GET", tool="wide",
     ),
     Row(
-        "data.recall.search.noun", "NounRef", "Noun", "/v1/nouns/{place}/{key}", _STORE, "documents show",
+        "data.recall.reading.noun", "NounRef", "Noun", "/v1/nouns/{place}/{key}", _STORE, "documents show",
         "GET", tool="wide",
     ),
     Row(
-        "data.recall.search.read_noun", "ReadNoun", "NounText", "/v1/nouns/{place}/{key}/text", _STORE,
+        "data.recall.reading.read_noun", "ReadNoun", "NounText", "/v1/nouns/{place}/{key}/text", _STORE,
         "documents read", "GET", tool="wide",
     ),
     Row(
-        "data.recall.search.match_reflex", "MatchReflex", "Recalled", "/v1/reflexes", _STORE, "reflex match",
+        "data.recall.reflexes.match_reflex", "MatchReflex", "Recalled", "/v1/reflexes", _STORE, "reflex match",
         "GET", tool="wide",
     ),
     Row(

@@ -19,7 +19,7 @@ UPKEEP = set(
     re.findall(r"-- name: (\w+)", (catalogue.PACKAGE / "features/upkeep/statements.sql").read_text())
 )
 # Full-text queries need a bitmap scan.
-SEARCHES = {name for name in STATEMENTS if name.startswith("find_")} | {"reflex_words_known"}
+SEARCHES = {name for name in STATEMENTS if name.startswith("find_")}
 
 
 def walked(plan: dict[str, Any], stops: bool = False) -> Iterator[str]:

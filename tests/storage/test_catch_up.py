@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.features.data.recall.index import NOUNS_PER_CATCH_UP
+from tessera.features.data.recall.backfill import NOUNS_PER_CATCH_UP
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
 from tests.features.lite.workspace_helpers import put, set_up_workspace, won
 from tests.support.raw_sql import open_sqlite
 
-MIGRATION = next(text for _, name, text in migrate.migrations() if name == "recall")
+MIGRATION = "".join(text for _, name, text in migrate.migrations() if name in ("recall", "incomplete_nouns"))
 NEW = ("nouns", "reflexes", "nouns_words", "reflexes_words", "reflexes_parts")
 
 

@@ -53,7 +53,7 @@ RETRY_AFTER_SECONDS_MAX: Final = 30
 
 QUERY_CHARS_MAX: Final = 4_096
 SCENTS_MAX: Final = 100  # results, steps or warnings in one search response
-NOUN_TEXT_BYTES_MAX: Final = 32 << 10  # only this much of an item's text is indexed, which takes a few ms
+NOUN_TEXT_BYTES_MAX: Final = 256 << 10  # the indexed text of a record or file: half from each end
 TRIGGER_CHARS_MAX: Final = 1_000  # the text of a reflex trigger that queries are compared with
 SLICE_BYTES_DEFAULT: Final = 4 << 10
 DOCUMENT_FILE_BYTES_MAX: Final = 16 << 20  # a file or pipe with one document, which may be mostly whitespace

@@ -88,6 +88,7 @@ TOMBSTONES: Final = "negative.knowledge"  # the record store in which dead tasks
 REFLEXES: Final = "tessera.reflexes"  # the only reserved record store that users can write to
 APP_SIGNATURES: Final = "app-signatures"  # the record store for the signatures of durable tasks
 APP_DECLARATIONS: Final = "app-declarations"  # the record store for the limits and schedules of apps
+OWN_STORES: Final = (TOMBSTONES, APP_SIGNATURES, APP_DECLARATIONS)  # the record stores that Tessera writes
 RESERVED_STORE_PREFIX: Final = "tessera."  # record store names with this prefix are reserved
 
 REMOVED_QUEUE_PREFIX: Final = "tessera.removed-queue."  # starts the name of what remains of a removed queue
@@ -122,3 +123,8 @@ LAPSED: Final = "lease lapsed"  # the error of an attempt whose lease expired
 
 # The module that starts a Landlock sandbox. The wake service recognizes it in a supervisor's arguments.
 LANDLOCK_ENTRY: Final = "sandbox.landlock_entry.main"
+
+
+def is_own_store(name: str) -> bool:
+    """Return True if a record store holds Tessera's bookkeeping, rather than what users have stored."""
+    return name in OWN_STORES

@@ -103,6 +103,7 @@ POSTGRES = Dialect(
         _ONE_ROW,
         # Connections are configured so that a plain `join` keeps the written order.
         words("cross join", "join"),
+        words("char", "chr"),
         words("instr", "strpos"),
         words("server_now", "nullif(current_setting('tessera.now', true), '')::bigint"),
     ),

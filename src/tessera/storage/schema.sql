@@ -1,4 +1,4 @@
--- Version 45 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 46 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -478,6 +478,8 @@ create table nouns (
   text text not null,
   unique (in_bucket, place, key)
 ) strict;
+-- The search entries that maintenance has to index again. The text of a complete entry ends with a line break.
+create index nouns_incomplete on nouns (noun) where substr(text, length(text)) <> char(10);
 
 -- The texts for match_reflex: a reflex's trigger (warns 0), or a tombstone's kind, error and brief (1).
 create table reflexes (

@@ -1,4 +1,4 @@
--- Version 45 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 46 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -492,6 +492,8 @@ create table nouns (
   text text not null,
   unique (in_bucket, place, key)
 );
+-- The search entries that maintenance has to index again. The text of a complete entry ends with a line break.
+create index nouns_incomplete on nouns (noun) where substr(text, length(text)) <> chr(10);
 
 create table reflexes (
   noun bigint primary key,

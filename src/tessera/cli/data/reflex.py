@@ -45,9 +45,9 @@ def learn(store: Tessera, emit: Any, key: str, trigger: str, step: Any, expected
     Example:
       tessera reflex learn rotate-keys "rotate the signing keys" '{"run": "make rotate"}'
     """
-    from tessera.features.data.recall.index_words import phrases
+    from tessera.features.data.recall.terms import parse
 
-    if not phrases(trigger):
+    if not parse(trigger):
         raise InvalidRequest("TRIGGER: describe the situation in words, such as 'the build is failing'")
     emit(store.put_record(REFLEXES, key, {"trigger": trigger, "step": step}, expected_version))
 

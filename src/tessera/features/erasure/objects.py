@@ -14,7 +14,7 @@ from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
-from tessera.features.data.recall import index
+from tessera.features.data.recall import backfill, index
 from tessera.features.erasure import blobs, versioned
 from tessera.features.erasure.key_range import KeyRange
 from tessera.features.erasure.models import (
@@ -62,7 +62,7 @@ def _erase_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRang
         "blob_uses", hashes=json_text(sorted(in_page)), bucket=bucket, limit=len(page) + 1, **keys.bounds
     )
     unused = [blob for blob in uses if not blob.is_shared and blob.versions == in_page[blob.sha256]]
-    is_indexing = index.needs_backfill(tx)
+    is_indexing = backfill.lacks_entries(tx)
     runtime.reach("erase_objects.read")
 
     if complete:

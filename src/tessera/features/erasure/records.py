@@ -8,7 +8,7 @@ from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
-from tessera.features.data.recall import index
+from tessera.features.data.recall import backfill
 from tessera.features.data.records import versions
 from tessera.features.erasure import versioned
 from tessera.features.erasure.key_range import KeyRange
@@ -51,7 +51,7 @@ def _erase_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRang
     last = {row.key: row.version for row in page}
     heads = versions.latest_numbers(tx, [(store, key) for key in last])
     complete = [key for key, version in last.items() if heads.get((store, key)) == version]
-    is_indexing = index.needs_backfill(tx)
+    is_indexing = backfill.lacks_entries(tx)
     runtime.reach("erase_records.read")
 
     if complete:

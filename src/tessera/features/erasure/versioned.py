@@ -15,7 +15,7 @@ from tessera.core.limits import ERASED_VERSIONS_PAGE, ERASURE_TRANSACTIONS_MAX
 from tessera.core.text import text_sizes
 from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
-from tessera.features.data.recall import index
+from tessera.features.data.recall import backfill
 from tessera.features.data.records import erased_versions
 from tessera.features.erasure import event_keys, purging
 from tessera.features.erasure.key_range import KeyRange
@@ -59,4 +59,4 @@ def note_page(
     caller.record(tx, "removed", what=what, number=len(page), name=keys.place, erased=True)
     tx.save_any("forget_sweep_key", [SimpleNamespace(what=what, name=keys.place, **keys.bounds)])
     if is_indexing:
-        index.restart_backfill(tx)
+        backfill.restart(tx)

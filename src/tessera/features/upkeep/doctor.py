@@ -11,7 +11,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.install_hints import how_to_install
 from tessera.features.access import key_expiry
 from tessera.features.access.grants import OWNER
-from tessera.features.data.recall import index
+from tessera.features.data.recall import backfill
 from tessera.features.queue.limits import stalled, waiting
 from tessera.features.queue.reading.dashboard_queries import AskParked, parked
 from tessera.features.triage.models import AskFailures
@@ -254,8 +254,10 @@ def contents(tx: Transaction, runtime: Runtime) -> list[Advice]:
     advice += [
         Advice("keys", "note", key.summary, key_expiry.REMEDY) for key in key_expiry.in_use(tx, runtime)
     ]
-    if index.needs_backfill(tx):
-        message = "some records and objects have not been added to the search index since an upgrade"
+    if backfill.is_due(tx):
+        message = (
+            "some records and objects are not fully indexed for search, after an upgrade or a large batch"
+        )
         advice.append(
             Advice("nouns", "note", message, "start `tessera serve` or run `tessera reap` to index them")
         )

@@ -13,7 +13,7 @@ from tessera.core.text.text_sizes import check_text_size
 from tessera.features.access import grants
 from tessera.features.data.files.rows import BlobRow, BucketRow, ObjectRow
 from tessera.features.data.files.stored_blobs import Publication, Staged
-from tessera.features.data.recall import index
+from tessera.features.data.recall import file_ends, index
 from tessera.features.data.records import erased_versions
 from tessera.features.upkeep.entries import BUILT_IN_BUCKETS, BucketEntry, Entry, ObjectEntry, conflict_name
 from tessera.features.upkeep.import_plan import Conflict, LeftOut, Plan, instant, instant_or_none
@@ -146,6 +146,8 @@ class Objects:
             if read is None:
                 plan.count_removed("objects", bucket, min(versions) - 1)
             stored = Publication(Staged(row.sha256, row.size), self._blobs[row.sha256])
-            plan.then(partial(index.index_object, plan.tx, bucket, row, index.beginning(plan.tx, stored)))
+            plan.then(
+                partial(index.index_object, plan.tx, bucket, row, file_ends.of_publication(plan.tx, stored))
+            )
         for bucket in sorted(objects):
             plan.add("import_bucket_totals", bucket=bucket, objects=objects[bucket], bytes=sizes[bucket])

@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from tessera.core.limits import CHECKPOINT_BYTES_MAX, SECOND_US, TRIGGER_CHARS_MAX
+from tessera.core.limits import CHECKPOINT_BYTES_MAX, SECOND_US
 from tessera.core.models import NULL, optional_document
 from tessera.core.names import EFFECT_RANK
 from tessera.core.states import (
@@ -31,7 +31,7 @@ from tessera.core.states import (
 )
 from tessera.core.text import label_text
 from tessera.features.access import grants
-from tessera.features.data.recall import index
+from tessera.features.data.recall import reflex_texts
 from tessera.features.queue.creating import unique_tasks
 from tessera.features.queue.finishing import failures
 from tessera.features.queue.limits import resources, task_groups, turns
@@ -164,7 +164,7 @@ class Tasks:
             value = failures.tombstone(
                 queue, task_id, row.kind, sha256, row.failures, row.last_error, row.updated_at
             )
-            words = index.brief_words(brief.encode()[:TRIGGER_CHARS_MAX])
+            words = reflex_texts.of_input(brief.encode()[: reflex_texts.BRIEF_BYTES_READ], title)
             add_tombstone(plan, task_id, value, row.updated_at, words)
         lost = self._report_missing_links(entry, is_new=True)
         if entry.missing_inputs or (lost and row.state in (DEAD, CANCELLED)):

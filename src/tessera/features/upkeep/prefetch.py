@@ -6,8 +6,10 @@ from tessera.storage.hints import Calls, Hints, Planner, Read
 
 
 def _reap_reads(planner: Planner, operation: str, calls: Calls) -> list[Read]:
-    names = ("catch_up_from", "retention_terms", "last_task_with_transcript") if operation == "reap" else ()
-    return [Read(name, ()) for name in names]
+    if operation != "reap":
+        return []
+    names = ("catch_up_from", "retention_terms", "last_task_with_transcript")
+    return [*(Read(name, ()) for name in names), Read("incomplete_nouns", (1,))]
 
 
 D1 = Hints(prefetch=(_reap_reads,), followed_by={"overdue_queues": ("upload_left_behind",)})

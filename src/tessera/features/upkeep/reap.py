@@ -9,7 +9,7 @@ from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.data.files import stored_blobs
-from tessera.features.data.recall import index
+from tessera.features.data.recall import backfill
 from tessera.features.queue.leasing import overdue
 from tessera.features.queue.models import Reaped
 from tessera.features.retention import removal
@@ -20,7 +20,7 @@ from tessera.storage.port import Overdue, Transaction
 def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Reaped:
     """Process expired leases, due retries, due schedules and timed-out waits for input in every queue.
 
-    Also delete abandoned uploads, finish indexing after an upgrade, and remove data past its retention
+    Also delete abandoned uploads, complete the search index, and remove data past its retention
     period. The work is committed in a series of small transactions, so a crash does not undo the progress
     made.
     """
@@ -32,8 +32,8 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) ->
         raise Overdue(*(partial(due_slots.settle_schedules, row.value) for row in due))
     if tx.one("upload_left_behind", now=tx.now) is not None:
         raise Overdue(stored_blobs.sweep)
-    if index.needs_backfill(tx):
-        raise Overdue(index.catch_up)
+    if backfill.is_due(tx):
+        raise Overdue(backfill.catch_up)
     if removal.is_due(tx):
         raise Overdue(removal.remove_next)
     runtime.reach("reap.read")

@@ -19,7 +19,7 @@ from tessera.core.states import DEAD, STATES
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.data.files.rows import BlobRow
 from tessera.features.data.files.stored_blobs import intact
-from tessera.features.data.recall import index
+from tessera.features.data.recall import backfill
 from tessera.features.queue.leasing.leases import result_id
 from tessera.features.queue.rows import RemovedTask
 from tessera.features.queue.state import removed_tasks, stored_results
@@ -302,7 +302,7 @@ def _check_step_blobs(tx: Transaction) -> Iterator[Problem]:
 
 def _check_search_index(tx: Transaction) -> Iterator[Problem]:
     """Check the search index. Entries may be missing while the index is still being built."""
-    yield from _query_problems(tx, "nouns_wrong", all_indexed=int(not index.needs_backfill(tx)))
+    yield from _query_problems(tx, "nouns_wrong", all_indexed=int(not backfill.lacks_entries(tx)))
     yield from _query_problems(tx, "nouns_unindexed")
 
 

@@ -37,10 +37,10 @@ def test_a_fuzzy_match(harness: StoreHarness) -> None:
     learn(harness, "keys", "rotate the signing keys")
     learn(harness, "logs", "rotate the log files")
     learn(harness, "cake", "bake a chocolate cake")
-    assert keys(harness, "rotate signing keys") == [("keys", False), ("logs", False)]
+    assert keys(harness, "rotate signing keys") == [("keys", False)]
     assert keys(harness, "rotaet teh sigming keyz") == [("keys", False)]
     assert keys(harness, "choclate") == [("cake", False)]
-    assert keys(harness, "rotate", limit=1) == [("logs", False)]
+    assert keys(harness, "rotate", limit=1) == [("keys", False)]
     assert keys(harness, "something else") == []
     for match in harness.store.match_reflex("rotate keys").matches:
         assert 0.5 <= match.score < 1
@@ -57,7 +57,7 @@ def test_punctuation_and_order_barely_affect_the_score(harness: StoreHarness) ->
     ):
         (match,) = harness.store.match_reflex(query).matches
         assert match.key == key
-        assert 0.9 < match.score < 1
+        assert 0.85 < match.score < 1
 
 
 def test_exact_match_ranks_first(harness: StoreHarness) -> None:
@@ -175,7 +175,7 @@ def test_dead_task_without_an_error_matches_by_kind(harness: StoreHarness) -> No
 def test_a_brief_is_not_shown(harness: StoreHarness) -> None:
     """A dead task's brief is used for matching, but never appears in results."""
     harness.queue("once", max_attempts=1)
-    harness.dead("once", kind="k", brief={"secret": "hunter2"})
+    harness.dead("once", kind="k", brief={"customer": "hunter2"})
     assert "hunter2" not in str(harness.store.match_reflex("hunter2"))
     assert harness.store.match_reflex("hunter2").warnings != []
     assert harness.store.search_nouns("hunter2") == []

@@ -22,7 +22,6 @@ test_full_matches_rank_above_partial_and_prefix_matches = (
 test_title_match_ranks_above_text_match = nouns.test_title_match_ranks_above_text_match
 test_keys_are_searchable = nouns.test_keys_are_searchable
 test_binary_files_are_found_by_key = nouns.test_binary_files_are_found_by_key
-test_large_records = nouns.test_large_records
 test_any_text_is_a_query = nouns.test_any_text_is_a_query
 test_a_text_is_found_by_any_of_its_words = nouns.test_a_text_is_found_by_any_of_its_words
 indexed_store = nouns.indexed_store

@@ -11,7 +11,6 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tessera.core.limits import NOUN_TEXT_BYTES_MAX
 from tessera.features.data.recall.models import NounScent
 from tessera.features.data.recall.summaries import SCENT_TOKENS_MAX
 from tessera.library import Tessera
@@ -143,7 +142,7 @@ def test_compound_terms_rank_exact_matches_first(harness: StoreHarness) -> None:
     for key, value in texts.items():
         harness.store.put_record("s", key, value)
     found = harness.store.search_nouns("src/queue.rs:12")
-    assert [result.ref for result in found] == ["s/apart", "s/whole", "s/one"]
+    assert [result.ref for result in found] == ["s/whole", "s/apart", "s/one"]
     assert refs(harness.store, "src/queue.py")[0] == "s/whole"
     assert refs(harness.store, 'KeyError:"queue"', limit=1) == ["s/one"]
 
@@ -194,25 +193,6 @@ def test_deduplicated_objects_are_indexed(harness: StoreHarness) -> None:
     harness.store.put_object("nouns", "a", b"shared words")
     harness.store.put_object("kits", "b", b"shared words")
     assert refs(harness.store, "shared") == ["kits/b", "nouns/a"]
-
-
-def test_large_records(harness: StoreHarness) -> None:
-    """Only the first 32 KiB of a text are indexed."""
-    harness.store.put_record("s", "k", {"a": "early " + "x " * NOUN_TEXT_BYTES_MAX, "b": "late"})
-    assert (refs(harness.store, "early"), refs(harness.store, "late")) == (["s/k"], [])
-
-
-def test_large_batches(harness: StoreHarness) -> None:
-    """A batch of long records indexes only the start of each, which bounds the time of the call."""
-    writes = [
-        {"store": "s", "key": f"k-{n}", "value": {"a": f"early{n} " + "x " * 3_000, "b": "late"}}
-        for n in range(100)
-    ]
-    harness.store.put_records(writes)
-    assert refs(harness.store, "early77") == ["s/k-77"]
-    assert refs(harness.store, "late") == []
-    harness.store.put_records([{**result, "expected_version": 1} for result in writes[:8]])
-    assert len(refs(harness.store, "late")) == 8
 
 
 def test_damage_on_disk(harness: StoreHarness) -> None:

@@ -42,7 +42,7 @@ from tessera.features.data.files.models import (
 )
 from tessera.features.data.files.rows import BucketRow, ObjectRow
 from tessera.features.data.files.stored_blobs import Staged
-from tessera.features.data.recall import index
+from tessera.features.data.recall import file_ends, index
 from tessera.storage.port import Transaction
 
 
@@ -98,7 +98,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
     bucket = require_bucket(tx, put.bucket)
     head, number = check_version(tx, bucket, put.key, put.expected_version)
     publication = stored_blobs.prepare(tx, staged)
-    beginning = index.beginning(tx, publication)
+    ends = file_ends.of_publication(tx, publication)
     version = ObjectRow(
         key=put.key,
         version=number,
@@ -111,7 +111,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
 
     stored_blobs.publish(tx, caller, publication, stands_alone=False)
     _add_version(tx, bucket.bucket, head, version)
-    index.index_object(tx, bucket.name, version, beginning)
+    index.index_object(tx, bucket.name, version, ends)
     caller.record(
         tx, "object_stored", bucket=bucket.name, key=put.key, version=version.version, sha256=staged.sha256
     )

@@ -43,7 +43,7 @@ class NounScent(Answer, frozen=True):
     title: str
     """The document's title, or else its first line or its key."""
     summary: str
-    """The document's first lines and the matching passage."""
+    """The sentence that matches best, with the text around it."""
     tokens: int
     """The number of tokens in the title and summary."""
     size: int
@@ -51,6 +51,8 @@ class NounScent(Answer, frozen=True):
     version: int
     score: float
     """The relevance, from 0 to 1."""
+    first: int = 0
+    """The byte offset from which `read_noun` shows the matching sentence."""
 
 
 class Nouns(Answer, frozen=True):

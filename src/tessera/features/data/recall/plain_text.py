@@ -18,7 +18,7 @@ from tessera.core.text.terminal_text import strip_escapes
 from tessera.core.text.text_decoding import encoding_of
 
 TITLE_BYTES_MAX: Final = 120
-BATCH_TEXT_BYTES_MAX: Final = 128 << 10  # indexed text, shared among all items that one call writes
+_SNIFFED_BYTES: Final = 32 << 10  # the start of a file decides whether it is text
 _TITLES: Final = ("title", "name", "subject", "headline", "trigger", "question", "summary", "description")
 _DAMAGED_MAX: Final = 20  # content is binary if more than 1 in 20 characters fail to decode
 _INVISIBLE = re.compile(
@@ -27,8 +27,13 @@ _INVISIBLE = re.compile(
 _RULE = re.compile(r"^[\s|:*_=~`#>+-]*(?:```\w*|~~~\w*)?$")  # horizontal rules, table borders and code fences
 _MARK = re.compile(r"^\s*(?:#{1,6}\s+|>\s?|[-*+]\s+(?:\[[ xX]\]\s+)?|\d{1,3}[.)]\s+)+")
 # Repetitions are bounded, because a long run of opening brackets would otherwise take quadratic time.
-_LINK = re.compile(r"!?\[([^\[\]\n]{0,300})\]\([^()\n]{0,300}\)")
-_EMPHASIS = re.compile(r"\*\*|__|`|<!--[^\n]{0,300}?-->|</?[a-zA-Z][^<>\n]{0,300}>")
+_MARKUP = re.compile(
+    r"`(?P<code>[^`\n]{1,300})`"
+    r"|!?\[(?P<label>[^\[\]\n]{0,300})\]\((?P<target>[^()\n]{0,300})\)"
+    r"|(?P<tag><!--[^\n]{0,300}?-->|(?<!\w)<[a-zA-Z][^<>\n]{0,300}>)"
+    r"|</[a-zA-Z]{1,20}>|\*\*|\b__|__\b|`"
+)
+_FENCE = re.compile(r"\s*(?:```[^`]*|~~~.*)$")
 _CHARSET = re.compile(r";\s*charset\s*=\s*[\"']?([A-Za-z0-9_.:-]{1,40})", re.IGNORECASE)
 # Prefixes of Python's codec names for real character sets. UTF-8 is the default and is not listed.
 _CHARSETS: Final = (
@@ -40,10 +45,11 @@ _FRONT_MATTER = re.compile(r"\A---[ \t]*\r?\n(.*?)\n(?:---|\.\.\.)[ \t]*(?:\r?\n
 
 
 class ExtractedText(Struct, frozen=True):
-    """The title and plain text extracted from a document."""
+    """The title and plain text extracted from a document. `is_cut` is True if the text lacks its middle."""
 
     title: str
     text: str
+    is_cut: bool = False
 
 
 def of_value(value: Any, key: str, bytes_max: int = NOUN_TEXT_BYTES_MAX) -> ExtractedText:
@@ -58,15 +64,20 @@ def of_value(value: Any, key: str, bytes_max: int = NOUN_TEXT_BYTES_MAX) -> Extr
             value = {other: item for other, item in value.items() if other != name}
     elif isinstance(value, str):
         return _of_text(value, key, bytes_max)
-    return _assemble(title, _lines_of(value), key, bytes_max)
+    text = "\n".join(_leading(_lines_of(value), bytes_max))
+    if len(text) > bytes_max:
+        last = _leading(_lines_of(value, backwards=True), bytes_max // 2)
+        text = "\n".join([text, *reversed(last)])
+    kept = ends(text, bytes_max)
+    return _assemble(title, map(line, kept.splitlines()), key, is_cut=kept != text)
 
 
-def of_bytes(beginning: bytes, whole: bool, content_type: str, key: str) -> ExtractedText:
-    """Extract text from the first bytes of a file. `whole` is True if `beginning` is the entire file.
+def of_bytes(data: bytes, whole: bool, content_type: str, key: str) -> ExtractedText:
+    """Extract text from a file, or from parts of it. `whole` is True if `data` is the entire file.
 
     For binary content, the text is empty and the title is `key`.
     """
-    text = _decoded(beginning, whole, content_type)
+    text = _decoded(data, whole, content_type)
     if not text:
         return _assemble("", (), key)
     kind = content_type.partition(";")[0].strip().lower()
@@ -77,7 +88,7 @@ def of_bytes(beginning: bytes, whole: bool, content_type: str, key: str) -> Extr
         except (msgspec.MsgspecError, RecursionError, ValueError):
             pass  # not valid JSON, so treat it as plain text
     if kind == "text/markdown" or key.endswith((".md", ".markdown")):
-        return _of_markdown(text, key)
+        return _of_markdown(ends(text, NOUN_TEXT_BYTES_MAX), key)
     return _of_text(text, key)
 
 
@@ -86,6 +97,15 @@ def cut(text: str, bytes_max: int) -> str:
     if text.isascii() or len(text) * 4 <= bytes_max:
         return text[:bytes_max]
     return text.encode()[:bytes_max].decode(errors="ignore")
+
+
+def ends(text: str, bytes_max: int) -> str:
+    """Shorten text to at most `bytes_max` bytes by replacing its middle with a line break."""
+    data = text.encode()
+    if len(data) <= bytes_max:
+        return text
+    half = bytes_max // 2
+    return (data[:half] + b"\n" + data[1 - half :]).decode(errors="ignore")
 
 
 def line(text: str) -> str:
@@ -102,7 +122,7 @@ def _decoded(data: bytes, whole: bool, content_type: str) -> str:
         return _unless_binary(data.decode(charset, errors="replace"))
     encoding = encoding_of(data)
     # without a byte order mark, zero bytes mean binary
-    if b"\x00" in data and encoding not in ("utf-16", "utf-32"):
+    if b"\x00" in data[:_SNIFFED_BYTES] and encoding not in ("utf-16", "utf-32"):
         return ""
     decoder = codecs.getincrementaldecoder(encoding)(errors="replace")
     return _unless_binary(decoder.decode(data, final=whole))
@@ -119,20 +139,23 @@ def _declared_charset(content_type: str) -> str | None:
 
 
 def _unless_binary(text: str) -> str:
-    return "" if text.count("\ufffd") * _DAMAGED_MAX > len(text) else text
+    start = text[:_SNIFFED_BYTES]
+    return "" if start.count("\ufffd") * _DAMAGED_MAX > len(start) else text
 
 
 def _of_text(text: str, key: str, bytes_max: int = NOUN_TEXT_BYTES_MAX) -> ExtractedText:
-    lines = [cleaned for raw in text.splitlines() if (cleaned := line(raw)) and not _RULE.match(cleaned)]
+    kept = ends(text, bytes_max)
+    lines = [cleaned for raw in kept.splitlines() if (cleaned := line(raw)) and not _RULE.match(cleaned)]
     title = lines[0] if lines else ""
     fits = len(title.encode()) <= TITLE_BYTES_MAX
-    return _assemble(title, lines[1:] if fits else lines, key, bytes_max)
+    return _assemble(title, lines[1:] if fits else lines, key, is_cut=kept != text)
 
 
 def _of_markdown(text: str, key: str) -> ExtractedText:
     """Extract text from Markdown, taking the title from the front matter or else the first heading.
 
-    The front matter goes at the end of the extracted text, so that search previews start with the body.
+    Code is kept as it is. The front matter, link targets and HTML go at the end of the extracted text, so
+    that they can be found but do not clutter previews.
     """
     front = _FRONT_MATTER.match(text)
     metadata = [line(raw) for raw in front[1].splitlines()] if front else []
@@ -144,51 +167,53 @@ def _of_markdown(text: str, key: str) -> ExtractedText:
         ),
         "",
     )
+
+    def visible(markup: re.Match[str]) -> str:
+        metadata.append(line(markup["target"] or markup["tag"] or ""))
+        return markup["code"] or _MARKUP.sub(visible, markup["label"] or "")
+
     lines = []
+    in_code = False
     for raw in (text[front.end() :] if front else text).splitlines():
+        in_code ^= bool(_FENCE.match(raw))
         if _RULE.match(raw):
             continue
-        cleaned = line(_EMPHASIS.sub("", _LINK.sub(r"\1", _MARK.sub("", raw))))
-        if not title and _HEADING.match(raw):
+        cleaned = line(raw if in_code else _MARKUP.sub(visible, _MARK.sub("", raw)))
+        if not title and not in_code and _HEADING.match(raw):
             title = cleaned
-        elif cleaned:
+            if len(title.encode()) <= TITLE_BYTES_MAX:
+                continue
+        if cleaned:
             lines.append(cleaned)
-    return _assemble(title or (lines[0] if lines else ""), [*lines, *filter(None, metadata)], key)
+    return _assemble(title or (lines[0] if lines else ""), [*lines, *metadata], key)
 
 
-def _lines_of(value: Any) -> Iterator[str]:
-    """Yield a `name: value` line for each scalar in a JSON value, however deeply it is nested."""
+def _lines_of(value: Any, *, backwards: bool = False) -> Iterator[str]:
+    """Yield a `name: value` line for each scalar in a JSON value, and `name:` for each inner object."""
     stack: list[tuple[str, Any]] = [("", value)]
     while stack:
         name, node = stack.pop()
         if isinstance(node, dict):
-            stack.extend(reversed([(str(key), inner) for key, inner in node.items()]))
+            members = [("", name and f"{name}:"), *node.items()]
+            stack.extend(members if backwards else reversed(members))
         elif isinstance(node, list):
-            stack.extend((name, inner) for inner in reversed(node))
+            stack.extend((name, inner) for inner in (node if backwards else reversed(node)))
         elif node is not None and node != "":
             word = str(node).lower() if isinstance(node, bool) else str(node)
             yield f"{name}: {word}" if name else word
 
 
-def share_of(nouns: int) -> int:
-    """Return how many bytes of each document's text to index, when several are written at once.
-
-    `nouns` is the number of documents. They share a fixed total.
-    """
-    return min(NOUN_TEXT_BYTES_MAX, BATCH_TEXT_BYTES_MAX // nouns)
-
-
-def _assemble(
-    title: str, lines: Iterable[str], key: str, bytes_max: int = NOUN_TEXT_BYTES_MAX
-) -> ExtractedText:
-    """Clean up a title and lines of text, and truncate them to their size limits."""
-    kept = []
-    room = bytes_max
-    for raw in lines:
-        cleaned = cut(line(raw[:room]), room)
-        if cleaned:
-            kept.append(cleaned)
-            room -= len(cleaned.encode()) + 1
-        if room <= 0:
+def _leading(lines: Iterable[str], chars: int) -> list[str]:
+    """Take lines until, when joined, they have more than `chars` characters."""
+    taken = []
+    for each in lines:
+        taken.append(each)
+        if len(each) > chars:
             break
-    return ExtractedText(cut(line(title[: 4 * TITLE_BYTES_MAX]), TITLE_BYTES_MAX) or key, "\n".join(kept))
+        chars -= len(each) + 1
+    return taken
+
+
+def _assemble(title: str, lines: Iterable[str], key: str, *, is_cut: bool = False) -> ExtractedText:
+    title = cut(line(title[: 4 * TITLE_BYTES_MAX]), TITLE_BYTES_MAX)
+    return ExtractedText(title or key, "\n".join(filter(None, lines)), is_cut)

@@ -30,10 +30,25 @@ class NounKeys(Row, frozen=True):
     keys: str
 
 
-class FoundNoun(NounRow, frozen=True):
-    """A stored record or file (a "noun") that matches a search. A higher `rank` is a better match."""
+class Candidate(Row, frozen=True):
+    """An entry that the index proposes, with the size of its text. `is_own` is 1 if Tessera wrote it."""
 
-    rank: float
+    noun: int
+    size: int
+    is_own: int
+
+
+class FoundNoun(NounRow, frozen=True):
+    """A stored record or file (a "noun") that may match a search, with its value if it is a tombstone."""
+
+    tombstone: bytes | None
+
+
+class BriefStart(Row, frozen=True):
+    """The first bytes of a task's input, and the task's title."""
+
+    bytes: bytes
+    title: str | None
 
 
 class ReflexRow(Row, frozen=True):
@@ -73,8 +88,9 @@ class SliceRow(Row, frozen=True):
 
 
 class UnindexedRow(Row, frozen=True):
-    """A JSON record or file from an older version of Tessera that is not in the search index yet."""
+    """A JSON record or file whose entry in the search index is missing or incomplete."""
 
+    in_bucket: int
     place: str
     key: str
     version: int

@@ -1,92 +1,118 @@
-"""Score how similar a search query is to a stored text, using rapidfuzz.
+"""Decide how much a short text, such as a trigger or a failed task's title, resembles a query.
 
-The score is the mean of two ratios. The token-set ratio alone would make one shared word a perfect match. The
-token-sort ratio alone would penalize short queries against long texts.
+The measure is the cosine of their words, with the weights of `relevance.py`. Only the query's words are
+looked up in the index, so the text's other words are taken to be as rare as the query's are on average.
 """
 
 from __future__ import annotations
 
-import re
-from typing import Any, Final
+import math
+from collections.abc import Iterable, Sequence
+from typing import Final
 
-from tessera.core.limits import TRIGGER_CHARS_MAX
-from tessera.features.data.recall.index_words import folded, indexable
+from msgspec.structs import replace
 
-SIMILARITY_MIN: Final = 0.5  # lower scores do not count as matches
+from tessera.features.data.recall import words
+from tessera.features.data.recall.relevance import Text, bounded_weight
+from tessera.features.data.recall.stop_words import ROUTINE_WORDS
+from tessera.features.data.recall.terms import Role, Term
+
+_COSINE_MIN: Final = 0.36
+_ONE_WORD_COSINE_MIN: Final = 0.6
+_ROUTINE_WEIGHT: Final = 0.2
 _NOT_EXACT_MAX: Final = 0.99
-_STEM_CHARS: Final = 5
-_SEPARATORS = re.compile(r"[\W_]+")
+_MISSPELT_CHARS_MIN: Final = 4
+_TWO_TYPOS_CHARS_MIN: Final = 8
 
 
-def trigger_of(value: Any) -> str | None:
-    """Return the normalized `trigger` text of a saved procedure, or None if `value` is malformed.
+class Comparison:
+    """A query that is prepared for comparing with many texts. Each method returns a cosine, or 0."""
 
-    A saved procedure is a JSON object with a `trigger` (when it applies) and a `step` (what to do).
-    """
-    if not isinstance(value, dict) or "step" not in value:
-        return None
-    trigger = value.get("trigger")
-    if not isinstance(trigger, str):
-        return None
-    return folded(trigger[:TRIGGER_CHARS_MAX]) or None
+    def __init__(self, query: str, terms: Sequence[Term]) -> None:
+        terms = [term for term in terms if term.role is Role.WORD]
+        squares = {term: bounded_weight(term) ** 2 for term in terms}
+        self._usual = sum(squares.values()) / (len(squares) or 1)
+        self._squares = {term: square * _importance(term.written) for term, square in squares.items()}
+        self._whole = frozenset(terms)
+        self._title = self._terms_in(Text(query.strip().partition("\n")[0]))
+        self._sentences = {self._terms_in(Text(sentence)) for sentence in words.sentences(query)}
+        self._totals = {part: self._total(part) for part in (self._whole, self._title, *self._sentences)}
+
+    def with_kind(self, text: Text) -> float:
+        """Compare with a task's kind. Unrelated tasks share one, so a single word must be the whole query."""
+        return self.with_title(text) if text.length > 1 or len(self._whole) == 1 else 0
+
+    def with_input(self, text: Text) -> float:
+        """Compare the whole query, and its first line, with a task's input."""
+        return self._best(text, {self._whole, self._title})
+
+    def with_title(self, text: Text) -> float:
+        """Compare with a short text. Nearly equal words match even if many failures made them common."""
+        shared = self._terms_in(text) & self._title
+        if len(_specific(shared)) <= 1:
+            return self.with_input(text)
+        overlap = len(shared) ** 2 / (len(self._title) * max(len(text.keywords), len(shared)))
+        return max(self.with_input(text), overlap)
+
+    def with_situation(self, text: Text) -> float:
+        """Compare with a trigger or an error, which any one sentence of the query may describe."""
+        # Each sentence is another chance for a coincidence, so it must match more closely.
+        return max(self.with_title(text), self._best(text, self._sentences) ** 2)
+
+    def _terms_in(self, text: Text) -> frozenset[Term]:
+        return frozenset(filter(text.has, self._whole))
+
+    def _total(self, terms: Iterable[Term]) -> float:
+        return sum(map(self._squares.__getitem__, terms))
+
+    def _best(self, text: Text, parts: Iterable[frozenset[Term]]) -> float:
+        found = self._terms_in(text)
+        return max((self._cosine(part, part & found, text) for part in parts), default=0) if found else 0
+
+    def _cosine(self, part: frozenset[Term], shared: frozenset[Term], text: Text) -> float:
+        product = self._total(shared)
+        if product <= self._totals[part] * _COSINE_MIN**2:  # too little, however short the text is
+            return 0
+        text_size = sum(map(_importance, text.keywords))
+        others = round(max(text_size - sum(_importance(term.written) for term in shared), 0), 2)
+        text_square = product + others * self._usual
+        cosine = product / math.sqrt(self._totals[part] * text_square)
+        is_contained = shared == part or not others
+        return cosine if len(_specific(shared)) > 1 or is_contained or cosine >= _ONE_WORD_COSINE_MIN else 0
 
 
-def dead_end_of(value: Any, brief: str) -> str | None:
-    """Return the searchable text for a failed task: its kind, last error and input, one per line.
-
-    `value` is a dict with the task's `kind` and `last_error`, and `brief` is the task's input. Returns None
-    if `value` is malformed.
-    """
-    if not isinstance(value, dict) or not isinstance(value.get("kind"), str):
-        return None
-    error = value.get("last_error")
-    fields = (value["kind"], error if isinstance(error, str) else "", brief)
-    return "\n".join(folded(field[:TRIGGER_CHARS_MAX]) for field in fields)
+def score(cosine: float) -> float:
+    """Convert a cosine to a score between 0.5 and 1, or to 0 if it is too low for a match."""
+    return round(min(math.sqrt(cosine), _NOT_EXACT_MAX), 4) if cosine >= _COSINE_MIN else 0
 
 
-def without_input(dead_end: str) -> str:
-    """Return the searchable text for a failed task without its last line, which is the task's input."""
-    return dead_end[: dead_end.rfind("\n") + 1]
-
-
-def best_score(query: str, text: str) -> float:
-    """Score the similarity of two normalized texts from 0 to 1. Only an exact match scores 1.
-
-    The score is the mean of rapidfuzz's token set ratio and token sort ratio. If `text` has several lines,
-    each line is scored separately and the highest score is returned.
-    """
-    return max(_score(query, line) for line in text.split("\n"))
-
-
-def overlap(first: str, second: str) -> float:
-    """Return the fraction of the shorter text's words that the other text has too.
-
-    Words are compared by their first letters, which ignores most endings. Short words count for less.
-    """
-    one, other = (
-        {word[:_STEM_CHARS] for word in _tokenize(folded(text)).split()} for text in (first, second)
+def may_be_misspelt(term: Term) -> bool:
+    """Return True if a weighed term is a word that no text has, and is long enough to be corrected."""
+    return (
+        not term.is_known
+        and term.role is Role.WORD
+        and term.written.isalpha()
+        and len(term.written) >= _MISSPELT_CHARS_MIN
     )
-    shared, *sizes = (sum(len(word) ** 2 for word in words) for words in (one & other, one, other))
-    return shared / (min(sizes) or 1)
 
 
-def _score(query: str, line: str) -> float:
-    if not line:
-        return 0.0
-    if query == line:
-        return 1.0
-    from rapidfuzz import fuzz  # imported lazily: most programs never need it
+def corrected(term: Term, vocabulary: Sequence[str]) -> Term:
+    """Let a term that may be misspelt also match the words of `vocabulary` that are closest to it."""
+    if not may_be_misspelt(term):
+        return term
+    from rapidfuzz import process  # imported lazily: most programs never need it
+    from rapidfuzz.distance import OSA
 
-    query = _tokenize(query)
-    line = _tokenize(line)
-    share = fuzz.token_set_ratio(query, line)
-    whole = fuzz.token_sort_ratio(query, line)
-    return round(min((share + whole) / 200, _NOT_EXACT_MAX), 4)
+    is_long = len(term.written) >= _TWO_TYPOS_CHARS_MIN
+    close = process.extract(term.written, vocabulary, scorer=OSA.distance, score_cutoff=2 if is_long else 1)
+    # With another first letter, a short word is usually a different word: `mode` and `code`.
+    spellings = [word for word, _, _ in close if is_long or word[0] == term.written[0]]
+    return replace(term, forms=(*term.forms, *spellings))
 
 
-def _tokenize(text: str) -> str:
-    """Return `text` as space-separated words without punctuation, for fuzzy matching.
+def _specific(terms: Iterable[Term]) -> list[Term]:
+    return [term for term in terms if term.written not in ROUTINE_WORDS]
 
-    Text in a language written without spaces is split into overlapping character pairs instead.
-    """
-    return _SEPARATORS.sub(" ", indexable(text)).strip()
+
+def _importance(word: str) -> float:
+    return _ROUTINE_WEIGHT if word in ROUTINE_WORDS else 1

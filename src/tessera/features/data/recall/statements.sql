@@ -13,9 +13,9 @@ on conflict (noun) do update set text = excluded.text;
 
 -- name: step_for
 -- row: ReflexRow
--- Find reflexes whose trigger equals the text.
+-- Find reflexes whose first line equals the text. Only a line break sorts before a space.
 select n.key, r.text from reflexes r cross join nouns n on n.noun = r.noun
-where r.warns = 0 and r.text = :text order by n.key limit :limit;
+where r.warns = 0 and r.text >= :text and r.text < :text || ' ' order by n.key limit :limit;
 
 -- name: noun_title
 -- row: Text
@@ -63,15 +63,15 @@ select cast(r.value as blob) as bytes
 from record_heads h cross join records r on r.store = h.store and r.key = h.key and r.version = h.version
 where h.store = :store and h.key = :key;
 
--- name: chunk_beginning
+-- name: chunk_slice
 -- row: ChunkRow
--- Read the first bytes of an upload.
-select substr(bytes, 1, :bytes) as bytes from chunks where upload = :upload and chunk = 0;
+-- Read a byte range of one chunk of an upload.
+select substr(bytes, :first::integer + 1, :length::integer) as bytes from chunks where upload = :upload and chunk = :chunk;
 
 -- name: brief_beginning
--- row: ChunkRow
+-- row: BriefStart
 -- Read the first bytes of a task's brief. Workspace tasks are excluded, because their briefs are private.
-select substr(cast(brief as blob), 1, :bytes::integer) as bytes
+select substr(cast(brief as blob), 1, :bytes::integer) as bytes, b.title
 from tasks t cross join briefs b on b.serial = t.serial cross join queues q on q.queue = t.queue
 where t.task_id = :task_id and q.workspace_id is null;
 
@@ -83,7 +83,7 @@ select value from meta where name = 'catch_up';
 -- name: records_left
 -- row: UnindexedRow
 -- List the next records that have not been indexed yet.
-select h.store as place, h.key, h.version, octet_length(r.value) as size
+select 0 as in_bucket, h.store as place, h.key, h.version, octet_length(r.value) as size
 from record_heads h cross join records r on r.store = h.store and r.key = h.key and r.version = h.version
 where (h.store, h.key) > (:place, :key)
   and not exists (select 1 from nouns n where n.in_bucket = 0 and n.place = h.store and n.key = h.key)
@@ -92,12 +92,32 @@ order by h.store, h.key limit :limit;
 -- name: objects_left
 -- row: UnindexedRow
 -- List the next objects that have not been indexed yet.
-select b.name as place, h.key, h.version, o.size
+select 1 as in_bucket, b.name as place, h.key, h.version, o.size
 from buckets b cross join object_heads h on h.bucket = b.bucket
   cross join objects o on o.bucket = h.bucket and o.key = h.key and o.version = h.version
 where (b.name, h.key) > (:place, :key) and b.name >= :place
   and not exists (select 1 from nouns n where n.in_bucket = 1 and n.place = b.name and n.key = h.key)
 order by b.name, h.key limit :limit;
+
+-- name: incomplete_nouns
+-- row: UnindexedRow
+-- List the next entries whose text does not end with a line break.
+select in_bucket, place, key, version, size from nouns indexed by nouns_incomplete
+where substr(text, length(text)) <> char(10) order by noun limit :limit;
+
+-- name: complete_noun
+-- Mark an entry as complete, unless another transaction has replaced or removed it.
+update nouns set text = text || char(10)
+where in_bucket = :in_bucket and place = :place and key = :key and version = :version;
+
+-- name: nouns_numbered
+-- row: FoundNoun
+-- Read index entries, given a JSON array of their numbers.
+select n.in_bucket, n.place, n.key, n.version, n.size, n.sha256, n.title, n.text,
+  case when n.in_bucket = 0 and n.place = 'negative.knowledge' then (
+    select cast(d.value as blob) from records d where d.store = n.place and d.key = n.key and d.version = n.version
+  ) end as tombstone
+from nouns n where n.noun in integers(:nouns) order by n.noun;
 
 -- name: end_catch_up
 -- Mark the index backfill as complete.
@@ -122,75 +142,77 @@ insert or replace into reflexes_parts (rowid, step, dead_end)
 select noun, case :warns when 0 then :text else '' end, case :warns when 0 then '' else :text end
 from nouns where in_bucket = 0 and place = :store and key = :key;
 
+-- name: find_noun_counts
+-- row: Scalar
+-- Count all entries (by an estimate above 2,000), and then those with each of the terms that `lookups.py` encodes.
+-- Here and below, tombstones are limited to `queues`, a JSON array of names, unless that is null.
+select value from (
+  select -1 as place, case when count(*) < 2000 then count(*) else (select max(noun) from nouns) end as value
+  from (select noun from nouns order by noun limit 2000) f
+  union all
+  select t.key, (select count(*) from nouns_words w where nouns_words match t.value ->> 'fts5' and (:queues is null or (
+    select n.in_bucket = 1 or n.place <> 'negative.knowledge' or (
+      select case when json_valid(d.value) then d.value ->> 'queue' end from records d
+      where d.store = n.place and d.key = n.key and d.version = n.version
+    ) in (select value from json_each(:queues)) from nouns n where n.noun = w.rowid)))
+  from json_each(:terms) t
+) order by place;
+
 -- name: find_nouns
--- row: FoundNoun
--- Find records and objects that contain all or any of the terms.
--- Tombstones are limited to `queues`, a JSON array of names, unless that is null.
-select n.in_bucket, n.place, n.key, n.version, n.size, n.sha256, n.title, n.text, -w.rank as rank
+-- row: Candidate
+-- Find records and objects with any of the terms. `own` selects (1) or excludes (0) the records in `own_stores`.
+select n.noun, octet_length(n.text) as size, n.in_bucket = 0 and n.place in texts(:own_stores) as is_own
 from nouns_words w cross join nouns n on n.noun = w.rowid
-where nouns_words match (select group_concat('"' || replace(value ->> 0, '"', '""') || '"' || (value ->> 1),
-    case :every when 1 then ' ' else ' OR ' end) from json_each(:phrases))
+where nouns_words match (select group_concat(value ->> 'fts5', ' OR ') from json_each(:terms))
   and (:anywhere or (n.in_bucket = 0 and n.place = :store) or (n.in_bucket = 1 and n.place = :bucket))
+  and (:own is null or is_own = :own)
   and (:queues is null or n.in_bucket = 1 or n.place <> 'negative.knowledge' or (
     select case when json_valid(d.value) then d.value ->> 'queue' end from records d
     where d.store = n.place and d.key = n.key and d.version = n.version
   ) in (select value from json_each(:queues)))
 order by w.rank limit :limit;
 
--- name: find_steps
--- row: ReflexRow
--- Find reflexes that contain any of the terms.
-select n.key, r.text
-from reflexes_words w cross join reflexes r on r.noun = w.rowid cross join nouns n on n.noun = r.noun
-where reflexes_words match 'step : (' || (select group_concat('"' || replace(value ->> 0, '"', '""') || '"'
-    || (value ->> 1), ' OR ') from json_each(:phrases)) || ')'
-order by w.rank limit :limit;
+-- name: find_reflex_counts
+-- row: Scalar
+-- Count all reflexes or tombstones, and then those with each term.
+select value from (
+  select -1 as place, count(*) as value from nouns
+  where in_bucket = 0 and place = case :warns::bigint when 0 then 'tessera.reflexes' else 'negative.knowledge' end
+  union all
+  select t.key, (select count(*) from reflexes_words w
+    where reflexes_words match case :warns when 0 then 'step' else 'dead_end' end || ' : (' || (t.value ->> 'fts5') || ')'
+    and (:queues is null or (select (
+      select case when json_valid(d.value) then d.value ->> 'queue' end from records d
+      where d.store = n.place and d.key = n.key and d.version = n.version
+    ) in (select value from json_each(:queues)) from nouns n where n.noun = w.rowid)))
+  from json_each(:terms) t
+) order by place;
 
--- name: find_dead_ends
+-- name: find_reflexes
 -- row: ReflexRow
--- Find the tombstones of `queues` (null for all) that contain any of the terms.
+-- Find reflexes or tombstones with any of the terms.
 select n.key, r.text
 from reflexes_words w cross join reflexes r on r.noun = w.rowid cross join nouns n on n.noun = r.noun
-where reflexes_words match 'dead_end : (' || (select group_concat('"' || replace(value ->> 0, '"', '""') || '"'
-    || (value ->> 1), ' OR ') from json_each(:phrases)) || ')'
+where reflexes_words match case :warns when 0 then 'step' else 'dead_end' end
+    || ' : (' || (select group_concat(value ->> 'fts5', ' OR ') from json_each(:terms)) || ')'
   and (:queues is null or (
     select case when json_valid(d.value) then d.value ->> 'queue' end from records d
     where d.store = n.place and d.key = n.key and d.version = n.version
   ) in (select value from json_each(:queues)))
 order by w.rank limit :limit;
 
--- name: find_steps_by_parts
+-- name: find_reflexes_by_parts
 -- row: ReflexRow
--- Find reflexes that share trigrams with misspelled words.
+-- Find reflexes or tombstones that share trigrams with misspelled words.
 select n.key, r.text
 from reflexes_parts w cross join reflexes r on r.noun = w.rowid cross join nouns n on n.noun = r.noun
-where reflexes_parts match 'step : (' || (select group_concat('"' || replace(value, '"', '""') || '"', ' OR ')
-    from json_each(:parts)) || ')'
-order by w.rank limit :limit;
-
--- name: find_dead_ends_by_parts
--- row: ReflexRow
--- Find the tombstones of `queues` (null for all) that share trigrams with misspelled words.
-select n.key, r.text
-from reflexes_parts w cross join reflexes r on r.noun = w.rowid cross join nouns n on n.noun = r.noun
-where reflexes_parts match 'dead_end : (' || (select group_concat('"' || replace(value, '"', '""') || '"', ' OR ')
-    from json_each(:parts)) || ')'
+where reflexes_parts match case :warns when 0 then 'step' else 'dead_end' end
+    || ' : (' || (select group_concat('"' || value || '"', ' OR ') from json_each(:parts)) || ')'
   and (:queues is null or (
     select case when json_valid(d.value) then d.value ->> 'queue' end from records d
     where d.store = n.place and d.key = n.key and d.version = n.version
   ) in (select value from json_each(:queues)))
 order by w.rank limit :limit;
-
--- name: reflex_words_known
--- row: Text
--- List the terms that occur in at least one reflex, or in a tombstone of `queues` (null for all).
-select j.value ->> 0 as value from json_each(:phrases) j where exists (
-  select 1 from reflexes_words w cross join nouns n on n.noun = w.rowid
-  where reflexes_words match '"' || replace(j.value ->> 0, '"', '""') || '"' || (j.value ->> 1)
-  and (:queues is null or n.place <> 'negative.knowledge' or (
-    select case when json_valid(d.value) then d.value ->> 'queue' end from records d
-    where d.store = n.place and d.key = n.key and d.version = n.version
-  ) in (select value from json_each(:queues))));
 
 -- name: remove_nouns_words
 -- Delete the indexed words of records or objects, given a JSON array of keys.

@@ -4,9 +4,16 @@
 select words as value from meta where name = 'catch_up';
 
 -- name: index_noun
--- Replace the indexed words of a record or object.
+-- Replace the indexed words of a record or object. They arrive split, so this is several times faster than `vector_of`.
 insert into nouns_words (noun, words)
-select noun, vector_of(:title, :text) from nouns where in_bucket = :in_bucket and place = :place and key = :key
+select noun, (
+  select coalesce(string_agg('''' || left(word, 500) || ''':' || least(place, 16383) || weight, ' '), '')::tsvector from (
+    select word, place, 'A' as weight from unnest(string_to_array(:title, ' ')) with ordinality t (word, place)
+    union all
+    select word, place + octet_length(:title) + 1, 'D'
+    from unnest(string_to_array(:text, ' ')) with ordinality d (word, place)
+  ) w
+) from nouns where in_bucket = :in_bucket and place = :place and key = :key
 on conflict (noun) do update set words = excluded.words;
 
 -- name: index_reflex
@@ -25,79 +32,98 @@ select noun, parts_of(case when cast(:warns as bigint) = 0 then :text else '' en
 from nouns where in_bucket = 0 and place = :store and key = :key
 on conflict (noun) do update set step = excluded.step, dead_end = excluded.dead_end;
 
+-- name: find_noun_counts
+-- row: Scalar
+-- Count all entries (by an estimate above 2,000), and then those with each of the terms that `lookups.py` encodes.
+-- Here and below, tombstones are limited to `queues`, a JSON array of names, unless that is null.
+select value from (
+  select -1 as place, case when count(*) < 2000 then count(*)
+    else (select greatest(reltuples, 2000)::bigint from pg_class where oid = 'nouns'::regclass) end as value
+  from (select noun from nouns order by noun limit 2000) f
+  union all
+  select t.place, (select count(*) from nouns_words w where w.words @@ t.tsquery and (cast(:queues as text) is null or (
+    select n.in_bucket = 1 or n.place <> 'negative.knowledge' or (
+      select substring(d.value from '"queue":"([^"]*)"') from records d
+      where d.store = n.place and d.key = n.key and d.version = n.version
+    ) in (select json_array_elements_text(cast(:queues as json))) from nouns n where n.noun = w.noun)))
+  from rows from (json_to_recordset(cast(:terms as json)) as (tsquery tsquery)) with ordinality t (tsquery, place)
+) c order by place;
+
 -- name: find_nouns
--- row: FoundNoun
--- Find records and objects that contain all or any of the terms. Words in the title weigh four times as much.
--- Tombstones are limited to `queues`, a JSON array of names, unless that is null.
-select n.in_bucket, n.place, n.key, n.version, n.size, n.sha256, n.title, n.text, w.rank
+-- row: Candidate
+-- Find records and objects with any of the terms. `own` selects (1) or excludes (0) the records in `own_stores`.
+-- `ts_rank` ignores rarity, so each term is ranked alone and weighted. The sum approximates BM25.
+select n.noun, octet_length(n.text) as size, o.is_own
 from (
-  select noun, ts_rank(array[0.25, 0.25, 0.25, 1.0]::real[], words, q.query, 1)::double precision as rank
-  from nouns_words, query_of(cast(:phrases as json), cast(:every as bigint) = 1) q (query) where words @@ q.query
-) w join nouns n on n.noun = w.noun
+  select w.noun, sum(t.weight * ts_rank(array[0.5, 0.5, 0.5, 1.0]::real[], w.words, t.tsquery) / cbrt(20 + length(w.words))) as rank
+  from json_to_recordset(cast(:terms as json)) t (tsquery tsquery, weight real),
+    lateral (select noun, words from nouns_words where words @@ t.tsquery offset 0) w
+  group by w.noun order by rank desc, w.noun
+) w, lateral (select in_bucket, place, key, version, noun, text from nouns where noun = w.noun offset 0) n,
+  lateral (select (n.in_bucket = 0 and cast(:own_stores as jsonb) @> to_jsonb(n.place))::integer as is_own) o
 where (cast(:anywhere as bigint) = 1 or (n.in_bucket = 0 and n.place = :store)
     or (n.in_bucket = 1 and n.place = :bucket))
+  and (cast(:own as bigint) is null or o.is_own = :own)
   and (cast(:queues as text) is null or n.in_bucket = 1 or n.place <> 'negative.knowledge' or (
     select substring(d.value from '"queue":"([^"]*)"') from records d
     where d.store = n.place and d.key = n.key and d.version = n.version
   ) in (select json_array_elements_text(cast(:queues as json))))
-order by w.rank desc, n.noun limit :limit;
+order by w.rank desc, w.noun limit :limit;
 
--- name: find_steps
--- row: ReflexRow
--- Find reflexes that contain any of the terms.
-select n.key, r.text
-from reflexes_words w, query_of(cast(:phrases as json), false) q (query), reflexes r, nouns n
-where w.step @@ q.query and r.noun = w.noun and n.noun = w.noun
-order by ts_rank(w.step, q.query, 1) desc, n.noun limit :limit;
+-- name: find_reflex_counts
+-- row: Scalar
+-- Count all reflexes or tombstones, and then those with each term.
+select value from (
+  select -1 as place, count(*) as value from nouns
+  where in_bucket = 0 and place = case :warns::bigint when 0 then 'tessera.reflexes' else 'negative.knowledge' end
+  union all
+  select t.place, (select count(*) from (
+      select noun, step as words from reflexes_words where cast(:warns as bigint) = 0 and step @@ t.tsquery
+      union all
+      select noun, dead_end from reflexes_words where cast(:warns as bigint) = 1 and dead_end @@ t.tsquery
+    ) w
+    where cast(:queues as text) is null or (select (
+      select substring(d.value from '"queue":"([^"]*)"') from records d
+      where d.store = n.place and d.key = n.key and d.version = n.version
+    ) in (select json_array_elements_text(cast(:queues as json))) from nouns n where n.noun = w.noun))
+  from rows from (json_to_recordset(cast(:terms as json)) as (tsquery tsquery)) with ordinality t (tsquery, place)
+) c order by place;
 
--- name: find_dead_ends
+-- name: find_reflexes
 -- row: ReflexRow
--- Find the tombstones of `queues` (null for all) that contain any of the terms.
+-- Find reflexes or tombstones with any of the terms.
 select n.key, r.text
-from reflexes_words w, query_of(cast(:phrases as json), false) q (query), reflexes r, nouns n
-where w.dead_end @@ q.query and r.noun = w.noun and n.noun = w.noun
-  and (cast(:queues as text) is null or (
+from (
+  select w.noun, sum(t.weight * ts_rank(w.words, t.tsquery) / cbrt(length(w.words))) as rank
+  from json_to_recordset(cast(:terms as json)) t (tsquery tsquery, weight real),
+    lateral (
+      select noun, step as words from reflexes_words where cast(:warns as bigint) = 0 and step @@ t.tsquery
+      union all
+      select noun, dead_end from reflexes_words where cast(:warns as bigint) = 1 and dead_end @@ t.tsquery
+    ) w
+  group by w.noun order by rank desc, w.noun
+) w join reflexes r on r.noun = w.noun join nouns n on n.noun = w.noun
+where cast(:queues as text) is null or (
     select substring(d.value from '"queue":"([^"]*)"') from records d
     where d.store = n.place and d.key = n.key and d.version = n.version
-  ) in (select json_array_elements_text(cast(:queues as json))))
-order by ts_rank(w.dead_end, q.query, 1) desc, n.noun limit :limit;
+  ) in (select json_array_elements_text(cast(:queues as json)))
+order by w.rank desc, w.noun limit :limit;
 
--- name: find_steps_by_parts
+-- name: find_reflexes_by_parts
 -- row: ReflexRow
--- Find reflexes that share trigrams with misspelled words, best match first.
+-- Find reflexes or tombstones that share trigrams with misspelled words.
 select n.key, r.text
-from (select array(select json_array_elements_text(cast(:parts as json))) collate "C" as parts) q,
-  reflexes_parts w, reflexes r, nouns n
-where w.step && q.parts and r.noun = w.noun and n.noun = w.noun
-order by (select count(*) from unnest(w.step) p (part) where part = any (q.parts))::real
-  / sqrt(1 + cardinality(w.step)) desc, n.noun limit :limit;
-
--- name: find_dead_ends_by_parts
--- row: ReflexRow
--- Find the tombstones of `queues` (null for all) that share trigrams with misspelled words, best match first.
-select n.key, r.text
-from (select array(select json_array_elements_text(cast(:parts as json))) collate "C" as parts) q,
-  reflexes_parts w, reflexes r, nouns n
-where w.dead_end && q.parts and r.noun = w.noun and n.noun = w.noun
-  and (cast(:queues as text) is null or (
+from (select array(select json_array_elements_text(cast(:parts as json))) collate "C" as parts) q, lateral (
+  select noun, step as parts from reflexes_parts where cast(:warns as bigint) = 0 and step && q.parts
+  union all
+  select noun, dead_end from reflexes_parts where cast(:warns as bigint) = 1 and dead_end && q.parts
+) w join reflexes r on r.noun = w.noun join nouns n on n.noun = w.noun
+where cast(:queues as text) is null or (
     select substring(d.value from '"queue":"([^"]*)"') from records d
     where d.store = n.place and d.key = n.key and d.version = n.version
-  ) in (select json_array_elements_text(cast(:queues as json))))
-order by (select count(*) from unnest(w.dead_end) p (part) where part = any (q.parts))::real
-  / sqrt(1 + cardinality(w.dead_end)) desc, n.noun limit :limit;
-
--- name: reflex_words_known
--- row: Text
--- List the terms that occur in at least one reflex, or in a tombstone of `queues` (null for all).
-select j.value ->> 0 as value from json_array_elements(cast(:phrases as json)) j (value)
-where exists (select 1 from reflexes_words w where w.step @@ query_of(json_build_array(j.value), true))
-or exists (
-  select 1 from reflexes_words w join nouns n on n.noun = w.noun
-  where w.dead_end @@ query_of(json_build_array(j.value), true)
-  and (cast(:queues as text) is null or (
-    select substring(d.value from '"queue":"([^"]*)"') from records d
-    where d.store = n.place and d.key = n.key and d.version = n.version
-  ) in (select json_array_elements_text(cast(:queues as json)))));
+  ) in (select json_array_elements_text(cast(:queues as json)))
+order by (select count(*) from unnest(w.parts) p (part) where part = any (q.parts))::real
+  / sqrt(1 + cardinality(w.parts)) desc, n.noun limit :limit;
 
 -- name: remove_nouns_words
 -- Delete the indexed words of records or objects, given a JSON array of keys.

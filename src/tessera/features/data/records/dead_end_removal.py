@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from tessera.core.canonical_json import json_text
 from tessera.core.names import TOMBSTONES
-from tessera.features.data.recall import index, similarity
+from tessera.features.data.recall import index, reflex_texts
 from tessera.features.data.recall.rows import ReflexRow
 from tessera.features.data.records import versions
 from tessera.storage.port import Transaction
@@ -34,10 +34,10 @@ def find_inputs(tx: Transaction, task_ids: Sequence[str]) -> list[ReflexRow]:
     if not task_ids:
         return []
     rows: list[ReflexRow] = tx.all("reflex_texts", store=TOMBSTONES, keys=json_text(task_ids))
-    return [row for row in rows if similarity.without_input(row.text) != row.text]
+    return [row for row in rows if reflex_texts.without_input(row.text) != row.text]
 
 
 def remove_inputs(tx: Transaction, found: Sequence[ReflexRow]) -> None:
     """Index the dead ends that `find_inputs` returned by their kind and error only."""
     for row in found:
-        index.index_reflex(tx, TOMBSTONES, row.key, index.DEAD_END, similarity.without_input(row.text))
+        index.index_reflex(tx, TOMBSTONES, row.key, index.DEAD_END, reflex_texts.without_input(row.text))

@@ -48,9 +48,13 @@ def write(tx: Transaction, calls: Sequence[Sequence[RecordRow]], heads: Heads) -
     Then update the search index and each record's latest version number.
     """
     tx.save_all("insert_record", [row for rows in calls for row in rows])
-    latest = {(row.store, row.key): (row, len(rows)) for rows in calls for row in rows}
-    for row, together in latest.values():
-        index.index_record(tx, row, together=together)
+    latest = {
+        (row.store, row.key): (row, bytes_max)
+        for rows in calls
+        for row, bytes_max in zip(rows, index.allowances(rows), strict=True)
+    }
+    for row, bytes_max in latest.values():
+        index.index_record(tx, row, bytes_max=bytes_max)
     for (store, key), version in heads.now.items():
         read = heads.read.get((store, key))
         if read is None:

@@ -50,7 +50,8 @@ def test_markdown() -> None:
     assert extracted == ExtractedText(
         "rotate-keys",
         "badge\nRotating the signing keys\nDo this every month.\nstop signer\nmake new keys\n| step | who |\n"
-        "| one | ann |\nmake rotate\nname: rotate-keys\nowner: ops",
+        "| one | ann |\nmake rotate\nname: rotate-keys\nowner: ops\n"
+        "https://img.example/x.svg\nhttps://x.example/why",
     )
     assert of_bytes(b"intro\n\n## Second\nrest", key="a.md") == ExtractedText("Second", "intro\nrest")
     assert of_bytes(b"no heading\nrest", key="a.md").title == "no heading"
@@ -74,7 +75,7 @@ def test_a_title_that_is_too_long_stays_in_the_text() -> None:
     ("value", "title", "text"),
     [
         ({"title": "T", "n": 1}, "T", "n: 1"),
-        ({"a": {"b": ["x", True, None, 1.5]}, "name": " N "}, "N", "b: x\nb: true\nb: 1.5"),
+        ({"a": {"b": ["x", True, None, 1.5]}, "name": " N "}, "N", "a:\nb: x\nb: true\nb: 1.5"),
         ({"name": 3}, "k", "name: 3"),
         (["x", ["y"]], "k", "x\ny"),
         ("line one\nline two", "line one", "line two"),
@@ -158,6 +159,7 @@ def test_arbitrary_bytes_never_raise(data: bytes) -> None:
 @pytest.mark.parametrize(
     "piece", ["<a", "[", "![a](", "<!--", "`", "#", "> ", "- ", "1. ", "**", "---\n", "|"]
 )
+@pytest.mark.costly
 def test_unclosed_markup_is_not_slow(piece: str) -> None:
     """Unclosed Markdown syntax does not slow down extraction."""
     text = (piece * NOUN_TEXT_BYTES_MAX)[:NOUN_TEXT_BYTES_MAX].encode()
@@ -168,9 +170,9 @@ def test_unclosed_markup_is_not_slow(piece: str) -> None:
 
 def test_large_documents_are_truncated() -> None:
     """A noun's text has its bound, in bytes, and is cut between characters."""
-    extracted = of_bytes(("zeile ü\n" * 20_000).encode())
+    extracted = of_bytes(("zeile ü\n" * 40_000).encode())
     assert NOUN_TEXT_BYTES_MAX - 20 <= len(extracted.text.encode()) <= NOUN_TEXT_BYTES_MAX
-    assert len(plain_text.of_value({"a": "ü" * 100_000}, "k").text.encode()) <= NOUN_TEXT_BYTES_MAX
+    assert len(plain_text.of_value({"a": "ü" * 200_000}, "k").text.encode()) <= NOUN_TEXT_BYTES_MAX
 
 
 def test_front_matter_may_use_crlf() -> None:

@@ -1,0 +1,70 @@
+"""Select the records and files that a search ranks, using the database's own approximate ranking."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from tessera.core.canonical_json import json_text
+from tessera.core.names import OWN_STORES
+from tessera.features.access.grants import Caller
+from tessera.features.data.recall import (
+    lookups,
+)
+from tessera.features.data.recall.models import (
+    SearchNouns,
+)
+from tessera.features.data.recall.rows import Candidate, FoundNoun
+from tessera.features.data.recall.terms import Term, meaningful
+from tessera.features.data.records import dead_ends
+from tessera.storage.port import Transaction
+
+SPARE_CANDIDATES: Final = 40  # beyond the request's limit
+SPARE_BYTES_MAX: Final = 1 << 20  # their text together
+OWN_RECORDS_MAX: Final = 500  # so that a frequent failure does not hide those with other causes
+
+
+def find(tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Term]) -> list[FoundNoun]:
+    """Return the documents that are most likely to match the weighed terms."""
+    proposed = _proposed(tx, caller, request, lookups.any_of(terms))
+    if len(proposed) > request.limit and all(term.is_known for term in meaningful(terms)):
+        # Other forms of a word must not crowd out exact matches.
+        proposed += _proposed(tx, caller, request, lookups.as_written(terms))
+    numbers = {row.noun for row in proposed}
+    rows: list[FoundNoun] = tx.all("nouns_numbered", nouns=json_text(sorted(numbers))) if numbers else []
+    return sorted(rows, key=lambda row: f"{row.place}/{row.key}")
+
+
+def _proposed(tx: Transaction, caller: Caller, request: SearchNouns, search: str) -> list[Candidate]:
+    def page(limit: int, own: int | None = None) -> list[Candidate]:
+        return tx.all(
+            "find_nouns",
+            terms=search,
+            queues=dead_ends.queues_of(caller),
+            store=request.store,
+            bucket=request.bucket,
+            anywhere=int(request.store is None and request.bucket is None),
+            own_stores=json_text(OWN_STORES),
+            own=own,
+            limit=limit,
+        )
+
+    limit = request.limit + SPARE_CANDIDATES
+    rows = page(limit)
+    is_crowded = len(rows) == limit and sum(row.is_own for row in rows) > SPARE_CANDIDATES // 2
+    if not is_crowded or request.store is not None:
+        return _affordable(rows, request.limit)
+    return _affordable(page(limit, own=0), request.limit) + _affordable(
+        page(OWN_RECORDS_MAX, own=1), request.limit
+    )
+
+
+def _affordable(rows: list[Candidate], limit: int) -> list[Candidate]:
+    """Keep the first `limit` candidates, and those others that fit in `SPARE_BYTES_MAX`."""
+    kept = rows[:limit]
+    room = SPARE_BYTES_MAX
+    for row in rows[limit:]:
+        if row.size <= room:
+            kept.append(row)
+            room -= row.size
+    return kept
