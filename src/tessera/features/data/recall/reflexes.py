@@ -100,11 +100,11 @@ def _reflex_cosine(comparison: Comparison, text: str) -> float:
 
 def _dead_end_cosine(comparison: Comparison, text: str) -> float:
     kind, *errors, task_input = text.split("\n")
-    title, _, body = task_input.partition("\t")
+    title = task_input.partition("\t")[0]
     return max(
         comparison.with_kind(Text(kind)),
         comparison.with_title(Text(title)),
-        *(comparison.with_input(Text(part)) for part in (task_input, body)),
+        comparison.with_input(Text(task_input)),
         *(comparison.with_situation(Text(error)) for error in set(errors)),
     )
 

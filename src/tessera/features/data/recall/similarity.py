@@ -1,7 +1,7 @@
 """Decide how much a short text, such as a trigger or a failed task's title, resembles a query.
 
 The measure is the cosine of their words, with the weights of `relevance.py`. Only the query's words are
-looked up in the index, so the text's other words are taken to be as rare as the query's are on average.
+looked up in the index, so the text's other words are taken to be as rare as the query's other words.
 """
 
 from __future__ import annotations
@@ -30,9 +30,7 @@ class Comparison:
 
     def __init__(self, query: str, terms: Sequence[Term]) -> None:
         terms = [term for term in terms if term.role is Role.WORD]
-        squares = {term: bounded_weight(term) ** 2 for term in terms}
-        self._usual = sum(squares.values()) / (len(squares) or 1)
-        self._squares = {term: square * _importance(term.written) for term, square in squares.items()}
+        self._squares = {term: bounded_weight(term) ** 2 * _importance(term.written) for term in terms}
         self._whole = frozenset(terms)
         self._title = self._terms_in(Text(query.strip().partition("\n")[0]))
         self._sentences = {self._terms_in(Text(sentence)) for sentence in words.sentences(query)}
@@ -73,9 +71,9 @@ class Comparison:
         product = self._total(shared)
         if product <= self._totals[part] * _COSINE_MIN**2:  # too little, however short the text is
             return 0
-        text_size = sum(map(_importance, text.keywords))
-        others = round(max(text_size - sum(_importance(term.written) for term in shared), 0), 2)
-        text_square = product + others * self._usual
+        others = round(max(_size(text.keywords) - _size(term.written for term in shared), 0), 2)
+        unshared = self._whole - shared or shared
+        text_square = product + others * self._total(unshared) / _size(term.written for term in unshared)
         cosine = product / math.sqrt(self._totals[part] * text_square)
         is_contained = shared == part or not others
         return cosine if len(_specific(shared)) > 1 or is_contained or cosine >= _ONE_WORD_COSINE_MIN else 0
@@ -112,6 +110,10 @@ def corrected(term: Term, vocabulary: Sequence[str]) -> Term:
 
 def _specific(terms: Iterable[Term]) -> list[Term]:
     return [term for term in terms if term.written not in ROUTINE_WORDS]
+
+
+def _size(keywords: Iterable[str]) -> float:
+    return sum(map(_importance, keywords))
 
 
 def _importance(word: str) -> float:
