@@ -89,6 +89,10 @@ def measure_searches(store: tessera.Tessera, bare: BareSearch) -> None:
     print(f"  {'match_reflex':17} {matching:7.1f} ms")
 
 
+def _skip_indexing(*_: object, **__: object) -> None:
+    pass
+
+
 def measure_writes(store: tessera.Tessera) -> None:
     """Compare puts with and without indexing."""
     rng = random.Random(3)
@@ -97,7 +101,7 @@ def measure_writes(store: tessera.Tessera) -> None:
     for number in range(PUTS):
         value = {"title": "A note", "text": " ".join(rng.choices(WORDS, k=40))}
         indexed.append(timed(store.put_record, "notes", f"indexed-{number}", value))
-        with mock.patch.object(index, "index_record"):
+        with mock.patch.object(index, "index_record", _skip_indexing):
             plain.append(timed(store.put_record, "notes", f"plain-{number}", value))
     print(f"  {'put_record':17} {median(indexed):7.2f} ms, {median(indexed) / median(plain):.2f} x unindexed")
 

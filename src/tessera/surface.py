@@ -634,8 +634,8 @@ _ROWS: tuple[Row, ...] = (
         "documents read", "GET", tool="wide",
     ),
     Row(
-        "data.recall.reflexes.match_reflex", "MatchReflex", "Recalled", "/v1/reflexes", _STORE, "reflex match",
-        "GET", tool="wide",
+        "data.recall.reflexes.match_reflex", "MatchReflex", "Recalled", "/v1/reflexes", _STORE,
+        "reflex match", "GET", tool="wide",
     ),
     Row(
         "access.keys.issue_key", "IssueKeyBody", "IssuedKey", "/v1/admin/keys", "admin", "keys issue",

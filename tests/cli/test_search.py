@@ -59,3 +59,14 @@ def test_an_older_service_still_lists_tasks(cli, store, monkeypatch):
 
     assert "solved" in result.stdout
     assert "Ask Dana" in follow(cli, result.stderr)
+
+
+def test_a_weak_match_follows_the_exact_failure_and_is_called_weak(cli, store):
+    error = "immintrin.h: No such file or directory"
+    store.define_queue("q", max_attempts=1)
+    finish(store, "arm", {"do": "Build for ARM"}, error=error)
+    store.put_record("facts", "lunch", {"text": "The menu is a file in the kitchen directory"})
+
+    assert [hit.kind for hit in store.search(error).hits] == ["dead_end", "record"]
+    assert "closely" not in cli("search", error).stderr
+    assert "closely" in cli("search", "paint the kitchen ceiling white").stderr

@@ -18,7 +18,7 @@ def _hit(hit: models.SearchHit) -> Renderable:
     kind = hit.kind.replace("_", " ").capitalize()
     return Group(
         Text(f"{kind}: {one_line(hit.title)}", "bold"),
-        *([Text(flowed(f"  {one_line(hit.summary)}"))] if hit.summary else []),
+        *(Text(flowed(f"  {one_line(line)}")) for line in hit.summary.splitlines() if line.strip()),
         Text(f"  {command(*_reading_command(hit))}", "dim"),
         Text(),
     )

@@ -12,6 +12,8 @@ from tessera.core.errors import NotFound
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
+_CLOSE_SCORE_MIN = 0.5
+
 
 def find(store: Tessera, query: str, limit: int, after: str | None = None) -> models.SearchHits:
     """Run a search. Raise `NotFound` with advice if the service does not have the operation."""
@@ -25,7 +27,11 @@ def find(store: Tessera, query: str, limit: int, after: str | None = None) -> mo
 
 
 def explain(found: models.SearchHits, query: str) -> None:
-    """Say what a search has left out."""
+    """Say what a search has left out, or that it has found nothing good."""
+    if not found.hits:
+        options.hint("Results and notes were searched too, and so was the stored data that you may read.")
+    elif all(hit.score < _CLOSE_SCORE_MIN for hit in found.hits):
+        options.hint("Nothing matches closely. Each hit has only some of the words.")
     if not found.store_searched:
         options.hint("Stored data and dead ends were not searched: the API key lacks the `store` scope.")
     if found.next:

@@ -84,7 +84,8 @@ def notes(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNotes)
     queues = tasks.covered(tx, caller, request.queue)
     if request.note_id:
         rows = tx.all("notes_page", after=_number(tx, request.note_id, queues) - 1, limit=1)
-        return Notes([handover.note(row) for row in rows if row.note_id == request.note_id], None)
+        found = [handover.note(row) for row in rows if row.note_id == request.note_id]
+        return Notes([each for each in found if request.task_id in (None, each.task_id)], None)
     last = _number(tx, request.after, queues) if request.after else 0
     paging = dict(after=last, limit=request.limit + 1)
     if request.task_id is not None:

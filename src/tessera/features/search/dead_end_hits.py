@@ -19,6 +19,7 @@ from tessera.features.access.grants import Caller
 from tessera.features.data.recall import lookups, terms
 from tessera.features.data.recall.index import DEAD_END
 from tessera.features.data.recall.plain_text import ExtractedText
+from tessera.features.data.recall.summaries import fitted
 from tessera.features.data.records import dead_ends
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import tasks
@@ -58,7 +59,7 @@ def find(tx: Transaction, caller: Caller, query: str, proposed: Mapping[str, flo
             kind="dead_end",
             ref=f"{TOMBSTONES}/{task_id}",
             title=title,
-            summary=previews.fitted(title, readable_error(error)),
+            summary=fitted(title, readable_error(error)),
             score=scored[tombstone],
             task_id=task_id if task_id in readable else None,
             queue=tombstone.queue,

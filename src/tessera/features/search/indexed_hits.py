@@ -13,6 +13,7 @@ from tessera.features.access.grants import Caller
 from tessera.features.data.recall.models import MatchReflex, NounScent, ReflexMatch, SearchNouns
 from tessera.features.data.recall.reflexes import match_reflex
 from tessera.features.data.recall.search import search_nouns
+from tessera.features.data.recall.summaries import fitted, offset_mark
 from tessera.features.search import dead_end_hits, previews
 from tessera.features.search.models import HitKind, SearchHit
 from tessera.storage.port import Transaction
@@ -34,7 +35,7 @@ def find(tx: Transaction, runtime: Runtime, caller: Caller, query: str, limit: i
 
 def _noun(noun: NounScent) -> SearchHit:
     title = previews.title(redact(noun.title))
-    summary = previews.fitted(title, redact(noun.summary))
+    summary = fitted(title, redact(noun.summary.removeprefix(offset_mark(noun.first))))
     return SearchHit(_KINDS.get(noun.store, "record"), noun.ref, title, summary, noun.score, noun.first)
 
 
@@ -42,4 +43,4 @@ def _reflex(match: ReflexMatch) -> SearchHit:
     title = previews.title(match.key)
     document = bytes(match.step).decode()
     step = redact(previews.plain(msgspec.json.decode(document)), document)
-    return SearchHit("reflex", f"{REFLEXES}/{match.key}", title, previews.fitted(title, step), match.score)
+    return SearchHit("reflex", f"{REFLEXES}/{match.key}", title, fitted(title, step), match.score)

@@ -42,7 +42,7 @@ class SearchHit(Answer, frozen=True):
 
 
 class SearchHits(Answer, frozen=True):
-    """The best matches of a search. Dead ends follow the other matches, and Tessera's own data comes last."""
+    """The best matches of a search. A strong one of each kind comes first, and Tessera's own data last."""
 
     hits: list[SearchHit]
     store_searched: bool

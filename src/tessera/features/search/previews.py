@@ -10,13 +10,12 @@ from typing import Any, Final, NamedTuple
 from tessera.core.text.safe_text import shortened
 from tessera.features.access.grants import Caller
 from tessera.features.data.recall import plain_text, summaries
-from tessera.features.data.recall.summaries import SCENT_TOKEN_BYTES, SCENT_TOKENS_MAX
+from tessera.features.data.recall.summaries import fitted
 from tessera.features.data.recall.terms import Term
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.state import titles
 from tessera.storage.port import Transaction
 
-_BYTES_MAX: Final = SCENT_TOKENS_MAX * SCENT_TOKEN_BYTES
 _BESIDE_NOTE_CHARS: Final = 150  # of an output, if a note has the match
 
 
@@ -46,12 +45,6 @@ def plain(value: Any) -> str:
 def title(text: str) -> str:
     """Shorten a text to the size of a title."""
     return plain_text.cut(text, plain_text.TITLE_BYTES_MAX)
-
-
-def fitted(title: str, text: str) -> str:
-    """Shorten a text to what fits beside a title."""
-    room = _BYTES_MAX - len(title.encode())
-    return text if len(text.encode()) <= room else plain_text.cut(text, room - len("…".encode())) + "…"
 
 
 def summary(terms: Sequence[Term], title: str, text: str, notes: str) -> tuple[str, str]:

@@ -58,11 +58,13 @@ def _is_own_record(hit: SearchHit) -> bool:
 
 
 def _best(hits: list[SearchHit], limit: int) -> list[SearchHit]:
-    """Choose the best hits, and list the dead ends among them last.
+    """Choose and order the best hits.
 
-    The best of each kind is chosen first if it is strong, so that many results cannot hide the one runbook.
+    The best of each kind comes first if it is strong, so that many results cannot hide the one runbook.
+    Among those, the dead end is last.
     """
     ranked = sorted(hits, key=lambda hit: -hit.score)
-    leaders = {hit.kind: hit for hit in reversed(ranked) if hit.score >= _STRONG_SHARE * ranked[0].score}
-    chosen = sorted(ranked, key=lambda hit: hit is not leaders.get(hit.kind))[:limit]
-    return sorted(chosen, key=lambda hit: (hit.kind == "dead_end", -hit.score))
+    best = {hit.kind: hit for hit in reversed(ranked) if hit.score >= _STRONG_SHARE * ranked[0].score}
+    leaders = [hit for hit in ranked if hit is best.get(hit.kind)][:limit]
+    leaders.sort(key=lambda hit: hit.kind == "dead_end")
+    return [*leaders, *(hit for hit in ranked if hit not in leaders)][:limit]

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from tessera.core.text import text_sizes
 from tessera.features.data.recall import relevance, words
 from tessera.features.data.recall.plain_text import ExtractedText
+from tessera.features.data.recall.relevance import Document, Text
 from tessera.features.data.recall.terms import Term, meaningful, parse
-from tessera.features.data.recall.text_search import search_texts
 
 _TEXTS_MAX: Final = 300
 _CHARS_MAX: Final = 1 << 20
@@ -31,7 +31,8 @@ class Shortlist(NamedTuple):
     def scores(self, limit: int) -> dict[int, float]:
         """Rank the texts, and return the best scores by index."""
         indexes = list(self.texts)
-        hits = search_texts(self.terms, list(self.texts.values()), limit)
+        documents = [Document(Text(each.title), Text(each.text)) for each in self.texts.values()]
+        hits = relevance.rank(self.terms, documents)[:limit]
         return {indexes[hit.index]: hit.score for hit in hits}
 
 
@@ -44,7 +45,7 @@ class _Postings:
         self._texts: defaultdict[str, set[int]] = defaultdict(set)
         irrelevant: set[str] = set()
         for index, text in enumerate(texts):
-            for word in set(words.indexable(text).split()) - irrelevant:
+            for word in set(words.of_text(text)) - irrelevant:
                 if word in self._texts or word in parts or word.startswith(prefixes):
                     self._texts[word].add(index)
                 else:

@@ -2,6 +2,9 @@
 
 from tessera.core.limits import WRITES_PER_BATCH_MAX
 
+FRAME = '  File "/srv/shop/{0}.py", line 41, in {0}\n    return handle(request)\n'
+TRACEBACK = "Traceback (most recent call last):\n" + "".join(map(FRAME.format, ["views", "orders", "tax"]))
+
 
 def put(store, texts, name="notes"):
     writes = [{"store": name, "key": key, "value": value} for key, value in texts.items()]

@@ -75,7 +75,7 @@ def test_a_title_that_is_too_long_stays_in_the_text() -> None:
     ("value", "title", "text"),
     [
         ({"title": "T", "n": 1}, "T", "n: 1"),
-        ({"a": {"b": ["x", True, None, 1.5]}, "name": " N "}, "N", "a:\nb: x\nb: true\nb: 1.5"),
+        ({"a": {"b": ["x", True, None, 1.5]}, "name": " N "}, "N", "a:\nb: x\nb: true\nb:\nb: 1.5"),
         ({"name": 3}, "k", "name: 3"),
         (["x", ["y"]], "k", "x\ny"),
         ("line one\nline two", "line one", "line two"),

@@ -1,20 +1,22 @@
 """The order of search results, on every engine."""
 
+from contextlib import closing
+
 import pytest
 
 from tessera.core.names import APP_SIGNATURES, TOMBSTONES
-from tests.features.data.recall.scenes import fail, keys, put
+from tests.features.data.recall.scenes import TRACEBACK, fail, keys, put
+from tests.support import raw_sql
 
 pytestmark = pytest.mark.costly
 
-FRAME = '  File "/srv/shop/{0}.py", line 41, in {0}\n    return handle(request)\n'
-TRACEBACK = "Traceback (most recent call last):\n" + "".join(map(FRAME.format, ["views", "orders", "tax"]))
 NOTES = {
     "lockfile": "ERR_PNPM_OUTDATED_LOCKFILE means that package.json changed. Install again and commit.",
     "images": "Each upload gets a thumbnail, which the resize worker makes.",
     "accounts": "Call getUserProfile once per session, because it is slow.",
     "rounding": "decimal.InvalidOperation: quantize result has too many digits. Round the price first.",
     "style": "Keep each line of a file short. Return early, and handle one request in one .py file.",
+    "layout": "In /srv/shop, views.py calls orders.py and tax.py, which handle the most recent request.",
     "cleanup": "Old results are removed after a month.",
 }
 GUIDES = {
@@ -49,6 +51,20 @@ def test_exact_matches_are_not_crowded_out(store):
 def test_stop_words_break_ties(store):
     put(store, {"a": "backups are now encrypted", "b": "backups are not encrypted"})
     assert keys(store, "backups not encrypted") == ["b", "a"]
+    put(store, {f"n{n}": f"Appendix {n}" for n in range(60)} | {"prices": "Appendix A\nprices of parts"})
+    assert keys(store, "Appendix A")[0] == "prices"
+
+
+@pytest.mark.parametrize("store", ["sqlite", "postgres"], indirect=True)
+def test_frequent_words_still_count_in_a_large_store(store, request):
+    put(store, {f"k{n}": f"invoice {'overdue' if n % 100 == 0 else 'paid'}" for n in range(10_500)})
+    put(store, {"parcel": "overdue"})
+    put(store, {"other": "an invoice"}, "drafts")
+    if request.node.callspec.params["store"] == "postgres":
+        with closing(raw_sql.connect(request.getfixturevalue("dsn"))) as connection:
+            connection.execute("analyze")  # as autovacuum would
+    assert {hit.title for hit in store.search_nouns("overdue invoices")} == {"invoice overdue"}
+    assert keys(store, "overdue invoices", store="drafts") == ["other"]
 
 
 def test_knowledge_comes_first_and_a_cause_is_one_hit(store):

@@ -1,12 +1,11 @@
-"""Splitting texts and queries into words, and searching texts without an index."""
+"""Splitting texts and queries into words, and matching them."""
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tessera.features.data.recall import reflex_texts, relevance, summaries, terms, words
-from tessera.features.data.recall.plain_text import ExtractedText
-from tessera.features.data.recall.text_search import search_texts
+from tessera.features.data.recall.relevance import Document, Text
 
 
 def weighed(query):
@@ -15,7 +14,7 @@ def weighed(query):
 
 
 def matches(query, text):
-    return bool(search_texts(weighed(query), [ExtractedText("", text)], 1))
+    return bool(relevance.rank(weighed(query), [Document(Text(""), Text(text))]))
 
 
 @pytest.mark.parametrize(
@@ -78,10 +77,8 @@ def test_indexed_words():
 @settings(max_examples=60, deadline=None)
 def test_every_summary_has_the_match_and_fits(before, after, times):
     title = "t" * 120
-    [hit] = search_texts(
-        weighed("needle"), [ExtractedText(title, f"{before * times} needle {after * times}")], 1
-    )
-    summary = summaries.with_offset(title, hit.summary, 16_000_000)
+    hit = summaries.excerpt(title, f"{before * times} needle {after * times}", weighed("needle"))
+    summary = summaries.fitted(title, summaries.offset_mark(16_000_000) + hit.summary)
     assert "needle" in summary
     assert summaries.tokens(title, summary) <= summaries.SCENT_TOKENS_MAX
 
@@ -89,5 +86,5 @@ def test_every_summary_has_the_match_and_fits(before, after, times):
 def test_a_dead_task_has_all_its_input_in_the_last_line():
     task_input = reflex_texts.of_input(b'{"body":"for\\nAcme","password":"hunter2"}', "Acme invoices")
     text = reflex_texts.of_dead_end({"kind": "Build", "last_error": "No  space"}, task_input)
-    assert text.endswith("\nAcme invoices\tfor Acme")
-    assert reflex_texts.without_input(text) == "build\nno space\nNo space\n"
+    assert text.endswith("\nacme invoices\tfor acme")
+    assert reflex_texts.without_input(text) == "build\nno space\nno space\n"

@@ -3,7 +3,7 @@
 import pytest
 
 from tessera.core.names import REFLEXES
-from tests.features.data.recall.scenes import fail, put, warned
+from tests.features.data.recall.scenes import TRACEBACK, fail, put, warned
 
 pytestmark = pytest.mark.costly
 
@@ -47,6 +47,15 @@ def test_a_title_and_the_end_of_an_error_match_however_long_the_rest_is(store):
         error,
     )
     assert warned(store, "Rebuild the atlas") == warned(store, "disk quota exceeded") == ["t"]
+    assert store.match_reflex("Rebuild the atlas").warnings[0].score == 1
+
+
+def test_tracebacks_are_compared_by_their_errors(store):
+    fail(store, "quota", {}, f"{TRACEBACK}OSError: disk quota exceeded")
+    fail(store, "exit", {}, "exit 1")
+    assert warned(store, f"{TRACEBACK}ZeroDivisionError: division by zero") == []
+    assert warned(store, f"{TRACEBACK}OSError: the quota was exceeded") == ["quota"]
+    assert warned(store, "Fix the login\n1. Open the page.\n2. Sign in.") == []
 
 
 def test_many_equal_failures_still_warn(store):
@@ -78,3 +87,13 @@ def test_scores_do_not_reveal_the_words_of_another_queue(store):
     right_guess = limited.match_reflex("merge ledgers initech")
     assert [warning.task_id for warning in right_guess.warnings] == ["own"]
     assert right_guess == limited.match_reflex("merge ledgers umbrella")
+
+
+def test_a_trigger_with_typos_matches(store):
+    queries = {
+        "deploy staging": "eploy staging", "clear cache": "klear kache", "setup vpn": "set up vpn",
+        "oauth2 expired": "oatuh2 expird", "fix npm": "fix nmp", "authentication error": "auth error",
+    }  # fmt: skip
+    put(store, {f"k{n}": {"trigger": each, "step": each} for n, each in enumerate(queries)}, REFLEXES)
+    for trigger, query in queries.items():
+        assert [match.step for match in store.match_reflex(query).matches] == [trigger]

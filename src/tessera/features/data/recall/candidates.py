@@ -8,12 +8,8 @@ from typing import Final
 from tessera.core.canonical_json import json_text
 from tessera.core.names import OWN_STORES
 from tessera.features.access.grants import Caller
-from tessera.features.data.recall import (
-    lookups,
-)
-from tessera.features.data.recall.models import (
-    SearchNouns,
-)
+from tessera.features.data.recall import lookups
+from tessera.features.data.recall.models import SearchNouns
 from tessera.features.data.recall.rows import Candidate, FoundNoun
 from tessera.features.data.recall.terms import Term, meaningful
 from tessera.features.data.records import dead_ends
@@ -26,10 +22,13 @@ OWN_RECORDS_MAX: Final = 500  # so that a frequent failure does not hide those w
 
 def find(tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Term]) -> list[FoundNoun]:
     """Return the documents that are most likely to match the weighed terms."""
-    proposed = _proposed(tx, caller, request, lookups.any_of(terms))
-    if len(proposed) > request.limit and all(term.is_known for term in meaningful(terms)):
+    minor = lookups.minor_terms(terms)
+    proposed = _proposed(tx, caller, request, lookups.any_of(terms, minor))
+    if minor and len(proposed) < request.limit:
+        proposed = _proposed(tx, caller, request, lookups.any_of(terms))
+    if len(proposed) >= request.limit and all(term.is_known for term in meaningful(terms)):
         # Other forms of a word must not crowd out exact matches.
-        proposed += _proposed(tx, caller, request, lookups.as_written(terms))
+        proposed += _proposed(tx, caller, request, lookups.all_as_written(terms))
     numbers = {row.noun for row in proposed}
     rows: list[FoundNoun] = tx.all("nouns_numbered", nouns=json_text(sorted(numbers))) if numbers else []
     return sorted(rows, key=lambda row: f"{row.place}/{row.key}")

@@ -60,7 +60,7 @@ def of_word(word: str, default: str) -> str:
 @lru_cache(maxsize=8_192)
 def forms(word: str, language: str) -> tuple[str, ...]:
     """Return the normalized forms that share a lower-case word's stem. A prefix ends with `*`."""
-    import snowballstemmer  # type: ignore[import-untyped]  # imported lazily: it loads every language
+    import snowballstemmer  # imported lazily: it loads every language
 
     plain = normalized(word)
     if any(map(str.isdigit, word)):

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from tessera.core.canonical_json import json_text
 from tessera.features.data.recall import relevance
-from tessera.features.data.recall.terms import Term, meaningful
+from tessera.features.data.recall.terms import Term, as_written, meaningful
 from tessera.storage.port import Transaction
 
+FREQUENT_DOCUMENTS_MIN: Final = 2_000
 _SELECTING_TERMS_MAX: Final = 32  # the rarest terms select the candidates, and all terms rank them
 
 
@@ -18,18 +19,35 @@ def weighed(tx: Transaction, statement: str, terms: Sequence[Term], **filters: o
     """Set each term's rarity with a statement that counts all documents, and then those with each term."""
     listed = json_text([_entry(term.forms) for term in meaningful(terms)])
     total, *counts = (row.value for row in tx.all(statement, terms=listed, **filters))
-    return relevance.weighed(terms, counts, total)
+    return relevance.weighed(terms, counts, max([total, *counts]))  # an estimated total may be too low
 
 
-def any_of(terms: Sequence[Term]) -> str:
-    """Encode a search for any of the weighed terms. At least one must be known."""
-    rarest = heapq.nlargest(_SELECTING_TERMS_MAX, (term for term in terms if term.is_known), relevance.weight)
-    return json_text([_entry(term.forms, relevance.weight(term)) for term in rarest])
+def any_of(terms: Sequence[Term], minor: Collection[Term] = ()) -> str:
+    """Encode a search for any known term. The database may omit documents that have only `minor` ones."""
+    return json_text(
+        [_entry(term.forms, relevance.weight(term)) | {"minor": term in minor} for term in _rarest(terms)]
+    )
 
 
-def as_written(terms: Sequence[Term]) -> str:
-    """Encode a search for all meaningful terms, in the query's own spelling."""
-    return json_text([_entry([term.written for term in meaningful(terms)], every=True)])
+def minor_terms(terms: Sequence[Term]) -> list[Term]:
+    """Return the frequent terms that weigh less together than the others, so that alone they match poorly."""
+    lightest = _rarest(terms)[::-1]
+    room = sum(map(relevance.weight, lightest)) / 2
+    minor = []
+    for term in lightest:
+        if term.documents >= FREQUENT_DOCUMENTS_MIN and relevance.weight(term) < room:
+            minor.append(term)
+            room -= relevance.weight(term)
+    return minor
+
+
+def all_as_written(terms: Sequence[Term]) -> str:
+    """Encode a search for every word of a query, in its own spelling."""
+    return json_text([_entry([term.written for term in as_written(terms)], every=True)])
+
+
+def _rarest(terms: Sequence[Term]) -> list[Term]:
+    return heapq.nlargest(_SELECTING_TERMS_MAX, (term for term in terms if term.is_known), relevance.weight)
 
 
 def _entry(forms: Sequence[str], weight: float = 1, *, every: bool = False) -> dict[str, object]:

@@ -189,18 +189,20 @@ def _of_markdown(text: str, key: str) -> ExtractedText:
 
 
 def _lines_of(value: Any, *, backwards: bool = False) -> Iterator[str]:
-    """Yield a `name: value` line for each scalar in a JSON value, and `name:` for each inner object."""
+    """Yield a `name: value` line for each scalar in a JSON value, and `name:` for objects and nulls."""
     stack: list[tuple[str, Any]] = [("", value)]
     while stack:
         name, node = stack.pop()
         if isinstance(node, dict):
-            members = [("", name and f"{name}:"), *node.items()]
+            members = [(name, None), *node.items()]
             stack.extend(members if backwards else reversed(members))
         elif isinstance(node, list):
             stack.extend((name, inner) for inner in (node if backwards else reversed(node)))
         elif node is not None and node != "":
             word = str(node).lower() if isinstance(node, bool) else str(node)
             yield f"{name}: {word}" if name else word
+        elif name:
+            yield f"{name}:"
 
 
 def _leading(lines: Iterable[str], chars: int) -> list[str]:

@@ -15,13 +15,7 @@ from tessera.features.access.grants import Caller
 from tessera.features.data.files import buckets, stored_blobs
 from tessera.features.data.files.rows import BucketRow, ObjectRow
 from tessera.features.data.recall.index import IN_BUCKET, IN_STORE
-from tessera.features.data.recall.models import (
-    Noun,
-    NounRef,
-    NounText,
-    NounVersion,
-    ReadNoun,
-)
+from tessera.features.data.recall.models import Noun, NounRef, NounText, NounVersion, ReadNoun
 from tessera.features.data.recall.rows import SliceRow
 from tessera.features.data.records import dead_ends
 from tessera.features.data.records.rows import RecordHeadRow

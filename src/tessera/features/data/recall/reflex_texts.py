@@ -38,7 +38,7 @@ def of_dead_end(value: Any, task_input: str) -> str:
         return ""
     error = value.get("last_error")
     error = error if isinstance(error, str) else ""
-    summary = error and line(error_summary(error))  # a traceback has it at the end
+    summary = error and _wording(error_summary(error))  # a traceback has it at the end
     return "\n".join([folded(value["kind"]), folded(error[:TRIGGER_CHARS_MAX]), summary, task_input])
 
 
@@ -49,7 +49,19 @@ def of_input(start: bytes, title: str | None) -> str:
     if title and not own_title.startswith(title.removesuffix("…")):
         body = f"{own_title} {body}"
         own_title = title
-    return f"{line(own_title[:_INPUT_CHARS_MAX])}\t{line(body[:_INPUT_CHARS_MAX])}".strip()
+    return "\t".join(dict.fromkeys(map(_wording, (own_title, body)))).strip()
+
+
+def _wording(text: str) -> str:
+    """Normalize a text, except the identifiers, whose capitals mark their parts."""
+    return " ".join(
+        folded(word) if spaced(word) == word else word for word in line(text[:_INPUT_CHARS_MAX]).split()
+    )
+
+
+def wordings(text: str) -> set[str]:
+    """Return the normalized queries that match a stored text exactly."""
+    return {folded(part) for each in text.split("\n") for part in (each, *each.split("\t"))}
 
 
 def without_input(dead_end: str) -> str:

@@ -17,22 +17,12 @@ from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.data.files.rows import ChunkRow
-from tessera.features.data.recall import (
-    lookups,
-    similarity,
-    words,
-)
+from tessera.features.data.recall import lookups, reflex_texts, similarity, words
 from tessera.features.data.recall.index import DEAD_END, STEP
-from tessera.features.data.recall.models import (
-    DeadEnd,
-    MatchReflex,
-    Recalled,
-    ReflexMatch,
-)
-from tessera.features.data.recall.relevance import Text
+from tessera.features.data.recall.models import DeadEnd, MatchReflex, Recalled, ReflexMatch
 from tessera.features.data.recall.rows import ReflexRow
 from tessera.features.data.recall.similarity import Comparison
-from tessera.features.data.recall.terms import Term, parse
+from tessera.features.data.recall.terms import Role, Term, parse
 from tessera.features.data.records import dead_ends
 from tessera.storage.port import Transaction
 
@@ -74,12 +64,8 @@ def _similar(
     comparison = Comparison(request.query, [similarity.corrected(term, vocabulary) for term in terms])
     cosine = _dead_end_cosine if warns else _reflex_cosine
     query = words.folded(request.query)
-    return {
-        row.key: 1.0
-        if query in map(words.folded, row.text.split("\n"))
-        else similarity.score(cosine(comparison, row.text))
-        for row in rows
-    }
+    scores = {row.key: similarity.score(cosine(comparison, row.text)) for row in rows}
+    return scores | {row.key: 1.0 for row in rows if query in reflex_texts.wordings(row.text)}
 
 
 def _candidates(tx: Transaction, terms: Sequence[Term], **scope: object) -> set[ReflexRow]:
@@ -87,7 +73,7 @@ def _candidates(tx: Transaction, terms: Sequence[Term], **scope: object) -> set[
     rows: set[ReflexRow] = set()
     if any(term.is_known for term in terms):
         rows.update(tx.all("find_reflexes", terms=lookups.any_of(terms), **scope))
-    misspelt = [term.written for term in terms if similarity.may_be_misspelt(term)]
+    misspelt = [term.written for term in terms if term.role is Role.WORD and not term.is_known]
     trigrams = dict.fromkeys(word[at : at + 3] for word in misspelt for at in range(len(word) - 2))
     if 0 < len(trigrams) <= TRIGRAMS_MAX:
         rows.update(tx.all("find_reflexes_by_parts", parts=json_text([*trigrams]), **scope))
@@ -95,17 +81,17 @@ def _candidates(tx: Transaction, terms: Sequence[Term], **scope: object) -> set[
 
 
 def _reflex_cosine(comparison: Comparison, text: str) -> float:
-    return max(comparison.with_situation(Text(trigger)) for trigger in text.split("\n"))
+    return max(comparison.with_situation(trigger) for trigger in text.split("\n"))
 
 
 def _dead_end_cosine(comparison: Comparison, text: str) -> float:
     kind, *errors, task_input = text.split("\n")
     title = task_input.partition("\t")[0]
     return max(
-        comparison.with_kind(Text(kind)),
-        comparison.with_title(Text(title)),
-        comparison.with_input(Text(task_input)),
-        *(comparison.with_situation(Text(error)) for error in set(errors)),
+        comparison.with_kind(kind),
+        comparison.with_title(title),
+        comparison.with_input(task_input),
+        *(comparison.with_situation(error) for error in set(errors)),
     )
 
 

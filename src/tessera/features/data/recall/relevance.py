@@ -19,12 +19,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.features.data.recall import languages, words
-from tessera.features.data.recall.terms import Role, Term, meaningful
+from tessera.features.data.recall.terms import Role, Term, as_written, meaningful
 
 _SATURATION: Final = 1.2  # BM25's k1
 _LENGTH_EFFECT: Final = 0.75  # BM25's b
 _TITLE_WEIGHT: Final = 3
 _OTHER_FORM: Final = 0.8  # the value of an occurrence that differs from the query's spelling
+_NAME_WORDS_MAX: Final = 4  # a longer query is a question, whose exact words any long document may have
 _EXACT_LEAD: Final = 1.01
 _PHRASE_WEIGHT: Final = 0.3  # its words count as well
 _STOP_WORD_WEIGHT: Final = 0.05  # relative to the most common meaningful word
@@ -91,8 +92,8 @@ def weighed(terms: Sequence[Term], counts: Iterable[int], total: int) -> list[Te
     """Set the rarity of terms. `counts` says how many of `total` documents have each meaningful one."""
     found = []
     for term, count in zip(meaningful(terms), counts, strict=True):
-        rarity = math.log((max(total, count, 1) + 1) / (max(count, 1) + 0.5))
-        found.append(replace(term, rarity=rarity, is_known=count > 0))
+        rarity = math.log((max(total, 1) + 1) / (max(count, 1) + 0.5))
+        found.append(replace(term, rarity=rarity, documents=count))
     least = _STOP_WORD_WEIGHT * min((term.rarity for term in found), default=0)
     stop_words = [replace(term, rarity=least) for term in terms if term.role is Role.STOP_WORD]
     neighbours = pairwise(term for term in found if term.role is Role.WORD)
@@ -101,14 +102,14 @@ def weighed(terms: Sequence[Term], counts: Iterable[int], total: int) -> list[Te
 
 def _pair(first: Term, second: Term) -> Term:
     forms = tuple(f"{first.written} {form}" for form in second.forms)
-    return Term(
-        f"{first.written} {second.written}", forms, Role.PAIR, rarity=min(first.rarity, second.rarity)
-    )
+    rarity = min(first.rarity, second.rarity)
+    stress = min(first.stress, second.stress)
+    return Term(f"{first.written} {second.written}", forms, Role.PAIR, stress=stress, rarity=rarity)
 
 
 def weight(term: Term) -> float:
     """Return how much a match of a weighed term adds to a rank."""
-    return term.rarity * term.repeats * (_PHRASE_WEIGHT if term.role in (Role.COMPOUND, Role.PAIR) else 1)
+    return term.rarity * term.stress * (_PHRASE_WEIGHT if term.role in (Role.COMPOUND, Role.PAIR) else 1)
 
 
 def rank(terms: Sequence[Term], documents: Sequence[Document]) -> list[Ranked]:
@@ -139,7 +140,9 @@ def _spelling_preferred(
     matches: list[Ranked], terms: Sequence[Term], documents: Sequence[Document]
 ) -> list[Ranked]:
     """Among the documents with every word, let the best one that spells them as the query does rank first."""
-    written = [replace(term, forms=(term.written,)) for term in meaningful(terms)]
+    written = as_written(terms)
+    if sum(term.role is not Role.COMPOUND for term in written) > _NAME_WORDS_MAX:
+        return matches
     complete = [match for match in matches if match.share == 1]
     exact = {match for match in complete if all(map(documents[match.index].frequency, written))}
     if not exact:
@@ -162,4 +165,4 @@ def _share(found: Iterable[Term], terms: Sequence[Term]) -> float:
 
 def bounded_weight(term: Term) -> float:
     """Return a weight for computing shares, with which one rare word cannot outweigh all others."""
-    return 1 + min(term.rarity, _RARITY_MAX)
+    return (1 + min(term.rarity, _RARITY_MAX)) * min(term.stress, 1)

@@ -16,27 +16,16 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.data.files import buckets
 from tessera.features.data.files.rows import ChunkRow
-from tessera.features.data.recall import (
-    candidates,
-    file_ends,
-    lookups,
-    offsets,
-    relevance,
-    summaries,
-)
+from tessera.features.data.recall import candidates, file_ends, lookups, offsets, relevance, summaries
 from tessera.features.data.recall.index import IN_STORE
-from tessera.features.data.recall.models import (
-    Nouns,
-    NounScent,
-    SearchNouns,
-)
+from tessera.features.data.recall.models import Nouns, NounScent, SearchNouns
 from tessera.features.data.recall.relevance import Document, Ranked, Text
 from tessera.features.data.recall.rows import FoundNoun
 from tessera.features.data.recall.terms import Term, as_prefixes, parse
 from tessera.features.data.records import dead_ends
 from tessera.storage.port import Transaction
 
-_ON_TOPIC_SHARE: Final = 0.5  # a document with this much of the query precedes Tessera's own records
+_ON_TOPIC_SHARE: Final = 0.5  # with less of the query, a document never displaces Tessera's own records
 
 
 def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: SearchNouns) -> Nouns:
@@ -82,9 +71,12 @@ def _cause(row: FoundNoun) -> str | None:
 
 
 def _knowledge_first(rows: Sequence[FoundNoun], ranked: Sequence[Ranked]) -> list[Ranked]:
+    """Rank Tessera's own records after the other documents with every word, or else after the best one."""
     own = {index for index, row in enumerate(rows) if row.in_bucket == IN_STORE and is_own_store(row.place)}
     knowledge = [hit for hit in ranked if hit.index not in own]
-    ceiling = min((hit.score for hit in knowledge if hit.share >= _ON_TOPIC_SHARE), default=1.0)
+    on_topic = [hit for hit in knowledge if hit.share >= _ON_TOPIC_SHARE]
+    preceding = [hit for hit in on_topic if hit.share == 1] or on_topic[:1]
+    ceiling = min((hit.score for hit in preceding), default=1.0)
     lowered = [replace(hit, score=min(hit.score, ceiling)) for hit in ranked if hit.index in own]
     return sorted([*knowledge, *lowered], key=lambda hit: -hit.score)
 
@@ -96,7 +88,7 @@ def _result(tx: Transaction, row: FoundNoun, terms: Sequence[Term], score: float
     if excerpt.passage and (excerpt.skips_start or row.size > SLICE_BYTES_DEFAULT):
         first = _offset(tx, row, excerpt.passage)
     if first > SLICE_BYTES_DEFAULT // 2:  # a default read from the start may not reach the passage's end
-        summary = summaries.with_offset(row.title, summary, first)
+        summary = summaries.fitted(row.title, summaries.offset_mark(first) + summary)
     return NounScent(
         ref=f"{row.place}/{row.key}",
         store=None if row.in_bucket else row.place,

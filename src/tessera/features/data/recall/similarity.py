@@ -15,10 +15,12 @@ from msgspec.structs import replace
 from tessera.features.data.recall import words
 from tessera.features.data.recall.relevance import Text, bounded_weight
 from tessera.features.data.recall.stop_words import ROUTINE_WORDS
-from tessera.features.data.recall.terms import Role, Term
+from tessera.features.data.recall.terms import FRAME_STARTS, Role, Term
 
-_COSINE_MIN: Final = 0.36
+_COSINE_MIN: Final = 1 / 3
 _ONE_WORD_COSINE_MIN: Final = 0.6
+_SHORT_RARITY_MIN: Final = 2.5  # that of a word in one text of twelve
+_SAME_LETTERS_MIN: Final = 0.81
 _ROUTINE_WEIGHT: Final = 0.2
 _NOT_EXACT_MAX: Final = 0.99
 _MISSPELT_CHARS_MIN: Final = 4
@@ -30,32 +32,53 @@ class Comparison:
 
     def __init__(self, query: str, terms: Sequence[Term]) -> None:
         terms = [term for term in terms if term.role is Role.WORD]
-        self._squares = {term: bounded_weight(term) ** 2 * _importance(term.written) for term in terms}
-        self._whole = frozenset(terms)
-        self._title = self._terms_in(Text(query.strip().partition("\n")[0]))
-        self._sentences = {self._terms_in(Text(sentence)) for sentence in words.sentences(query)}
-        self._totals = {part: self._total(part) for part in (self._whole, self._title, *self._sentences)}
+        self._is_one_word = len(terms) == 1
+        self._title = words.folded(_first_line(query))
+        self._long = _Vector(query, terms)
+        # Common words in long texts are a template. In titles and errors, they are a frequent failure.
+        self._short = _Vector(
+            query, [replace(term, rarity=max(term.rarity, _SHORT_RARITY_MIN)) for term in terms]
+        )
 
-    def with_kind(self, text: Text) -> float:
+    def with_input(self, text: str) -> float:
+        """Compare with the whole input of a task."""
+        return self._long.overall(Text(text))
+
+    def with_title(self, text: str) -> float:
+        """Compare with a short text, which the query may also repeat with a few typos."""
+        from rapidfuzz.distance import OSA  # imported lazily: most programs never need it
+
+        letters = OSA.normalized_similarity(self._title, words.folded(text), score_cutoff=_SAME_LETTERS_MIN)
+        return max(self._short.overall(Text(text)), letters**2)
+
+    def with_kind(self, text: str) -> float:
         """Compare with a task's kind. Unrelated tasks share one, so a single word must be the whole query."""
-        return self.with_title(text) if text.length > 1 or len(self._whole) == 1 else 0
+        return self.with_title(text) if self._is_one_word or len(words.split(text)) > 1 else 0
 
-    def with_input(self, text: Text) -> float:
-        """Compare the whole query, and its first line, with a task's input."""
-        return self._best(text, {self._whole, self._title})
-
-    def with_title(self, text: Text) -> float:
-        """Compare with a short text. Nearly equal words match even if many failures made them common."""
-        shared = self._terms_in(text) & self._title
-        if len(_specific(shared)) <= 1:
-            return self.with_input(text)
-        overlap = len(shared) ** 2 / (len(self._title) * max(len(text.keywords), len(shared)))
-        return max(self.with_input(text), overlap)
-
-    def with_situation(self, text: Text) -> float:
+    def with_situation(self, text: str) -> float:
         """Compare with a trigger or an error, which any one sentence of the query may describe."""
         # Each sentence is another chance for a coincidence, so it must match more closely.
-        return max(self.with_title(text), self._best(text, self._sentences) ** 2)
+        return max(self.with_title(text), self._short.by_sentence(Text(text)) ** 2)
+
+
+class _Vector:
+    """The weights of a query's words."""
+
+    def __init__(self, query: str, terms: Sequence[Term]) -> None:
+        self._squares = {term: bounded_weight(term) ** 2 * _importance(term.written) for term in terms}
+        self._whole = frozenset(terms)
+        self._title = self._terms_in(Text(_first_line(query)))
+        prose = (each for each in words.sentences(query) if not each.startswith(FRAME_STARTS))
+        self._sentences = {self._terms_in(Text(sentence)) for sentence in prose}
+        self._totals = {part: self._total(part) for part in (self._whole, self._title, *self._sentences)}
+
+    def overall(self, text: Text) -> float:
+        """Return the cosine with the whole query or with its first line, whichever is higher."""
+        return self._best(text, {self._whole, self._title})
+
+    def by_sentence(self, text: Text) -> float:
+        """Return the highest cosine with a sentence of the query."""
+        return self._best(text, self._sentences)
 
     def _terms_in(self, text: Text) -> frozenset[Term]:
         return frozenset(filter(text.has, self._whole))
@@ -75,7 +98,7 @@ class Comparison:
         unshared = self._whole - shared or shared
         text_square = product + others * self._total(unshared) / _size(term.written for term in unshared)
         cosine = product / math.sqrt(self._totals[part] * text_square)
-        is_contained = shared == part or not others
+        is_contained = shared == self._whole or not others
         return cosine if len(_specific(shared)) > 1 or is_contained or cosine >= _ONE_WORD_COSINE_MIN else 0
 
 
@@ -84,19 +107,9 @@ def score(cosine: float) -> float:
     return round(min(math.sqrt(cosine), _NOT_EXACT_MAX), 4) if cosine >= _COSINE_MIN else 0
 
 
-def may_be_misspelt(term: Term) -> bool:
-    """Return True if a weighed term is a word that no text has, and is long enough to be corrected."""
-    return (
-        not term.is_known
-        and term.role is Role.WORD
-        and term.written.isalpha()
-        and len(term.written) >= _MISSPELT_CHARS_MIN
-    )
-
-
 def corrected(term: Term, vocabulary: Sequence[str]) -> Term:
-    """Let a term that may be misspelt also match the words of `vocabulary` that are closest to it."""
-    if not may_be_misspelt(term):
+    """Let a word that no text has match the closest words of `vocabulary`, and those that it abbreviates."""
+    if term.is_known or not term.written.isalpha() or len(term.written) < _MISSPELT_CHARS_MIN:
         return term
     from rapidfuzz import process  # imported lazily: most programs never need it
     from rapidfuzz.distance import OSA
@@ -105,11 +118,15 @@ def corrected(term: Term, vocabulary: Sequence[str]) -> Term:
     close = process.extract(term.written, vocabulary, scorer=OSA.distance, score_cutoff=2 if is_long else 1)
     # With another first letter, a short word is usually a different word: `mode` and `code`.
     spellings = [word for word, _, _ in close if is_long or word[0] == term.written[0]]
-    return replace(term, forms=(*term.forms, *spellings))
+    return replace(term, forms=(*term.forms, *spellings, f"{term.written}*"))
+
+
+def _first_line(query: str) -> str:
+    return query.strip().partition("\n")[0]
 
 
 def _specific(terms: Iterable[Term]) -> list[Term]:
-    return [term for term in terms if term.written not in ROUTINE_WORDS]
+    return [term for term in terms if _importance(term.written) == 1]
 
 
 def _size(keywords: Iterable[str]) -> float:
@@ -117,4 +134,5 @@ def _size(keywords: Iterable[str]) -> float:
 
 
 def _importance(word: str) -> float:
-    return _ROUTINE_WEIGHT if word in ROUTINE_WORDS else 1
+    is_digit = len(word) == 1 and word.isdigit()  # as in a numbered list, or an exit code
+    return _ROUTINE_WEIGHT if is_digit or word in ROUTINE_WORDS else 1

@@ -36,29 +36,40 @@ on conflict (noun) do update set step = excluded.step, dead_end = excluded.dead_
 -- row: Scalar
 -- Count all entries (by an estimate above 2,000), and then those with each of the terms that `lookups.py` encodes.
 -- Here and below, tombstones are limited to `queues`, a JSON array of names, unless that is null.
-select value from (
-  select -1 as place, case when count(*) < 2000 then count(*)
-    else (select greatest(reltuples, 2000)::bigint from pg_class where oid = 'nouns'::regclass) end as value
+-- Counting reads every match from the table, so a large store estimates its frequent terms from a sample.
+with total as materialized (
+  select case when count(*) < 2000 then count(*)
+    else (select greatest(reltuples, 2000)::bigint from pg_class where oid = 'nouns'::regclass) end as entries
   from (select noun from nouns order by noun limit 2000) f
+), sample as materialized (
+  select strip(words) as words from nouns_words tablesample system ((select 1e5 / greatest(entries, 1000) from total)) repeatable (0)
+)
+select value from (
+  select -1 as place, entries as value from total
   union all
-  select t.place, (select count(*) from nouns_words w where w.words @@ t.tsquery and (cast(:queues as text) is null or (
-    select n.in_bucket = 1 or n.place <> 'negative.knowledge' or (
-      select substring(d.value from '"queue":"([^"]*)"') from records d
-      where d.store = n.place and d.key = n.key and d.version = n.version
-    ) in (select json_array_elements_text(cast(:queues as json))) from nouns n where n.noun = w.noun)))
-  from rows from (json_to_recordset(cast(:terms as json)) as (tsquery tsquery)) with ordinality t (tsquery, place)
+  select t.place, coalesce(
+    case when entries > 10000 then (select count(*) * entries / 1000 from sample where words @@ t.tsquery having count(*) >= 10) end,
+    (select count(*) from nouns_words w where w.words @@ t.tsquery and (cast(:queues as text) is null or (
+      select n.in_bucket = 1 or n.place <> 'negative.knowledge' or (
+        select substring(d.value from '"queue":"([^"]*)"') from records d
+        where d.store = n.place and d.key = n.key and d.version = n.version
+      ) in (select json_array_elements_text(cast(:queues as json))) from nouns n where n.noun = w.noun))))
+  from total, rows from (json_to_recordset(cast(:terms as json)) as (tsquery tsquery)) with ordinality t (tsquery, place)
 ) c order by place;
 
 -- name: find_nouns
 -- row: Candidate
 -- Find records and objects with any of the terms. `own` selects (1) or excludes (0) the records in `own_stores`.
 -- `ts_rank` ignores rarity, so each term is ranked alone and weighted. The sum approximates BM25.
+with terms as materialized (
+  select tsquery, weight, minor from json_to_recordset(cast(:terms as json)) t (tsquery tsquery, weight real, minor boolean))
 select n.noun, octet_length(n.text) as size, o.is_own
 from (
-  select w.noun, sum(t.weight * ts_rank(array[0.5, 0.5, 0.5, 1.0]::real[], w.words, t.tsquery) / cbrt(20 + length(w.words))) as rank
-  from json_to_recordset(cast(:terms as json)) t (tsquery tsquery, weight real),
-    lateral (select noun, words from nouns_words where words @@ t.tsquery offset 0) w
-  group by w.noun order by rank desc, w.noun
+  select noun, (
+    select sum(t.weight * ts_rank(array[0.5, 0.5, 0.5, 1.0]::real[], words, t.tsquery)) from terms t where words @@ t.tsquery
+  ) / cbrt(20 + length(words)) as rank
+  from nouns_words where words @@ (select string_agg(tsquery::text, ' | ')::tsquery from terms where minor is not true)
+  order by rank desc, noun
 ) w, lateral (select in_bucket, place, key, version, noun, text from nouns where noun = w.noun offset 0) n,
   lateral (select (n.in_bucket = 0 and cast(:own_stores as jsonb) @> to_jsonb(n.place))::integer as is_own) o
 where (cast(:anywhere as bigint) = 1 or (n.in_bucket = 0 and n.place = :store)

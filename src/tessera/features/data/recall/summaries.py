@@ -16,7 +16,7 @@ SCENT_TOKENS_MAX: Final = 150  # a search result's title and summary together
 SCENT_TOKEN_BYTES: Final = 4
 
 _BYTES_MAX: Final = SCENT_TOKENS_MAX * SCENT_TOKEN_BYTES
-_MARKS_BYTES: Final = len("[byte 16777216] … ".encode())
+_MARKS_BYTES: Final = len("[byte 16777216] … …".encode())
 
 
 class Excerpt(Struct, frozen=True):
@@ -33,19 +33,25 @@ def excerpt(title: str, text: str, terms: Sequence[Term]) -> Excerpt:
     text = text.strip()
     terms = list(filter(Text(text).has, terms))
     if not meaningful(terms):
-        return Excerpt(cut(text, room))
+        return Excerpt(fitted(title, text))
     start, passage = _best_passage(text, terms, room - _MARKS_BYTES)
     spare = room - _MARKS_BYTES - len(passage.encode())
     if len(text[:start].encode()) <= spare // 2 or len(text.encode()) <= room:
-        return Excerpt(cut(text, room), passage.strip())
+        return Excerpt(fitted(title, text), passage.strip())
     following = len(text[start + len(passage) :].encode())
     before = _last_words(text[:start], max(spare // 3, spare - following))
-    return Excerpt(cut(f"… {before}{text[start:]}", room), passage.strip(), skips_start=True)
+    return Excerpt(fitted(title, f"… {before}{text[start:]}"), passage.strip(), skips_start=True)
 
 
-def with_offset(title: str, summary: str, first: int) -> str:
-    """Name the passage's offset in its summary, for the MCP tools, whose fields cannot change."""
-    return cut(f"[byte {first}] {summary}", _BYTES_MAX - len(title.encode()))
+def fitted(title: str, text: str) -> str:
+    """Shorten a text to what fits beside a title."""
+    room = _BYTES_MAX - len(title.encode())
+    return text if len(text.encode()) <= room else cut(text, room - len("…".encode())) + "…"
+
+
+def offset_mark(first: int) -> str:
+    """Return the start of a summary that names its offset, for the MCP tools, whose fields cannot change."""
+    return f"[byte {first}] "
 
 
 def tokens(title: str, summary: str) -> int:
@@ -55,12 +61,21 @@ def tokens(title: str, summary: str) -> int:
 
 def _best_passage(text: str, terms: Sequence[Term], room: int) -> tuple[int, str]:
     """Return the position and text of the first passage with the highest weight of terms."""
-    weights = {term: relevance.weight(term) for term in terms}
-
-    def weight_of(passage: tuple[int, str]) -> float:
-        return sum(weights[term] for term in filter(Text(passage[1]).has, terms))
-
-    return max(_passages(text, room), key=weight_of)
+    weighed = [(term, relevance.weight(term)) for term in terms]
+    attainable = sum(weight for _, weight in weighed)
+    best = (0, "")
+    best_weight = 0.0
+    for start, passage in _passages(text, room):
+        plain = words.normalized(passage)
+        if sum(weight for term, weight in weighed if term.root in plain) <= best_weight:
+            continue  # most lines of a log need not be split into words
+        has = Text(passage).has
+        if (total := sum(weight for term, weight in weighed if has(term))) > best_weight:
+            best = (start, passage)
+            best_weight = total
+        if total == attainable:
+            break
+    return best
 
 
 def _passages(text: str, room: int) -> Iterator[tuple[int, str]]:

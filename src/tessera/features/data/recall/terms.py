@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from functools import cached_property
+from textwrap import dedent
 from typing import Final
 
 from msgspec import Struct
@@ -16,6 +17,9 @@ from tessera.features.data.recall import languages, words
 
 TERMS_MAX: Final = 256  # a longer query loses its middle, because a traceback ends with its error
 _COMPOUND_WORDS_MAX: Final = 8
+# Stack frames and source excerpts are indented. They have most of an error's words, but not its meaning.
+FRAME_STARTS: Final = ("  ", "\t", "Traceback (")
+_FRAME_STRESS: Final = 0.2
 
 
 class Role(Enum):
@@ -34,18 +38,23 @@ class Term(Struct, frozen=True, dict=True, cache_hash=True):
         written: The normalized text of the term.
         forms: The words or phrases that match it. A prefix ends with `*`.
         within: The identifier that the term is a part of. `GitHub` must also fully match `github`.
-        repeats: How often one line of the query has it. What every line of a traceback has is not stressed.
+        stress: How often one line of the query has it. It is below 1 if only stack frames do.
         rarity: Its inverse document frequency, once `relevance.weighed` has set it.
-        is_known: False if no document has it.
+        documents: How many documents have it.
     """
 
     written: str
     forms: tuple[str, ...]
     role: Role = Role.WORD
     within: str = ""
-    repeats: int = 1
+    stress: float = 1
     rarity: float = 0.0
-    is_known: bool = False
+    documents: int = 0
+
+    @property
+    def is_known(self) -> bool:
+        """True if any document has the term."""
+        return self.documents > 0
 
     @cached_property
     def root(self) -> str:
@@ -60,13 +69,14 @@ def parse(query: str) -> list[Term]:
     if query.isupper() and " " in query:  # emphasis, rather than acronyms
         query = query.lower()
     found: dict[tuple[str, ...], Term] = {}
-    repeats = Counter[tuple[str, ...]]()
-    for line in query.splitlines():
+    for line in dedent(query).splitlines():
         in_line = [term for chunk in line.split() for term in _of_chunk(chunk, language)]
-        repeats |= Counter(term.forms for term in in_line)
+        repeats = Counter(term.forms for term in in_line)
         for term in in_line:
-            found.setdefault(term.forms, term)
-    terms = [replace(term, repeats=repeats[forms]) for forms, term in found.items()]
+            stress = _FRAME_STRESS if line.startswith(FRAME_STARTS) else repeats[term.forms]
+            if term.forms not in found or stress > found[term.forms].stress:
+                found[term.forms] = replace(term, stress=stress)
+    terms = list(found.values())
     del terms[TERMS_MAX // 2 : -TERMS_MAX // 2]
     if not meaningful(terms):
         return [replace(term, role=Role.WORD) for term in terms]
@@ -76,6 +86,11 @@ def parse(query: str) -> list[Term]:
 def meaningful(terms: Sequence[Term]) -> list[Term]:
     """Return the terms that are looked up in the index."""
     return [term for term in terms if term.role in (Role.WORD, Role.COMPOUND)]
+
+
+def as_written(terms: Sequence[Term]) -> list[Term]:
+    """Return terms that match only the query's own spelling, including its stop words."""
+    return [replace(term, forms=(term.written,)) for term in terms if term.role is not Role.PAIR]
 
 
 def as_prefixes(terms: Sequence[Term]) -> list[Term]:
@@ -114,7 +129,7 @@ def _of_identifier(identifier: str, language: str) -> Iterator[Term]:
         return
     parts = words.spaced(identifier).split()
     for part in filter(words.normalized, parts):  # a lone accent is normalized to nothing
-        yield replace(_of_word(part, language), within=whole if len(parts) > 1 else "")
+        yield replace(_of_word(part, language), within=f"{whole}*" if len(parts) > 1 else "")
     if len(parts) > 1:
         yield Term(whole, (whole,), Role.COMPOUND)
 
