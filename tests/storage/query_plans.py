@@ -25,6 +25,7 @@ SEARCHES = {name for name in STATEMENTS if name.startswith("find_")}
 def walked(plan: dict[str, Any], stops: bool = False) -> Iterator[str]:
     """Yield the growing tables that a plan scans in full, except directly under a limit."""
     reads = plan.get("Relation Name") in GROWING and plan["Node Type"].endswith("Scan")
+    stops |= plan["Node Type"] == "Sample Scan"
     walks = reads and not {"Index Cond", "Recheck Cond"} & plan.keys() and not stops
     if walks and plan.get("Index Name") not in OPEN:
         yield f"{plan['Relation Name']} by {plan.get('Index Name', 'no index')}"

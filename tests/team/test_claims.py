@@ -158,9 +158,11 @@ def test_a_thousand_failed_children_are_summarized_and_keep_their_titles(store, 
 
     assert [each["id"].partition(" and ")[2] for each in entries(lease)] == ["7 more", "7 more", "977 more"]
     assert entries(lease, "lessons") == []
-    assert [each["title"] for each in read(agent, lease, "children")] == [
-        f"{TASK}, part {n}" for n in range(1_000)
-    ]
+    children = read(agent, lease, "children")
+    assert (len(children), "title" in children[0]) == (1_000, False)
+    chunk = agent.result("read", **held(lease), part="children")
+    assert f'Title of {children[9]["task_id"]}: "{TASK}, part 9"' in chunk.further_text
+    assert len(chunk.text + chunk.further_text) < 11_500
     agent.call("submit", **held(lease), output="done")
     assert agent.result("read", **held(lease), part="children").is_error
 
@@ -188,7 +190,7 @@ def test_on_default_settings_a_failure_warns_only_similar_tasks(cluster, store, 
             agent.call("submit", **lease, ok=False, error=ERROR)
 
     store.put_record(
-        REFLEXES, "r", {"trigger": "rotate the signing keys", "step": "Use password=hunter2hunter2"}
+        REFLEXES, "r", {"trigger": "rotate the signing keys", "step": "Set DB_PASSWORD=postgres"}
     )
     lead = machine.start(ignores)
     first = machine.start(fails)
@@ -202,7 +204,7 @@ def test_on_default_settings_a_failure_warns_only_similar_tasks(cluster, store, 
     reflex, dead_end = entries(lease, "lessons")
 
     assert (dead_end["task"], dead_end["error"]) == (TASK, ERROR)
-    assert "hunter2" not in reflex["step"]
+    assert reflex["step"] == "Set DB_PASSWORD=postgres"
     assert "call search with its error" in lease["notes"][0]
     assert "notes" not in second.call("claim")["lease"]
     assert ERROR in second.call("search", ref=dead_end["ref"])
@@ -244,6 +246,7 @@ def test_a_lite_claim_lists_its_notes_to_read(cluster, store, machine):
     agent.call("release", **held(claim("2")), reason="No access")
     third = claim("3")
     text = agent.result("read", **held(third), part="notes").further_text
+    assert agent.result("read", **held(third), part="notes").further_text == text
 
     assert (first["to_read"], list(third["to_read"]), third.keys()) == ({}, ["notes"], first.keys())
     assert [each["reason"] for each in entries({"notes": [text]})] == [ERROR, "Released this task: No access"]

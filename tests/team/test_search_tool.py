@@ -13,7 +13,7 @@ from mcp.client.stdio import stdio_client
 import tessera
 from tessera.errors import InvalidRequest, NotFound
 from tessera.features.search import scan
-from tessera.team.tools import search_tool
+from tessera.team.tools import hit_texts, search_tool
 from tests.features.search.scene import ANSWERS, fill, finish
 from tests.service.running import serving
 
@@ -94,3 +94,17 @@ def test_wrong_refs_are_errors(store, lease):
     for ref in ("", "t", "result:t", "result:", "note:", "note:n", "feed_item:f/x", "feed_item:f/1", "s/a:b"):
         with pytest.raises((InvalidRequest, NotFound)):
             call(store, ref=ref)
+
+
+def test_reading_hides_an_inputs_secret_and_one_that_a_slice_divides(tmp_path):
+    with tessera.open(tmp_path / "secrets.db") as store:
+        store.define_queue("q")
+        store.enqueue(queue="q", kind="k", brief={"password": "hunter2hunter2"}, task_id="t")
+        note = store.note("login with hunter2hunter2 refused", task_id="t")
+        store.put_object("nouns", "log", f"{'é' * 2_040} ghp_{'Zq7' * 12} end".encode())
+
+        assert hit_texts.read(store, f"note:{note.note_id}", 0).text == "login with [redacted] refused"
+        start = hit_texts.read(store, "file:nouns/log", 0)
+        rest = hit_texts.read(store, "file:nouns/log", start.next)
+        assert "Zq7" not in start.text + rest.text
+        assert (rest.text[-4:], rest.next) == (" end", None)

@@ -275,7 +275,7 @@ def test_alerts_that_a_release_left_and_undeliverable_tasks_are_erased(harness, 
                 "insert into inbox values (null, ?, ?, null, 0, null, 'no queue')", (tenant, payload)
             )
     expire(harness)
-    assert tables_with(harness, "private") == {"alerts", "inbox"}
+    assert tables_with(harness, "private") == {"alerts", "inbox", "reflexes_words_data"}  # until a purge
     store.erase_tasks(labels=ACME)
     assert tables_with(harness, "private") == set()
     assert tables_with(harness, "unrelated") == {"inbox"}

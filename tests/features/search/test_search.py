@@ -182,3 +182,10 @@ def test_a_workspace_keeps_its_results_and_its_keys_see_no_inputs(harness, store
     assert refs(own, "lanterns") == []
     assert "anterns" not in repr(own.search("vinegar"))
     assert refs(agents_key(store, "ws_b"), "vinegar") == refs(harness.key(scopes=["store"]), "vinegar") == []
+
+
+def test_failures_without_an_error_are_not_one_cause(store):
+    for task_id in ("resize", "email"):
+        store.enqueue(queue="q", kind="k", brief={"do": f"{task_id} ocelots"}, task_id=task_id)
+        store.submit(task_id, store.claim("q", "w").fencing_token, None, task_id, ok=False, retry=False)
+    assert len(refs(store, "ocelot")) == 2

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.usefixtures("new_interpreters")
 # Internal modules whose mechanisms were replaced.
 REMOVED = {
     "tessera.durable.inputs.dataflow",
+    "tessera.features.data.recall.index_words",
     "tessera.plans.formats.markdown.background",
     "tessera.plans.formats.markdown.openspec",
     "tessera.plans.formats.markdown.ralph",

@@ -115,6 +115,7 @@ def _one_per_cause(
             if any(member.state == DONE for member in lineages.members(row.serial)):
                 continue
             marks |= {lineages.original_id(row), reported[row.serial]}
+        marks.discard(cause_of(None))  # failures without an error need not be related
         if seen.isdisjoint(marks):
             yield tombstone
         seen |= marks

@@ -60,7 +60,7 @@ def _reflexes(store: Tessera, matches: Sequence[ReflexMatch]) -> Iterator[Entry]
                     "ref": f"{REFLEXES}/{reflex.key}",
                     "saved": record.created_at[:10],
                     "when": excerpt(trigger, LABEL_CHARS_MAX),
-                    "step": excerpt(step),
+                    "step": untrusted.fitted(step),  # redaction would break a saved command
                 }
 
 

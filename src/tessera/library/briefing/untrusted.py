@@ -31,12 +31,16 @@ def as_text(value: Any) -> str:
 
 
 def excerpt(value: Any, chars: int = VALUE_CHARS_MAX) -> Any:
-    """Redact a value. If it takes more than `chars` characters when quoted, keep its text's start and end."""
-    original = as_text(value)
-    text = redact(original)
-    whole = value if text == original else text
-    if len(text) <= chars and len(_quoted(whole)) <= chars:
-        return whole
+    """Redact a value, and shorten it to `chars` characters."""
+    text = redact(as_text(value))
+    return fitted(value if text == as_text(value) else text, chars)
+
+
+def fitted(value: Any, chars: int = VALUE_CHARS_MAX) -> Any:
+    """Return a value if it takes at most `chars` characters when quoted, or else its text's start and end."""
+    text = as_text(value)
+    if len(text) <= chars and len(_quoted(value)) <= chars:
+        return value
     third = min(chars, len(text)) // 3  # the end gets more, because a traceback or a log has its cause there
     while len(_quoted(ends := f"{text[:third]} […] {text[-2 * third :]}")) > chars:
         third = third * 9 // 10

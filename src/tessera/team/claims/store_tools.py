@@ -16,9 +16,8 @@ from tessera.mcp.tool_catalog import Execute, Tool
 from tessera.mcp.tool_server import Form
 from tessera.models import Claimed, Lease
 from tessera.team import notices
-from tessera.team.claims import lookups
+from tessera.team.claims import lookups, titles
 from tessera.team.claims.briefing import Briefing
-from tessera.team.claims.titles import TitledReads
 from tessera.team.tools import tool_sets
 
 RESULT_BYTES_MAX: Final = 11_400  # Codex shows 12,000, and news may follow
@@ -30,7 +29,7 @@ class StoreTools:
 
     def __init__(self, form: Form, execute: Execute, store: Callable[[], Tessera]) -> None:
         self._form = form
-        self._execute = TitledReads(execute).execute
+        self._execute = execute
         self._store = store
         self._to_read: dict[str, list[str]] = {}  # the briefings of lite claims, by task id
 
@@ -39,8 +38,12 @@ class StoreTools:
         if name in ("claim", "claim_next"):
             return await self._claim(name, arguments)
         result = await tool_sets.call(self._form, name, arguments, self._execute)
-        if name == "read" and not result.is_error and arguments["part"] == "notes":
-            return notices.attach(name, result, self._to_read.pop(arguments["task_id"], []))
+        if name != "read" or result.is_error:
+            return result
+        if arguments["part"] == "notes":
+            return notices.attach(name, result, self._to_read.get(arguments["task_id"], []))
+        if arguments["part"] in ("children", "dependencies"):
+            return notices.attach(name, result, await titles.in_chunk(result.text or "", self._execute))
         return result
 
     async def _claim(self, name: str, arguments: dict[str, Any]) -> Result:

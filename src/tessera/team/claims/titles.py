@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
-import msgspec
-from msgspec import Raw
-
+from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_MAX
-from tessera.core.models import SLICE_BYTES_MAX
-from tessera.features.queue.leasing.read_lease import chunk_of
-from tessera.features.queue.models import ReadLease
+from tessera.core.text import text_sizes
 from tessera.library.briefing.failures import UNREADABLE
-from tessera.mcp.tool_catalog import Execute, Tool, internal
+from tessera.mcp.tool_catalog import Execute, internal
 from tessera.team.claims import lookups
 
-_PARTS: Final = ("children", "dependencies")
+LISTED_BYTES_MAX: Final = 3_000  # beside a chunk, within the 12,000 that Codex shows
+_OUTCOME: Final = re.compile(r'\{"task_id":"([^"]+)","kind":')
 
 
 async def titles_of(task_ids: Sequence[str], execute: Execute) -> dict[str, str]:
@@ -35,41 +33,10 @@ async def titles_of(task_ids: Sequence[str], execute: Execute) -> dict[str, str]
     return titles
 
 
-class TitledReads:
-    """Runs one agent's operations, and adds the titles to the lists that were too large for its claim."""
-
-    def __init__(self, execute: Execute) -> None:
-        self._execute = execute
-        self._lease = ("", 0)  # the task and token of the last read
-        self._parts: dict[str, bytes] = {}  # kept, so that all chunks come from one text
-
-    async def execute(self, tool: Tool, arguments: dict[str, Any]) -> Any:
-        """Run a tool's operation."""
-        if tool.row.name != "read_lease" or arguments.get("part") not in _PARTS:
-            return await self._execute(tool, arguments)
-        request = tool.ask(arguments)[0]
-        assert isinstance(request, ReadLease)
-        await self._execute(tool, {**arguments, "first": 0})  # only the lease's holder may read
-        if self._lease != (request.task_id, request.fencing_token):
-            self._lease = request.task_id, request.fencing_token
-            self._parts = {}
-        parts = self._parts  # a concurrent read may replace it
-        if request.part not in parts:
-            parts[request.part] = await self._titled(await self._whole(tool, arguments))
-        return chunk_of(parts[request.part], request)
-
-    async def _whole(self, tool: Tool, arguments: dict[str, Any]) -> str:
-        texts = []
-        first: int | None = 0
-        while first is not None:
-            chunk = await self._execute(tool, {**arguments, "first": first, "length": SLICE_BYTES_MAX})
-            texts.append(chunk.text)
-            first = chunk.next
-        return "".join(texts)
-
-    async def _titled(self, document: str) -> bytes:
-        outcomes = msgspec.json.decode(document, type=list[dict[str, Raw]])
-        task_ids = [msgspec.json.decode(each["task_id"]) for each in outcomes]
-        titles = await titles_of(task_ids, self._execute)
-        pairs = zip(task_ids, outcomes, strict=True)
-        return msgspec.json.encode([{"title": titles.get(task_id, ""), **each} for task_id, each in pairs])
+async def in_chunk(chunk: str, execute: Execute) -> list[str]:
+    """Return lines with the titles of the children or dependencies that start in a chunk of their JSON."""
+    task_ids = _OUTCOME.findall(chunk)
+    titles = await titles_of(task_ids, execute)
+    lines = [f"Title of {each}: {json_text(titles[each])}" for each in task_ids if titles.get(each)]
+    shown = text_sizes.fitting((len(line.encode()) + 1 for line in lines), LISTED_BYTES_MAX)
+    return lines if shown == len(lines) else [*lines[:shown], "For all titles, read with a smaller length."]

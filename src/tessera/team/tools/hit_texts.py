@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.models import SearchHit
 
+_CONTEXT_BYTES: Final = 4 << 10
+_CHARACTER_BYTES_MAX: Final = 4
 _RECORD_KINDS: Final = ("record", "reflex", "dead_end")
 
 
@@ -43,7 +45,7 @@ def read(store: Tessera, ref: str, first: int) -> Part:
         case "result":
             return _slice(_result(store, name), first)
         case "note":
-            return _slice(store.notes(note_id=name).notes[0].text, first)
+            return _note(store, name, first)
         case "feed_item":
             return _slice(_feed_item(store, name), first)
         case "file":
@@ -59,8 +61,24 @@ def read(store: Tessera, ref: str, first: int) -> Part:
 
 
 def _noun(store: Tessera, ref: str, first: int, home: str) -> Part:
-    part = store.read_noun(ref, first, home=home)
-    return Part(redaction.redact(part.text), part.next)
+    """Read a slice with the text around it, so that a secret at either end is recognized."""
+    before = _preceding(store, ref, first, home)
+    rest = store.read_noun(ref, first, SLICE_BYTES_DEFAULT + _CONTEXT_BYTES, home=home).text
+    start = len(before.encode())
+    part = _slice(before + rest, start)
+    return Part(part.text, part.next and part.next + first - start)
+
+
+def _preceding(store: Tessera, ref: str, first: int, home: str) -> str:
+    for start in range(max(first - _CONTEXT_BYTES, 0), first)[:_CHARACTER_BYTES_MAX]:
+        with suppress(InvalidRequest):  # the offset is inside a character
+            return store.read_noun(ref, start, first - start, home=home).text
+    return ""
+
+
+def _note(store: Tessera, note_id: str, first: int) -> Part:
+    note = store.notes(note_id=note_id).notes[0]
+    return _slice(note.text, first, json_text(store.task(note.task_id).brief) if note.task_id else "")
 
 
 def _result(store: Tessera, task_id: str) -> str:
@@ -97,11 +115,11 @@ def _feed_item(store: Tessera, ref: str) -> str:
     raise NotFound("the feed item does not exist")
 
 
-def _slice(text: str, first: int) -> Part:
+def _slice(text: str, first: int, brief: str = "") -> Part:
     data = text.encode()
     part = text_slices.decode_slice(data[first:], SLICE_BYTES_DEFAULT, first)
     start = len(data[:first].decode())
-    secrets = redaction.Redactor(redaction.secrets_in(text), by_context=True).spans(text)
+    secrets = redaction.Redactor(redaction.secrets_in(f"{brief}\n{text}"), by_context=True).spans(text)
     shown = redaction.excerpt(text, secrets, start, start + len(part))
     end = first + len(part.encode())
     return Part(redaction.redact(shown), end if end < len(data) else None)

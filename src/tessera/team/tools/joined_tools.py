@@ -19,6 +19,7 @@ from tessera.mcp.short_tools import Claimed, CompactLease, Row, ShortTool, short
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken
 from tessera.team.claims.titles import titles_of
 
+TITLES_MAX: Final = 100  # of children and dependencies; more would push them out of the claim
 QUOTED_CHARS_MAX: Final = 60
 _AGENT: Final = re.compile(r"[\w-]+\.[\w-]+-[a-z]+-\d+|.* \(MCP\)")  # a joined agent, or any on a store file
 _STOP: Final = "No task is ready. End your turn: you will be woken when one is."
@@ -49,7 +50,8 @@ async def _claimed(response: Any, arguments: dict[str, Any], execute: Execute) -
         backlog: Claimed = await short_tools.with_backlog(response, arguments, execute)
         return JoinedClaim(None, _WAIT if backlog.leased or backlog.waiting else _DONE)
     related = [each.task_id for each in (*response.children, *response.dependencies)]
-    lease = short_tools.compact_lease(response, await titles_of(related, execute))
+    titles = await titles_of(related, execute) if len(related) <= TITLES_MAX else {}
+    lease = short_tools.compact_lease(response, titles)
     if authors := _authors(response.handover.questions if response.handover else []):
         lease = structs.replace(lease, notes=[*(lease.notes or ()), *authors])
     return JoinedClaim(lease)

@@ -52,10 +52,10 @@ def test_a_title_and_the_end_of_an_error_match_however_long_the_rest_is(store):
 
 def test_tracebacks_are_compared_by_their_errors(store):
     fail(store, "quota", {}, f"{TRACEBACK}OSError: disk quota exceeded")
-    fail(store, "exit", {}, "exit 1")
+    fail(store, "exit", {}, "exit 10")
     assert warned(store, f"{TRACEBACK}ZeroDivisionError: division by zero") == []
     assert warned(store, f"{TRACEBACK}OSError: the quota was exceeded") == ["quota"]
-    assert warned(store, "Fix the login\n1. Open the page.\n2. Sign in.") == []
+    assert warned(store, "Fix the login\n9. Open the page.\n10. Sign in.") == []
 
 
 def test_many_equal_failures_still_warn(store):
@@ -75,6 +75,7 @@ def test_a_reflex_needs_meaningful_words(store):
 
     assert matched("Add a dark mode option") == matched("Add tests") == []
     assert matched(f"{OTHER_PROJECT[1]} This needs database migrations. {ENDING}") == [("schema", False)]
+    assert matched(f"{OTHER_PROJECT[1]}\n    - add a database migration\n{ENDING}") == [("schema", False)]
     assert matched("databse migraton") == [("schema", False)]
     assert matched("the user profile is hanging") == [("profile", False)]
     assert matched("getuserprofile HANGS") == [("profile", True)]

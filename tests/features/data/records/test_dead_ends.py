@@ -8,7 +8,7 @@ import pytest
 import tessera
 from tessera.core.errors import NotFound
 from tessera.core.names import TOMBSTONES
-from tessera.features.data.recall import search
+from tessera.features.data.recall import candidates, reflexes
 from tessera.testing_postgres import database
 from tests.system.cloudflare.databases import Databases
 
@@ -76,11 +76,12 @@ def test_pages_are_full_and_their_cursors_name_no_other_task(limited):
 
 
 def test_better_matches_in_other_queues_take_no_places(limited, monkeypatch):
-    monkeypatch.setattr(search, "SIMILARITY_CANDIDATES_MAX", 2)
+    monkeypatch.setattr(reflexes, "CANDIDATES_MIN", 2)
+    monkeypatch.setattr(candidates, "SPARE_CANDIDATES", 0)
     found = limited.search_nouns("invoice rejected", limit=2)
     assert {noun.ref for noun in found} == {f"{TOMBSTONES}/a1", f"{TOMBSTONES}/c"}
     for query in ("invoice rejected", "invoise rejectd"):
-        assert {warning.task_id for warning in limited.match_reflex(query).warnings} == {"a1", "c"}
+        assert {warning.task_id for warning in limited.match_reflex(query, limit=2).warnings} == {"a1", "c"}
 
 
 def test_another_queues_words_do_not_affect_a_search(limited):

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from tessera.features.data.recall import words
 from tessera.features.data.recall.relevance import Text, bounded_weight
 from tessera.features.data.recall.stop_words import ROUTINE_WORDS
-from tessera.features.data.recall.terms import FRAME_STARTS, Role, Term
+from tessera.features.data.recall.terms import Role, Term, without_frames
 
 _COSINE_MIN: Final = 1 / 3
 _ONE_WORD_COSINE_MIN: Final = 0.6
@@ -32,7 +32,7 @@ class Comparison:
 
     def __init__(self, query: str, terms: Sequence[Term]) -> None:
         terms = [term for term in terms if term.role is Role.WORD]
-        self._is_one_word = len(terms) == 1
+        self._length = len(terms)
         self._title = words.folded(_first_line(query))
         self._long = _Vector(query, terms)
         # Common words in long texts are a template. In titles and errors, they are a frequent failure.
@@ -52,8 +52,8 @@ class Comparison:
         return max(self._short.overall(Text(text)), letters**2)
 
     def with_kind(self, text: str) -> float:
-        """Compare with a task's kind. Unrelated tasks share one, so a single word must be the whole query."""
-        return self.with_title(text) if self._is_one_word or len(words.split(text)) > 1 else 0
+        """Compare with a task's kind. Unrelated tasks share one, so it must be the whole query."""
+        return self.with_title(text) if self._length <= len(words.split(text)) else 0
 
     def with_situation(self, text: str) -> float:
         """Compare with a trigger or an error, which any one sentence of the query may describe."""
@@ -68,7 +68,7 @@ class _Vector:
         self._squares = {term: bounded_weight(term) ** 2 * _importance(term.written) for term in terms}
         self._whole = frozenset(terms)
         self._title = self._terms_in(Text(_first_line(query)))
-        prose = (each for each in words.sentences(query) if not each.startswith(FRAME_STARTS))
+        prose = words.sentences(without_frames(query))
         self._sentences = {self._terms_in(Text(sentence)) for sentence in prose}
         self._totals = {part: self._total(part) for part in (self._whole, self._title, *self._sentences)}
 
@@ -99,7 +99,8 @@ class _Vector:
         text_square = product + others * self._total(unshared) / _size(term.written for term in unshared)
         cosine = product / math.sqrt(self._totals[part] * text_square)
         is_contained = shared == self._whole or not others
-        return cosine if len(_specific(shared)) > 1 or is_contained or cosine >= _ONE_WORD_COSINE_MIN else 0
+        is_main_word = part == self._title and cosine >= _ONE_WORD_COSINE_MIN
+        return cosine if len(_specific(shared)) > 1 or is_contained or is_main_word else 0
 
 
 def score(cosine: float) -> float:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from functools import cached_property
-from textwrap import dedent
 from typing import Final
 
 from msgspec import Struct
@@ -17,8 +17,13 @@ from tessera.features.data.recall import languages, words
 
 TERMS_MAX: Final = 256  # a longer query loses its middle, because a traceback ends with its error
 _COMPOUND_WORDS_MAX: Final = 8
-# Stack frames and source excerpts are indented. They have most of an error's words, but not its meaning.
-FRAME_STARTS: Final = ("  ", "\t", "Traceback (")
+# Stack frames have most of a pasted error's words, but little of its meaning.
+_FRAMES: Final = re.compile(
+    r'Traceback \(most recent call last\)|^([ \t]*)File ".*", line \d.*(?:\n\1[ \t].*)*'  # Python
+    r"|^[ \t]+at \S.*(?::\d+|\))\r?$"  # Java, JavaScript and Rust
+    r"|^[ \t]+(?:from )?\S+:\d+(?::in | \+0x).*",  # Ruby and Go
+    re.MULTILINE,
+)
 _FRAME_STRESS: Final = 0.2
 
 
@@ -68,19 +73,23 @@ def parse(query: str) -> list[Term]:
     language = languages.of_text(set(words.of_text(query)))
     if query.isupper() and " " in query:  # emphasis, rather than acronyms
         query = query.lower()
-    found: dict[tuple[str, ...], Term] = {}
-    for line in dedent(query).splitlines():
-        in_line = [term for chunk in line.split() for term in _of_chunk(chunk, language)]
+    found = {term.forms: replace(term, stress=_FRAME_STRESS) for term in _of_text(query, language)}
+    for line in without_frames(query).splitlines():
+        in_line = _of_text(line, language)
         repeats = Counter(term.forms for term in in_line)
         for term in in_line:
-            stress = _FRAME_STRESS if line.startswith(FRAME_STARTS) else repeats[term.forms]
-            if term.forms not in found or stress > found[term.forms].stress:
-                found[term.forms] = replace(term, stress=stress)
+            if term.forms not in found or repeats[term.forms] > found[term.forms].stress:
+                found[term.forms] = replace(term, stress=repeats[term.forms])
     terms = list(found.values())
     del terms[TERMS_MAX // 2 : -TERMS_MAX // 2]
     if not meaningful(terms):
         return [replace(term, role=Role.WORD) for term in terms]
     return terms
+
+
+def without_frames(query: str) -> str:
+    """Remove the stack frames from a query."""
+    return _FRAMES.sub("", query)
 
 
 def meaningful(terms: Sequence[Term]) -> list[Term]:
@@ -96,6 +105,10 @@ def as_written(terms: Sequence[Term]) -> list[Term]:
 def as_prefixes(terms: Sequence[Term]) -> list[Term]:
     """Return terms that match every word which starts with what the query has."""
     return [replace(term, forms=(term.written.removesuffix("*") + "*",)) for term in terms]
+
+
+def _of_text(text: str, language: str) -> list[Term]:
+    return [term for chunk in text.split() for term in _of_chunk(chunk, language)]
 
 
 def _of_chunk(chunk: str, language: str) -> Iterator[Term]:

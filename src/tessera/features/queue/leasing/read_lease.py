@@ -31,11 +31,7 @@ def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadL
     if task.expires_at is None or tx.now >= task.expires_at:
         raise StaleLease  # this is a read-only operation; the next write records the expiry
 
-    return chunk_of(_part(tx, task, request.part), request)
-
-
-def chunk_of(whole: bytes, request: ReadLease) -> LeaseText:
-    """Return the requested range of a field's JSON text."""
+    whole = _part(tx, task, request.part)
     text = text_slices.decode_slice(whole[request.first :], request.length, request.first)
     length = len(text.encode())
     end = request.first + length
