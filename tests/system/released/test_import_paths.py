@@ -23,6 +23,7 @@ REMOVED = {
     "tessera.plans.formats.markdown.background",
     "tessera.plans.formats.markdown.openspec",
     "tessera.plans.formats.markdown.ralph",
+    "tessera.recall.index_words",
     "tessera.service.repeated_heads",
     "tessera.service.response_writers",
     "tessera.swarm.forges.cache",
