@@ -21,7 +21,8 @@ from tessera.features.data.recall.index import IN_STORE
 from tessera.features.data.recall.models import Nouns, NounScent, SearchNouns
 from tessera.features.data.recall.relevance import Document, Ranked, Text
 from tessera.features.data.recall.rows import FoundNoun
-from tessera.features.data.recall.terms import Term, as_prefixes, parse
+from tessera.features.data.recall.terms import Role, Term, as_prefixes, parse
+from tessera.features.data.recall.words import folded
 from tessera.features.data.records import dead_ends
 from tessera.storage.port import Transaction
 
@@ -43,7 +44,22 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
     terms = parse(request.query)
     if not terms:
         return Nouns(nouns=[])
-    return Nouns(_search(tx, caller, request, terms) or _search(tx, caller, request, as_prefixes(terms)))
+    return Nouns(
+        _search(tx, caller, request, terms)
+        or _search(tx, caller, request, as_prefixes(terms))
+        or _named_by_stop_word(tx, caller, request, terms)
+    )
+
+
+def _named_by_stop_word(
+    tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Term]
+) -> list[NounScent]:
+    """Find documents whose whole key or title is one of the query's stop words, such as `about`."""
+    names = {term.written for term in terms if term.role is Role.STOP_WORD}
+    if not names:
+        return []
+    found = _search(tx, caller, request, [replace(term, role=Role.WORD) for term in terms])
+    return [hit for hit in found if names & {folded(hit.title), folded(hit.ref.partition("/")[2])}]
 
 
 def _search(tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Term]) -> list[NounScent]:
