@@ -208,7 +208,7 @@ def test_on_default_settings_a_failure_warns_only_similar_tasks(cluster, store, 
     assert "call search with its error" in lease["notes"][0]
     assert "notes" not in second.call("claim")["lease"]
     assert ERROR in second.call("search", ref=dead_end["ref"])
-    assert "Use password" in second.call("search", ref=reflex["ref"])
+    assert "Set DB_PASSWORD" in second.call("search", ref=reflex["ref"])
 
 
 @pytest.mark.parametrize("problem", [ScopeDenied, RuntimeError, None], ids=["denied", "bug", "stalled"])
