@@ -20,7 +20,7 @@ from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.names import ERROR_CAUSE
 from tessera.core.states import state_word
 from tessera.features.queue.models import Lease, Receipt
-from tessera.worker import activity, children, error_text, guarded_tasks, lease_state, reports
+from tessera.worker import activity, children, django_db, error_text, guarded_tasks, lease_state, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context
 from tessera.worker.free_slots import Slot
@@ -121,6 +121,7 @@ class Attempt:
             self.context.activity.time_out = str
             self.context.activity.runner = None
             self.context.activity.leave_thread = str
+            django_db.release()
             for step in self.context.activity.steps.copy():
                 step.abandon()
             self._timer.cancel(self._abandon)
@@ -152,6 +153,7 @@ class Attempt:
         return self._ended.done() or self.context.stopping or self.context.lost
 
     def _start(self, handler: Handler, on_loop: bool) -> None:
+        django_db.release()
         running = self.context.activity
         variables = contextvars.copy_context()  # with the trace context
         variables.run(activity.current.set, running)
@@ -172,6 +174,7 @@ class Attempt:
             result = handler(self.held.lease, self.context)
         except BaseException as error:  # every exception is handled on the event loop
             failure = error
+        django_db.close()
         with suppress(RuntimeError):  # the loop is closed: the worker has abandoned this handler
             self._loop.call_soon_threadsafe(self._set_outcome, result, failure)
 

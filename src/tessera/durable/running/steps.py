@@ -39,7 +39,7 @@ from tessera.durable.scheduling import loop_hooks
 from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
 from tessera.durable.validation import values
-from tessera.worker import activity, error_causes, error_text, reports
+from tessera.worker import activity, django_db, error_causes, error_text, reports
 from tessera.worker.attempt import is_async
 from tessera.worker.outcomes import Failed, Stopped
 
@@ -501,6 +501,7 @@ class StepCall(Call):
             key, self.name, self._idempotency_key, meter.usage, emit, execution.history, self._replies
         )
         prices.load_soon()
+        django_db.release()
         records = (
             execution.policy.records_inputs
             if self._options.record_inputs is None
@@ -521,6 +522,7 @@ class StepCall(Call):
             activity.current.reset(tokens[1])
             execution.worker.activity.steps.remove(self._activity)
             self._seconds = (execution.elapsed_us() - start_us) / SECOND_US
+            django_db.release()
 
     def _emit(self, meter: Meter, chunk: bytes) -> None:
         """Stream a chunk, or stop a thread whose result is no longer wanted."""

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
-from tessera.worker import activity
+from tessera.worker import activity, django_db
 
 
 def completed(function: Callable[[], Any]) -> Any:
@@ -41,10 +41,16 @@ def in_thread(function: Callable[[], Any]) -> Future[Any]:
     """
     future: Future[Any] = Future()
 
+    def call() -> Any:
+        try:
+            return function()
+        finally:
+            django_db.close()
+
     def run() -> None:
         if future.set_running_or_notify_cancel():
             try:
-                future.set_result(function())
+                future.set_result(call())
             except (StopIteration, SystemExit) as error:  # these would hang or stop the event loop
                 future.set_exception(RuntimeError(f"{type(error).__name__}: {error}"))
             except BaseException as error:  # raised in the caller
