@@ -1,4 +1,4 @@
-"""A loopback proxy for PostgreSQL that delays responses, and counts round trips and statements."""
+"""A loopback proxy for PostgreSQL that delays responses, and counts the traffic."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ import psycopg
 import uvloop
 
 SPAWN = multiprocessing.get_context("spawn")
+_READY_OUTSIDE_TRANSACTION = b"Z\0\0\0\x05I"
 
 
 class Link(Structure):
@@ -23,7 +24,12 @@ class Link(Structure):
     that were sent ahead can therefore count as one more.
     """
 
-    _fields_ = (("delay_seconds", c_double), ("round_trips", c_int64), ("statements", c_int64))
+    _fields_ = (
+        ("delay_seconds", c_double),
+        ("round_trips", c_int64),
+        ("statements", c_int64),
+        ("transactions", c_int64),
+    )
 
 
 class _Responses(asyncio.Protocol):
@@ -35,6 +41,7 @@ class _Responses(asyncio.Protocol):
         self.has_responded = False  # since the client last sent something
 
     def data_received(self, data: bytes) -> None:
+        self._link.transactions += data.count(_READY_OUTSIDE_TRANSACTION)
         self._delayed.append(data)
         self._call_later(self._link.delay_seconds, self._deliver)
 

@@ -49,6 +49,7 @@ class Load(NamedTuple):
     step_seconds: float
     has_tenants: bool  # tasks have labels, and their steps are charged to the tenant's budget
     interval_seconds: float
+    at_once: int = 1_000
 
 
 LOADS = (
@@ -67,7 +68,7 @@ def declare(url: str, load: Load, worker: int, shared: Shared) -> tuple[tessera.
     """Return a worker's application and its workflow."""
     provider = f"provider-{worker % load.limits}"
     app = tessera.App(url, queue=provider)
-    limit = app.limit(provider, at_once=1_000)
+    limit = app.limit(provider, at_once=load.at_once)
     if load.has_tenants:
         app.budget("tenant", usd=1_000_000)
 
@@ -87,7 +88,9 @@ def declare(url: str, load: Load, worker: int, shared: Shared) -> tuple[tessera.
 
 def work(url: str, load: Load, worker: int, shared: Shared) -> None:
     """Run a worker until it is killed."""
-    app, _ = declare(f"{url}&application_name=worker-{worker}", load, worker, shared)
+    if url.startswith("postgresql:"):
+        url += f"&application_name=worker-{worker}"
+    app, _ = declare(url, load, worker, shared)
     app.worker(parallel=load.parallel, listener=Quiet()).run()
 
 
@@ -102,19 +105,27 @@ def enqueue(dsn: str, load: Load, count: int) -> None:
 
 
 @contextmanager
-def fleet(server: str, load: Load, workflows: int) -> Iterator[tuple[str, Link, Shared]]:
-    """Run the workers on a new database, behind a proxy. Yield once each has finished a step."""
+def workers(url: str, load: Load) -> Iterator[Shared]:
+    """Run the workers. Yield once each has finished a step."""
     shared = SPAWN.RawValue(Shared, True)
-    with database(server) as dsn, proxied(dsn) as (url, link), ExitStack() as stack:
-        enqueue(dsn, load, workflows)
-        link.delay_seconds = max(DELAYS_MS) / 1_000
+    with ExitStack() as stack:
         for worker in range(load.workers):
             process = SPAWN.Process(target=work, args=(url, load, worker, shared))
             process.start()
             stack.callback(process.join)
             stack.callback(process.kill)
         wait_for_steps(shared.steps, load.workers)
-        yield dsn, link, shared
+        yield shared
+
+
+@contextmanager
+def fleet(server: str, load: Load, workflows: int) -> Iterator[tuple[str, Link, Shared]]:
+    """Run the workers on a new database, behind a proxy."""
+    with database(server) as dsn, proxied(dsn) as (url, link):
+        enqueue(dsn, load, workflows)
+        link.delay_seconds = max(DELAYS_MS) / 1_000
+        with workers(url, load) as shared:
+            yield dsn, link, shared
 
 
 def most_connections(dsn: str, seconds: float) -> int:

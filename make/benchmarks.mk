@@ -45,6 +45,7 @@ bench-durable: .venv/bench postgres  ## compare durable steps and typed tasks wi
 
 bench-limits: .venv/dev postgres  ## measure steps under provider limits and tenants' budgets on a distant PostgreSQL server
 	$(BIN)/python -m benchmarks.remote_limits
+	$(BIN)/python -m benchmarks.full_limit
 	$(BIN)/python -m benchmarks.remote_children
 
 bench-streams: .venv/dev postgres  ## measure the delay of 100 streams from a worker to their readers
@@ -52,6 +53,7 @@ bench-streams: .venv/dev postgres  ## measure the delay of 100 streams from a wo
 
 bench-postgres: .venv/dev postgres  ## compare Tessera with bare SQL on PostgreSQL
 	$(BIN)/python -m benchmarks.postgres
+	$(BIN)/python -m benchmarks.idle_fleet
 	$(BIN)/python -m benchmarks.floor_postgres
 	$(BIN)/python -m benchmarks.young_store
 
