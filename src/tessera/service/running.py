@@ -48,6 +48,7 @@ class ServiceParts(Struct, frozen=True):
     ordered_log: OrderedLog
     alerts: Notifier | None
     gauge_sources: Iterable[GaugeSource] = ()  # for `/metrics`
+    public_status: bool = True  # whether `/board` and `/v1/health` are served without an API key
 
 
 async def open_store(parts: ServiceParts, stop: asyncio.Event) -> AsyncEngine | None:
@@ -91,6 +92,7 @@ async def running_service(parts: ServiceParts, engine: AsyncEngine, spans: Any) 
             spans,
             parts.ordered_log,
             parts.alerts,
+            public_status=parts.public_status,
         )
         async with in_background(*_timers(parts, engine, service)):
             yield service

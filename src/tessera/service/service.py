@@ -84,7 +84,10 @@ class Service(Application):
         spans: Any = None,
         ordered_log: OrderedLog = LOCAL,
         alerts: AlertNotifier | None = None,
+        *,
+        public_status: bool = True,
     ) -> None:
+        self._public_status = public_status
         self._spans = spans
         self._ordered_log = ordered_log
         self._engine = engine
@@ -97,7 +100,9 @@ class Service(Application):
 
         self._bodies = BodyReader()
         self._blobs = BlobRoutes(engine, self._bodies)
-        self._pages = Pages(engine, self._keys, self._bodies, settings, runtime, alerts)
+        self._pages = Pages(
+            engine, self._keys, self._bodies, settings, runtime, alerts, public_status=public_status
+        )
         self._notifier = Notifier()
         self._followers = EventStreams(engine, self._notifier)
         self._metrics = Metrics()
@@ -201,7 +206,8 @@ class Service(Application):
         target = route.target(request.method, fields)
         assert target is not None
         request.verb = target.row.name
-        caller = ANONYMOUS if target.row.needs == "nothing" else await self._authenticate(request)
+        is_public = self._public_status and target.row.needs == "nothing"
+        caller = ANONYMOUS if is_public else await self._authenticate(request)
         request.caller = caller
         if target.row.body == "bytes":
             params = params_from_url(target.row, path_params, fields, request.headers)

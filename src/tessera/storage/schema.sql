@@ -1,4 +1,4 @@
--- Version 46 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 47 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -1182,6 +1182,29 @@ create table joined_agents (
   primary key (queue, name, machine)
 ) strict, without rowid;
 create index joined_agents_seen on joined_agents (seen_at);
+
+-- Sign-ins to the web UI (see features/access/ui_sessions.py). No cookie can be made from these hashes.
+create table ui_sessions (
+  cookie_sha256 text primary key,
+  prefix_sha256 text not null,
+  key_id text not null,
+  expires_at integer not null
+) strict, without rowid;
+create index ui_sessions_of_key on ui_sessions (key_id, expires_at);
+create index ui_sessions_expiry on ui_sessions (expires_at);
+
+-- The progress of recent bulk changes that were started in the web UI (see features/triage/ui_changes.py).
+create table ui_changes (
+  progress_id text primary key,
+  key_id text not null,
+  change_id text,
+  progress_json text not null,
+  is_undone integer not null,
+  saved_at integer not null
+) strict, without rowid;
+create index ui_changes_of_key on ui_changes (key_id, progress_id);
+create index ui_changes_of_change on ui_changes (change_id);
+create index ui_changes_saved on ui_changes (saved_at);
 
 -- The built-in buckets. They have no creation time of their own.
 insert into buckets (name, description) values

@@ -1,4 +1,4 @@
--- Version 46 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 47 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -1246,6 +1246,29 @@ create table joined_agents (
   primary key (queue, name, machine)
 );
 create index joined_agents_seen on joined_agents (seen_at);
+
+-- Sign-ins to the web UI (see features/access/ui_sessions.py). No cookie can be made from these hashes.
+create table ui_sessions (
+  cookie_sha256 text collate "C" primary key,
+  prefix_sha256 text collate "C" not null,
+  key_id text collate "C" not null,
+  expires_at bigint not null
+);
+create index ui_sessions_of_key on ui_sessions (key_id, expires_at);
+create index ui_sessions_expiry on ui_sessions (expires_at);
+
+-- The progress of recent bulk changes that were started in the web UI (see features/triage/ui_changes.py).
+create table ui_changes (
+  progress_id text collate "C" primary key,
+  key_id text collate "C" not null,
+  change_id text collate "C",
+  progress_json text collate "C" not null,
+  is_undone bigint not null,
+  saved_at bigint not null
+);
+create index ui_changes_of_key on ui_changes (key_id, progress_id);
+create index ui_changes_of_change on ui_changes (change_id);
+create index ui_changes_saved on ui_changes (saved_at);
 
 insert into generation values (0);
 insert into buckets (name, description) values

@@ -24,13 +24,14 @@ WITHOUT_MARKERS = {
         migrations meta counts lanes task_deps missing_inputs import_links step_blobs blobs uploads workers
         alert_tasks alert_messages node_roles instructions_shown retention_progress removed_tasks removed_keys
         removed_costs receipt_log receipt_nodes statistics statistics_cursor statistics_marks
-        statistics_changes key_uses erased_versions""",
+        statistics_changes key_uses erased_versions ui_sessions""",
     "settings": """
         queues queue_settings keys approvals instructions limits shared_limits schedules retention_terms
         buckets budget_rules""",
     "the spending of labels, which remains": "budgets removed_label_costs",
     "rows of unfinished tasks": "leases lock_requests places shared_turns inbox",
     "filled by retention, which has its own test below": "removed_owners",
+    "notices of the web UI, which every erasure deletes (test_several_processes.py)": "ui_changes",
     "feeds, which have only retention": "feeds feed_items",
     "workspaces, whose tasks cannot be erased": """
         workspaces roles agents requirements claims claim_requests usage_events topics topic_messages""",

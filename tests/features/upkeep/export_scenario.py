@@ -31,7 +31,7 @@ REBUILT = (
     "migrations", "meta", "lanes", "task_groups", "lock_requests", "receipt_nodes", "retention_progress",
     "instructions_shown", "import_links", "uploads", "node_roles", "shared_turns", "workers", "permits",
     "joined_agents",
-    "places", "inbox", "key_uses",
+    "places", "inbox", "key_uses", "ui_sessions", "ui_changes",
 )  # fmt: skip
 OMITTED = {
     "events": ["events"],

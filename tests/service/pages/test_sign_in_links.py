@@ -72,7 +72,10 @@ def test_link_expires_and_is_only_for_its_recipient(tmp_path: Path, monkeypatch:
 
         def redeem(token: str, uid: int) -> str:
             attempt = Redemption(token, frozenset({uid}))
-            return store.door._engine.submit(sign_in_links.redeem, attempt).result()[1]
+            caller = store.door._engine.submit(sign_in_links.redeem, attempt).result()
+            (key,) = store.keys()
+            assert key.key_id == caller.key_id
+            return key.name
 
         first = store.door.sign_in_token(recipient)
         second = store.door.sign_in_token(recipient)

@@ -10,10 +10,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import SESSION_SECONDS
-from tessera.features.access.grants import OWNER
 from tessera.service.callers.key_cache import WRONG_KEYS_BURST
-from tessera.service.pages.access.sessions import SESSIONS_PER_KEY_MAX, Sessions
-from tessera.testing import World
 from tests.service.pages.ui_client import UiClient, parked
 from tests.service.running import RunningService, serving
 
@@ -181,26 +178,3 @@ def test_an_expired_key_ends_its_sessions(service: RunningService, ui_client: Ui
     ui.get("/work", status=401)
     form = ui.get("/work", status=401).form("/work/sign-in")
     ui.post("/work/sign-in", {**form, "key": key}, status=401)
-
-
-def test_a_session_lasts_eight_hours() -> None:
-    """A session expires after exactly eight hours, and its secret is stored as a hash."""
-    world = World()
-    sessions = Sessions(world.runtime())
-    secret = sessions.start(OWNER, "hash")
-    world.pass_seconds(SESSION_SECONDS - 1)
-    assert sessions.find(secret) is not None
-    assert secret not in repr(vars(sessions))
-    world.pass_seconds(1)
-
-    assert sessions.find(secret) is None
-
-
-def test_sessions_per_key_are_limited() -> None:
-    """Exceeding the session limit for a key ends only that key's oldest session."""
-    sessions = Sessions(World().runtime())
-    other = sessions.start(OWNER, "other")
-    secrets = [sessions.start(OWNER, "one") for _ in range(SESSIONS_PER_KEY_MAX + 1)]
-
-    assert [sessions.find(secret) is None for secret in secrets] == [True] + [False] * SESSIONS_PER_KEY_MAX
-    assert sessions.find(other) is not None

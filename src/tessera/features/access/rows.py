@@ -17,6 +17,20 @@ class KeyRow(Row, frozen=True):
     is_view: int  # 1 if the key has the `view` scope, which `grant_json` omits
 
 
+class UiSessionRow(KeyRow, frozen=True):
+    """A session of the web UI, and its API key."""
+
+    key_sha256: str
+    cookie_sha256: str
+    prefix_sha256: str
+
+
+class SessionHash(Row, frozen=True):
+    """The hash of a session's cookie."""
+
+    cookie_sha256: str
+
+
 class KeyValidityRow(Row, frozen=True):
     """An API key's expiry and revocation times."""
 

@@ -106,8 +106,8 @@ def issue(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Recipien
     return token
 
 
-def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> tuple[Caller, str]:
-    """Use up a sign-in link's token, and return the signed-in user's `Caller` and display name.
+def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> Caller:
+    """Use up a sign-in link's token, and return the signed-in user's `Caller`.
 
     Raises `Unauthorized` if the token is unknown, expired, already used or meant for another user.
     """
@@ -138,4 +138,4 @@ def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> tuple[Call
         )
         grants.OWNER.record(tx, "key_issued", key_id=caller.key_id)
     tx.write("consume_approval", approval_sha256=stored_as, key_id=caller.key_id)
-    return caller, name
+    return caller

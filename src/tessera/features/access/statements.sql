@@ -104,3 +104,29 @@ on conflict (key_id) do update set used_at = excluded.used_at;
 -- remembered until: define_workspace
 -- Find a workspace by id.
 select * from workspaces where workspace_id = :workspace_id;
+
+-- name: ui_sessions_hashed
+-- row: UiSessionRow
+-- Find the unexpired sessions whose cookies have the hashes in a JSON array.
+select k.key_id, k.name, k.grant_json, k.created_at, k.expires_at, k.revoked_at,
+  case when k.key_sha256 like '%.view' then 1 else 0 end as is_view, k.key_sha256, s.cookie_sha256, s.prefix_sha256
+from ui_sessions s join keys k on k.key_id = s.key_id
+where s.cookie_sha256 in (select value from json_each(:hashes)) and s.expires_at > :now;
+
+-- name: ui_sessions_of_key
+-- row: SessionHash
+-- List the sessions of an API key, newest first.
+select cookie_sha256 from ui_sessions where key_id = :key_id order by expires_at desc;
+
+-- name: add_ui_session
+-- Store the hashes of a session's secrets.
+insert into ui_sessions (cookie_sha256, prefix_sha256, key_id, expires_at)
+values (:cookie_sha256, :prefix_sha256, :key_id, :expires_at);
+
+-- name: delete_ui_session
+-- End a session.
+delete from ui_sessions where cookie_sha256 = :cookie_sha256;
+
+-- name: delete_expiring_ui_sessions
+-- Delete the sessions that expire by a time.
+delete from ui_sessions where expires_at <= :until;

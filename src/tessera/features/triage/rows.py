@@ -195,3 +195,11 @@ class WorkflowMember(Row, frozen=True):
 
     serial: int
     resource: str | None
+
+
+class UiChangeRow(Row, frozen=True):
+    """The stored progress of a bulk change that was started in the web UI."""
+
+    progress_json: str
+    is_undone: int
+    saved_at: int

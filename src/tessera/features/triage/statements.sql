@@ -410,3 +410,23 @@ values (:now, :queue, '', '', 0, 0, 0, :tasks, 0, 0, 0);
 -- name: recount_jobs
 -- Count a task's model jobs again, because the task has moved to another queue.
 update jobs set uncounted = uncounted + 1 where serial = :serial;
+
+-- name: ui_changes_of_key
+-- row: UiChangeRow
+-- List the bulk changes that an API key has started in the web UI, newest first. Their ids sort by creation time.
+select progress_json, is_undone, saved_at from ui_changes where key_id = :key_id order by progress_id desc limit :limit;
+
+-- name: save_ui_change
+-- Store the progress of a bulk change.
+insert into ui_changes (progress_id, key_id, change_id, progress_json, is_undone, saved_at)
+values (:progress_id, :key_id, :change_id, :progress_json, 0, :now)
+on conflict (progress_id) do update
+set change_id = excluded.change_id, progress_json = excluded.progress_json, saved_at = excluded.saved_at;
+
+-- name: mark_ui_change_undone
+-- Record that a bulk change was undone.
+update ui_changes set is_undone = 1 where change_id = :change_id;
+
+-- name: delete_ui_changes
+-- Delete the progress of the bulk changes that were last saved by a time.
+delete from ui_changes where saved_at <= :until;

@@ -20,6 +20,7 @@ from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.features.access import ui_sessions
 from tessera.features.queue.jobs import cancelled_jobs
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import tasks, transitions
@@ -65,6 +66,7 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
         tx.write("revoke_keys", revoked=revoked, now=tx.now)
     if sizes.approvals:
         tx.write("end_approvals", now=tx.now)
+    ui_sessions.end_all(tx)  # their users may have signed out after the backup
     runtime.reach("restore.written")
     return Epoch(
         epoch=epoch,

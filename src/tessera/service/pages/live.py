@@ -11,6 +11,8 @@ while any task is running.
 from __future__ import annotations
 
 import asyncio
+import re
+import zlib
 from collections import Counter
 from contextlib import suppress
 from http import HTTPStatus
@@ -27,6 +29,7 @@ from tessera.service.pages.page_request import SECURITY_HEADERS, PageActions, Pa
 
 WAIT_SECONDS: Final = 15  # a page also refreshes after this long, to update texts such as "5 min ago"
 WAITS_PER_BROWSER_MAX: Final = 3  # a browser opens at most six connections to a host
+_VERSION: Final = re.compile(r"(?P<seq>[0-9]{1,19})-(?P<reports>[0-9]{1,10})")
 _WAITS_MAX: Final = 500
 _CHECK_SECONDS: Final = 0.2
 _LINGER_US: Final = 3 * SECOND_US  # how long the watcher outlasts the last request
@@ -41,8 +44,8 @@ class LiveUpdates:
 
     def __init__(self, actions: PageActions) -> None:
         self._actions = actions
-        self._changes: Counter[str | None] = Counter()
-        self._resets = 0  # how often anything may have changed
+        self._changed_at: dict[str | None, int] = {}  # the latest event number when each queue last changed
+        self._reset_at = 0  # the latest event number when anything may have changed
         self._snapshot: Snapshot | None = None
         self._committed = True
         self._updated = asyncio.Event()
@@ -55,13 +58,26 @@ class LiveUpdates:
         """Return a version string that changes whenever a queue visible to `caller` changes.
 
         Pass None for the public status board, which has no signed-in user and shows all queues.
+        A page's next poll may reach another process, so the version depends only on the store: it is an
+        event number and a checksum of the running tasks' reports.
         """
-        seen = (
-            count
-            for name, count in self._changes.items()
-            if (name is not None if caller is None else _sees(caller, name))
-        )
-        return str(self._resets + sum(seen))
+        if self._snapshot is None:
+            return "0"
+        changes = (seq for name, seq in self._changed_at.items() if _sees(caller, name))
+        reports = sum(mark for name, mark in self._snapshot.running.items() if _sees(caller, name))
+        return f"{max(changes, default=self._reset_at)}-{zlib.crc32(b'%d' % reports)}"
+
+    def _newest_version(self, caller: Caller | None, known: str) -> str:
+        """Return the current version, or `known` if it comes from a process that has seen as much."""
+        version = self.version(caller)
+        own = _VERSION.fullmatch(version)
+        other = _VERSION.fullmatch(known)
+        if other is None:
+            return version
+        if own is None:  # the watcher has yet to read the store
+            return known
+        is_newer = int(own["seq"]) > int(other["seq"]) or own["reports"] != other["reports"]
+        return version if is_newer else known
 
     def on_commit(self) -> None:
         """Note that the store may have changed."""
@@ -87,7 +103,7 @@ class LiveUpdates:
         self._asked_us = self._actions.runtime.elapsed_us()
         if not self._stopping and (self._watcher is None or self._watcher.done()):
             self._watcher = asyncio.create_task(self._watch())
-        known = request.fields.get("version")
+        known = request.fields.get("version", "")
         if self._waits[browser] < WAITS_PER_BROWSER_MAX and self._waits.total() < _WAITS_MAX:
             self._waits[browser] += 1
             try:
@@ -97,16 +113,16 @@ class LiveUpdates:
             finally:
                 self._waits -= Counter([browser])
                 self._asked_us = self._actions.runtime.elapsed_us()
-        version = self.version(caller)
+        version = self._newest_version(caller, known)
         if caller is not None and version != known:
             await self._actions.read(request, self._actions.key_name_query, None)  # rejects a revoked key
         headers = [(b"content-type", b"text/plain; charset=utf-8"), NO_STORE, *SECURITY_HEADERS]
         return Response(HTTPStatus.OK, headers, version.encode())
 
-    async def _until_changed(self, caller: Caller | None, known: str | None) -> None:
+    async def _until_changed(self, caller: Caller | None, known: str) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(WAIT_SECONDS):
-                while self.version(caller) == known and not self._stopping:
+                while self._newest_version(caller, known) == known and not self._stopping:
                     await self._updated.wait()
 
     async def _watch(self) -> None:
@@ -132,16 +148,19 @@ class LiveUpdates:
     def _record(self, found: Snapshot) -> None:
         self._snapshot = found
         if found.changed is None:
-            self._resets += 1
+            self._reset_at = found.seq
+            self._changed_at.clear()
         elif found.changed:
-            self._changes.update(found.changed)
+            self._changed_at.update(dict.fromkeys(found.changed, found.seq))
         else:
             return
         updated, self._updated = self._updated, asyncio.Event()
         updated.set()
 
 
-def _sees(caller: Caller, queue: str | None) -> bool:
+def _sees(caller: Caller | None, queue: str | None) -> bool:
+    if caller is None:
+        return queue is not None
     if queue is None:  # the events of keys, records, files and feeds
         return caller.admin or "store" in caller.scopes
     return grants.sees_queue(caller, queue)

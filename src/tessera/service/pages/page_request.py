@@ -23,7 +23,7 @@ from tessera.service.http.request import Request
 from tessera.service.http.request_bodies import BodyReader
 from tessera.service.http.responses import NO_STORE, NOSNIFF, Response
 from tessera.service.pages.access.cookies import Cookies
-from tessera.service.pages.access.sessions import Session, Sessions, split_prefix, tokens_equal
+from tessera.service.pages.access.sessions import Session, Sessions, form_token, split_prefix, tokens_equal
 from tessera.service.pages.templates_rendering import page
 from tessera.storage.port import AsyncEngine, Transaction
 from tessera.surface import SURFACE
@@ -112,7 +112,7 @@ class PageActions:
         self.engine = engine
         self.keys = keys
         self.runtime = runtime
-        self.sessions = Sessions(runtime)
+        self.sessions = Sessions(engine, runtime)
         self._bodies = bodies
         self.key_name_query = Guarded(_key_name, None)  # checks that the key is valid, and returns its name
         self._operations = {name: SURFACE[name].run() for name in SURFACE}
@@ -126,14 +126,13 @@ class PageActions:
         """Run a write operation as the signed-in caller."""
         return await self.engine.submit(self._operations[verb], request.caller, params)
 
-    def load_session(self, request: PageRequest) -> None:
-        """Load the session named by the request's cookie, if any."""
-        request.secret = request.cookies.get("session")
-        request.session = self.sessions.find(request.secret)
-        if request.session is not None and not tokens_equal(request.prefix, request.session.prefix):
-            request.session = None
-            request.lacks_prefix = True
+    async def load_session(self, request: PageRequest) -> None:
+        """Load the session named by the request's cookie and path prefix, if any."""
+        sessions = await self.sessions.find(request.cookies.from_any_node("session"))
+        request.session = next((each for each in sessions if each.has_prefix(request.prefix)), None)
+        request.lacks_prefix = bool(sessions) and request.session is None
         if request.session is not None:
+            request.secret = request.session.secret
             request.http.caller = request.session.caller
 
     async def read_form(self, request: PageRequest) -> None:
@@ -155,12 +154,12 @@ class PageActions:
         for name, value in pairs:
             request.form.setdefault(name, []).append(value)
 
-    def check_form(self, request: PageRequest, token: str) -> None:
-        """Reject a form that has the wrong CSRF token, or that would leak the user's API key.
+    def check_form(self, request: PageRequest, *tokens: str) -> None:
+        """Reject a form that has none of the CSRF `tokens`, or that would leak the user's API key.
 
         A key that was pasted into a field by mistake would otherwise be stored where others can read it.
         """
-        if not tokens_equal(request.form_value("form"), token):
+        if not any(tokens_equal(request.form_value("form"), token) for token in tokens):
             raise Forbidden("the form has expired or came from another page; reload and try again")
         if request.session is None:
             return
@@ -200,8 +199,8 @@ def render(
         sees_store=session is not None and "store" in session.caller.scopes,
         key_id=None if session is None else session.caller.key_id,
         key_name=None if session is None else session.key_name,
-        form_token="" if session is None else session.form_token,
-        session_prefix="" if session is None else session.prefix,
+        form_token="" if session is None else form_token(session.secret, request.prefix),
+        session_prefix="" if session is None else request.prefix,
         **context,
     )
     policy = POLICY if session is None and not scripts else POLICY_LIVE

@@ -30,7 +30,7 @@ from tessera.service.http.responses import NOSNIFF, Response, no_content
 from tessera.service.http.routes import matched
 from tessera.service.pages import base_path
 from tessera.service.pages.access.cookies import Cookies
-from tessera.service.pages.access.sessions import split_prefix
+from tessera.service.pages.access.sessions import form_token, split_prefix
 from tessera.service.pages.access.sign_in import SignIn
 from tessera.service.pages.api_docs import Docs
 from tessera.service.pages.drawing.palette import Palette
@@ -114,6 +114,8 @@ class Pages:
         settings: Settings,
         runtime: Runtime,
         notifier: Notifier | None = None,
+        *,
+        public_status: bool = True,
     ) -> None:
         actions = self._actions = PageActions(engine, keys, bodies, runtime)
         self._has_edge = bool(settings.edge_secret)
@@ -140,8 +142,8 @@ class Pages:
         downloads = Downloads(actions, bodies)
         routes = [
             PageRoute("/", get=self._home, open=True),
-            PageRoute("/board", get=board.show, open=True),
-            PageRoute("/board/live", get=self.live.wait, open=True),
+            PageRoute("/board", get=board.show if public_status else _to_overview, open=True),
+            PageRoute("/board/live", get=self.live.wait if public_status else _not_found, open=True),
             PageRoute("/admin/live", get=self.live.wait),
             PageRoute("/docs", get=docs.operations, open=True),
             PageRoute("/docs/models", get=docs.models, open=True),
@@ -253,7 +255,7 @@ class Pages:
             return await self._dispatch(request, route)
         except TesseraError as error:
             if isinstance(error, Unauthorized) and request.session is not None:
-                return self._sign_in.session_expired(request)
+                return await self._sign_in.session_expired(request)
             return _error_page(request, error)
 
     async def _home(self, request: PageRequest) -> Response:
@@ -262,7 +264,7 @@ class Pages:
         That is the coding agents' board (`/admin/swarm`) if there is a swarm, and otherwise the overview. A
         signed-out visitor gets the public status board.
         """
-        self._actions.load_session(request)
+        await self._actions.load_session(request)
         if request.session is None:
             return self._sign_in.show_form(request) if request.lacks_prefix else redirect("/board")
         return redirect("/admin/swarm" if (await self._attention.summary(request)).swarms else "/admin")
@@ -278,7 +280,7 @@ class Pages:
         if route.open:
             request.version = self.live.version(None)
             return await route.get(request)
-        self._actions.load_session(request)
+        await self._actions.load_session(request)
         if request.session is None:
             return self._sign_in.show_form(request)
         request.version = self.live.version(request.caller)
@@ -289,7 +291,7 @@ class Pages:
 
     async def _post(self, request: PageRequest, route: PageRoute, handler: Handler) -> Response:
         """Handle a form submission after checking its origin, session and CSRF token."""
-        self._actions.load_session(request)
+        await self._actions.load_session(request)
         await self._actions.read_form(request)
         if route.open:
             return await handler(request)
@@ -297,10 +299,14 @@ class Pages:
             return self._sign_in.show_form(
                 request, "You are signed out, so nothing was changed. Sign in and try again."
             )
-        self._actions.check_form(request, request.session.form_token)
+        self._actions.check_form(request, form_token(request.session.secret, request.prefix))
         if route.area == "/admin" and not route.any_key:
             grants.require_admin(request.caller)
         return await handler(request)
+
+
+async def _to_overview(request: PageRequest) -> Response:
+    return redirect("/admin")
 
 
 async def _not_found(request: PageRequest) -> Response:

@@ -8,6 +8,7 @@ from typing import Final
 
 from tessera.service.http.request import Request
 
+_VALUES_MAX: Final = 50
 _VALUE: Final = re.compile(r"[A-Za-z0-9_-]{20,80}")
 _LOOPBACK_HOST: Final = re.compile(rb"((.+\.)?localhost\.?|127\.[\d.]+|\[::1\])(:\d+)?", re.IGNORECASE)
 
@@ -32,10 +33,26 @@ class Cookies:
 
     def get(self, name: str) -> str | None:
         """Return a cookie's value, or None if it is missing, repeated or malformed."""
+        return self._valid().get(self._prefix + name)
+
+    def from_any_node(self, name: str) -> list[str]:
+        """Return a cookie's values under the names of all services, starting with this one's.
+
+        The nodes of one store may listen on different ports, and then name the cookie differently.
+        """
+        pattern = f"{'__Host-' if self._is_secure else ''}[0-9a-f]{{8}}-tessera-{name}"
+        cookies = self._valid()
+        keys = [key for key in cookies if re.fullmatch(pattern, key)]
+        keys.sort(key=lambda key: key != self._prefix + name)
+        return [cookies[key] for key in keys[:_VALUES_MAX]]
+
+    def _valid(self) -> dict[str, str]:
         header = (self._request.headers.single(b"cookie") or b"").decode("latin-1")
-        pairs = (part.partition("=") for part in header.split(";"))
-        values = [value.strip() for key, _, value in pairs if key.strip() == self._prefix + name]
-        return values[0] if len(values) == 1 and _VALUE.fullmatch(values[0]) else None
+        found: dict[str, str] = {}
+        for part in header.split(";"):
+            key, _, value = map(str.strip, part.partition("="))
+            found[key] = "" if key in found else value  # a repeated cookie is invalid
+        return {key: value for key, value in found.items() if _VALUE.fullmatch(value)}
 
     def header(self, name: str, value: str, seconds: int) -> tuple[bytes, bytes]:
         """Return a header that sets an HttpOnly, SameSite=Strict cookie. Zero `seconds` deletes it."""

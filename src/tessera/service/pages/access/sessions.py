@@ -1,8 +1,8 @@
 """Web UI sessions.
 
 A session stands in for an API key and is valid only for the web UI. Each session has its own secret and is
-stored under the hash of that secret. Every operation still checks that the API key is valid. Sessions are
-held in memory, so a restart signs everyone out and backups never contain sessions.
+stored under the hash of that secret. Every operation still checks that the API key is valid. CSRF tokens are
+derived from the secrets that the browser sends, so any process can check them.
 
 A browser sends its cookies to every port of a host, such as that of an agent's development server. A
 browser's session therefore needs a second secret, which is a prefix of its pages' paths.
@@ -17,83 +17,79 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.limits import SECOND_US, SESSION_SECONDS
 from tessera.core.runtime import Runtime
+from tessera.features.access import grants, ui_sessions
 from tessera.features.access.grants import Caller
-from tessera.features.access.key_lookup import digest
+from tessera.features.access.key_lookup import digest, grant_of
+from tessera.features.access.rows import UiSessionRow
+from tessera.storage.port import AsyncEngine
 
-SESSIONS_MAX: Final = 10_000
-SESSIONS_PER_KEY_MAX: Final = 20  # beyond either limit, the oldest session is ended
 _PREFIX: Final = re.compile(r"/~[0-9a-f]{20}(?=/)")
-_FORM: Final = b"sign-in form"
 
 
 class Session(Struct, frozen=True):
-    """One sign-in to the web UI with an API key.
-
-    `form_token` is the CSRF token. The session expires at `until_us` on the monotonic clock.
-    """
+    """One sign-in to the web UI with an API key. `secret` is the value of its cookie."""
 
     caller: Caller
     key_sha256: str
-    form_token: str
-    until_us: int
-    key_name: str | None = None
-    prefix: str = ""
+    key_name: str | None
+    secret: str
+    prefix_sha256: str
+
+    def has_prefix(self, prefix: str) -> bool:
+        """Return True if `prefix` is this session's path prefix."""
+        return tokens_equal(_prefix_hash(self.secret, prefix), self.prefix_sha256)
 
 
 class Sessions:
-    """The in-memory session store."""
+    """Starts, finds and ends the store's sessions. Nothing is cached, so signing out applies everywhere."""
 
-    def __init__(self, runtime: Runtime) -> None:
+    def __init__(self, engine: AsyncEngine, runtime: Runtime) -> None:
+        self._engine = engine
         self._runtime = runtime
-        self._by_hash: dict[str, Session] = {}  # oldest first
-        self._pepper = runtime.token().encode()
 
-    def start(self, caller: Caller, key_sha256: str, key_name: str | None = None, prefix: str = "") -> str:
+    async def start(self, caller: Caller, prefix: str) -> str:
         """Start a session and return its secret, which is not stored."""
-        self._drop_expired()
-        same_key = [name for name, existing in self._by_hash.items() if existing.key_sha256 == key_sha256]
-        for name in same_key[: max(0, len(same_key) + 1 - SESSIONS_PER_KEY_MAX)]:
-            del self._by_hash[name]
-        if len(self._by_hash) >= SESSIONS_MAX:
-            del self._by_hash[next(iter(self._by_hash))]
         secret = self._runtime.token()
-        until_us = self._runtime.elapsed_us() + SESSION_SECONDS * SECOND_US
-        self._by_hash[digest(secret)] = Session(
-            caller, key_sha256, self._runtime.token(), until_us, key_name, prefix
-        )
+        hashes = ui_sessions.Hashes(digest(secret), _prefix_hash(secret, prefix))
+        await self._engine.submit(ui_sessions.start_session, caller, hashes)
         return secret
 
-    def find(self, secret: str | None) -> Session | None:
-        """Return the unexpired session for a secret, or None."""
-        if not secret:
-            return None
-        session = self._by_hash.get(digest(secret))
-        if session is None or session.until_us <= self._runtime.elapsed_us():
-            return None
-        return session
+    async def find(self, secrets: list[str]) -> list[Session]:
+        """Return the unexpired sessions of these secrets."""
+        if not secrets:
+            return []
+        by_hash = {digest(secret): secret for secret in secrets}
+        rows = await self._engine.read(ui_sessions.find_sessions, list(by_hash))
+        return [_session_of(row, by_hash[row.cookie_sha256]) for row in rows]
 
-    def end(self, secret: str | None) -> None:
-        """End a session if it exists."""
-        self._by_hash.pop(digest(secret or ""), None)
+    async def end(self, *secrets: str | None) -> None:
+        """End the sessions of these secrets, if they exist."""
+        if hashes := sorted({digest(secret) for secret in secrets if secret}):
+            await self._engine.submit(ui_sessions.end_sessions, hashes)
 
     def new_prefix(self) -> str:
         """Return a secret path prefix for a browser's session."""
         return f"/~{digest(self._runtime.token())[:20]}"
 
-    def guest_secret(self) -> str:
-        """Return a new cookie value for a signed-out visitor, to protect the sign-in form from CSRF."""
-        return self._runtime.token()
 
-    def guest_token(self, secret: str) -> str:
-        """Return the CSRF token for the sign-in form, derived from the `secret` in the visitor's cookie."""
-        return hmac.new(self._pepper, _FORM + secret.encode(), hashlib.sha256).hexdigest()
+def form_token(secret: str, prefix: str = "") -> str:
+    """Return the CSRF token for the secret in a session's or a signed-out visitor's cookie."""
+    return _derived(secret, f"form {prefix}")
 
-    def _drop_expired(self) -> None:
-        now_us = self._runtime.elapsed_us()
-        for name in [name for name, existing in self._by_hash.items() if existing.until_us <= now_us]:
-            del self._by_hash[name]
+
+def _prefix_hash(secret: str, prefix: str) -> str:
+    return _derived(secret, f"prefix {prefix}")
+
+
+def _derived(secret: str, purpose: str) -> str:
+    # The secret is the message, because HMAC replaces a long key with its hash, which the store has.
+    return hmac.new(purpose.encode(), secret.encode(), hashlib.sha256).hexdigest()
+
+
+def _session_of(row: UiSessionRow, secret: str) -> Session:
+    caller = grants.caller_of(row.key_id, grant_of(row))
+    return Session(caller, row.key_sha256.removesuffix(".view"), row.name, secret, row.prefix_sha256)
 
 
 def split_prefix(path: str) -> tuple[str, str]:

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 
-from tessera.core.errors import InvalidRequest, Unauthorized
+from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized
 from tessera.core.limits import SESSION_SECONDS
 from tessera.core.locations.store_urls import DEFAULT_STORE, default_store_path
 from tessera.features.access import sign_in_links
 from tessera.features.access.grants import Caller
-from tessera.features.access.key_lookup import digest
 from tessera.service.http.exchange import Pairs
 from tessera.service.http.responses import Response
 from tessera.service.pages.access import local_peers
+from tessera.service.pages.access.sessions import form_token
 from tessera.service.pages.page_request import PageActions, PageRequest, redirect, render
 
 _BEARER = (b"www-authenticate", b"Bearer")
@@ -45,13 +46,12 @@ class SignIn:
         self, request: PageRequest, form_error: str | None = None, status: int = HTTPStatus.UNAUTHORIZED
     ) -> Response:
         """Show the sign-in form, optionally with an error message."""
-        secret = request.cookies.get(_GUEST) or self._actions.sessions.guest_secret()
+        secret = request.cookies.get(_GUEST) or self._actions.runtime.token()
         more: Pairs = [request.cookies.header(_GUEST, secret, SESSION_SECONDS)]
         if status == HTTPStatus.UNAUTHORIZED:
             more.append(_BEARER)
         request.session = None
         request.prefix = ""
-        token = self._actions.sessions.guest_token(secret)
         wanted = request.path if request.http.method == "GET" else request.form_value("next")
         if from_link := status == HTTPStatus.OK:
             wanted = request.fields.get("next", "/")
@@ -65,23 +65,24 @@ class SignIn:
             resumed_path=request.path if may_resume else "",
             from_link=from_link,
             form_error=form_error,
-            guest_token=token,
+            guest_token=form_token(secret),
             needs_store=self._needs_store,
             wanted=wanted if sign_in_links.is_page(wanted) else "",
         )
 
     async def show_link(self, request: PageRequest) -> Response:
         """Show the page that a sign-in link opens. Loading it does not use up the link."""
-        self._actions.load_session(request)
+        await self._actions.load_session(request)
         return self.show_form(request, status=HTTPStatus.OK)
 
-    def session_expired(self, request: PageRequest) -> Response:
+    async def session_expired(self, request: PageRequest) -> Response:
         """End a session whose API key is no longer valid, and show the sign-in form.
 
         A script's request is refused but leaves the session, so that the user's next page gives the reason.
         """
         if request.http.headers.get(b"sec-fetch-dest") != b"empty":
-            self._actions.sessions.end(request.secret)
+            with suppress(TesseraError):  # the session is useless without its key
+                await self._actions.sessions.end(request.secret)
         return self.show_form(request, "Your API key has expired or been revoked, so nothing was changed.")
 
     async def sign_in(self, request: PageRequest) -> Response:
@@ -89,20 +90,21 @@ class SignIn:
 
         The form's `key` field holds either an API key or a sign-in link.
         """
-        guest = request.cookies.get(_GUEST)
+        guests = request.cookies.from_any_node(_GUEST)
         request.session = None
-        if guest is None:
+        if not guests:
             return self.show_form(request, _NO_COOKIE, HTTPStatus.FORBIDDEN)
-        self._actions.check_form(request, self._actions.sessions.guest_token(guest))
+        self._actions.check_form(request, *map(form_token, guests))
         secret = request.form_value("key").strip()
         try:
-            caller, name, identity = await self._authenticate(request, secret)
+            caller = await self._authenticate(request, secret)
         except Unauthorized as error:
             return self.show_form(request, error.detail)
-        self._actions.sessions.end(request.secret)
+        await self._actions.sessions.end(request.secret, request.cookies.get("session"))
         is_browser = request.http.headers.get(b"origin") is not None  # browsers send it with every POST
-        request.prefix = self._actions.sessions.new_prefix() if is_browser else ""
-        session = self._actions.sessions.start(caller, identity, name, request.prefix)
+        prefix = self._actions.sessions.new_prefix() if is_browser else ""
+        session = await self._actions.sessions.start(caller, prefix)
+        request.prefix = prefix
         request.http.caller = caller
         wanted = request.form_value("next")
         return redirect(
@@ -113,28 +115,25 @@ class SignIn:
             ],
         )
 
-    async def _authenticate(self, request: PageRequest, secret: str) -> tuple[Caller, str | None, str]:
-        """Authenticate `secret`, which is an API key or a sign-in link.
-
-        Returns the caller, the caller's display name, and a hash that is shared by all sessions of the same
-        API key.
-        """
+    async def _authenticate(self, request: PageRequest, secret: str) -> Caller:
+        """Authenticate `secret`, which is an API key or a sign-in link."""
         engine = self._actions.engine
         token = secret.rpartition("#")[2]
         if not token.startswith(sign_in_links.PREFIX):
             caller = await self._actions.keys.caller(secret, request.address)
-            return caller, await engine.read(self._actions.key_name_query, caller, None), digest(secret)
+            await engine.read(self._actions.key_name_query, caller, None)  # the cache may be out of date
+            return caller
         ends = request.http.exchange.endpoints
         uids = await engine.compute(partial(local_peers.uids, ends.client_port, ends.server_port))
         try:
-            caller, name = await engine.submit(sign_in_links.redeem, sign_in_links.Redemption(token, uids))
+            caller = await engine.submit(sign_in_links.redeem, sign_in_links.Redemption(token, uids))
         except Unauthorized:
             self._actions.keys.throttle(token, request.address)
             raise
-        return caller, name, digest(str(caller.key_id))
+        return caller
 
     async def sign_out(self, request: PageRequest) -> Response:
-        """End the session and clear its cookie."""
-        self._actions.sessions.end(request.secret)
+        """End the browser's sessions on this store, and clear the cookie."""
+        await self._actions.sessions.end(*request.cookies.from_any_node("session"))
         request.prefix = ""
         return redirect(request.area, [request.cookies.header("session", "", 0)])

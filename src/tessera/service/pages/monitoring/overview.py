@@ -64,7 +64,7 @@ class Overview(Handlers):
             causes_max=CAUSES_SHOWN_MAX,
             running=sorted(running, key=lambda held: held[1].claimed_at),
             paused=sorted((attention.paused & attention.health.queues.keys()) - stalled),
-            latest=self._changes.latest(request),
-            bulk_change=self._changes.find(request, request.fields.get("change")),
+            latest=await self._changes.latest(request),
+            bulk_change=await self._changes.find(request, request.fields.get("change")),
             now=attention.as_of,
         )

@@ -7,10 +7,11 @@ started it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec.structs import replace
 
 from tessera import models
 from tessera.core.canonical_json import strict_json
@@ -18,11 +19,11 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.core.loggers import get_logger
 from tessera.features.access.guard import Guarded
+from tessera.features.triage import ui_changes
 from tessera.features.triage.bulk_requeue import BulkRequeue
 from tessera.features.triage.search import find_once
+from tessera.features.triage.ui_changes import Progress
 from tessera.service.pages.page_request import PageActions, PageRequest
-
-CHANGES_TRACKED_MAX: Final = 1_000  # bulk changes started in the web UI that each process tracks
 
 FIND_ONCE: Final = Guarded(find_once)
 
@@ -40,58 +41,28 @@ _CHANGED_FIELD: Final = {
 }
 
 
-class Progress(Struct):
-    """The progress of a bulk change."""
-
-    number: int
-    verb: str  # requeue, cancel, dismiss, edit or undo
-    key_id: str | None
-    started_us: int
-    change_id: str | None = None
-    done: int = 0
-    passed_over: int = 0
-    why: str | None = None  # why a task was skipped, from the latest batch with skips
-    warnings: list[str] = []
-    running: bool = True
-    problem: str | None = None
-    undone: bool = False
-
-    @property
-    def undoable(self) -> bool:
-        """True if this bulk change has finished, affected some tasks and can still be undone."""
-        return not self.running and not self.undone and self.verb != "undo" and self.done > 0
-
-
 class Changes:
-    """The most recent bulk changes started through this process's web UI."""
+    """Runs bulk changes, and finds those that any process has started recently."""
 
     def __init__(self, actions: PageActions) -> None:
         self._actions = actions
-        self._progress: dict[int, Progress] = {}
         self._running: set[asyncio.Task[None]] = set()
-        self._last = 0
 
-    def find(self, request: PageRequest, number: str | None) -> Progress | None:
-        """Return the progress of bulk change `number`.
+    async def find(self, request: PageRequest, progress_id: str | None) -> Progress | None:
+        """Return the progress of a bulk change, or None if it is unknown or belongs to another API key."""
+        if not progress_id:
+            return None
+        return next((each for each in await self._own(request) if each.progress_id == progress_id), None)
 
-        Returns None if the change is unknown or was started with another API key.
-        """
-        found = (
-            self._progress.get(int(number)) if number and number.isdecimal() and len(number) < 10 else None
-        )
-        return found if found is not None and found.key_id == request.caller.key_id else None
-
-    def latest(self, request: PageRequest) -> list[Progress]:
+    async def latest(self, request: PageRequest) -> list[Progress]:
         """Return the progress of the user's bulk actions, such as requeuing many tasks, newest first.
 
         The user is identified by API key. Actions that affected no task are omitted.
         """
-        own = [
-            change
-            for change in self._progress.values()
-            if change.key_id == request.caller.key_id and change.done
-        ]
-        return own[::-1]
+        return [change for change in await self._own(request) if change.done]
+
+    def _own(self, request: PageRequest) -> Awaitable[list[Progress]]:
+        return self._actions.engine.read(ui_changes.latest_ui_changes, request.caller.key_id)
 
     async def unresolved(
         self, request: PageRequest, *selections: models.TaskFilter | Sequence[str]
@@ -182,8 +153,7 @@ class Changes:
                 )
                 await self._write(request, progress, "cancel_tasks", cancel_new)
 
-        for change in self._progress.values():
-            change.undone = change.undone or change.change_id == change_id
+        await self._actions.engine.submit(ui_changes.mark_undone, change_id)
         return await self._start(request, "undo", self._affected_batches(request, change_id), apply_batch)
 
     async def _write(self, request: PageRequest, progress: Progress, operation: str, params: Any) -> Any:
@@ -202,12 +172,8 @@ class Changes:
         batches: AsyncIterator[list[str]],
         apply_batch: Callable[[Progress, list[str]], Coroutine[Any, Any, None]],
     ) -> Progress:
-        self._last += 1
-        now_us = self._actions.runtime.now_us()
-        progress = Progress(self._last, verb, request.caller.key_id, now_us)
-        self._progress[progress.number] = progress
-        while len(self._progress) > CHANGES_TRACKED_MAX:
-            del self._progress[next(iter(self._progress))]
+        runtime = self._actions.runtime
+        progress = Progress(runtime.new_id("p_"), verb, request.caller.key_id, runtime.now_us())
 
         async def run() -> None:
             try:
@@ -221,11 +187,32 @@ class Changes:
             finally:
                 progress.running = False
 
-        task = asyncio.get_running_loop().create_task(run())
+        work = self._in_background(run())
+        if not await self._wait_and_save(work, progress):
+            self._in_background(self._keep_saving(work, progress))
+        return progress
+
+    def _in_background(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
         self._running.add(task)
         task.add_done_callback(self._running.discard)
-        await asyncio.wait([task], timeout=WAIT_SECONDS)
-        return progress
+        return task
+
+    async def _wait_and_save(self, work: asyncio.Task[None], progress: Progress) -> bool:
+        """Wait briefly for a change, and store its progress. Return True if the change has ended."""
+        ended, _ = await asyncio.wait([work], timeout=WAIT_SECONDS)
+        try:
+            await self._actions.engine.submit(ui_changes.save_ui_change, replace(progress))
+        except TesseraError as error:
+            log.warning("could not save the progress of a bulk change: %s", error)
+            if ended:
+                raise  # the user would otherwise see neither a result nor an error
+        return bool(ended)
+
+    async def _keep_saving(self, work: asyncio.Task[None], progress: Progress) -> None:
+        with suppress(TesseraError):
+            while not await self._wait_and_save(work, progress):
+                pass
 
     async def _selected_batches(
         self,

@@ -90,7 +90,7 @@ class TaskPage(Handlers):
             inputs=[given for given in story.inputs if given.park not in parks],
             since=params.since,
             did=request.fields.get("did"),
-            bulk_change=self._changes.find(request, request.fields.get("change")),
+            bulk_change=await self._changes.find(request, request.fields.get("change")),
             this=path_of("admin", "tasks", task.task_id),
             **await self._latest_try(request, about_task.successor_id),
             **await self._messages(request),

@@ -24,12 +24,13 @@ from tessera.features.triage.full_pages import extended, is_short
 from tessera.features.triage.list_details import Details, list_details, word_pattern
 from tessera.features.triage.root_causes import GROUPS_MAX
 from tessera.features.triage.search import count_once, find_top_level
+from tessera.features.triage.ui_changes import Progress
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.service.http.responses import Response
 from tessera.service.pages.monitoring.attention import totals_by_state
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.periods import SPANS, since
-from tessera.service.pages.task_pages.changes import FIND_ONCE, UNFINISHED, Progress
+from tessera.service.pages.task_pages.changes import FIND_ONCE, UNFINISHED
 from tessera.service.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 from tessera.service.pages.templates_rendering import path_of
 
@@ -154,7 +155,7 @@ class Tasks(RetryHandlers):
             spans=SPANS,
             effects=EFFECT_CLASSES,
             sorts=SORTS,
-            bulk_change=self._changes.find(request, given.get("change")),
+            bulk_change=await self._changes.find(request, given.get("change")),
             active_filters={
                 name: path_of("admin", "tasks", **{**here, name: None, "after": None})
                 for name in here
@@ -284,7 +285,7 @@ class Tasks(RetryHandlers):
         if not _RETURN_PATH.match(path):
             path = "/admin"
         fields = {name: value for name, value in parse_qsl(query) if name in _FIELDS and path == _HERE}
-        return redirect(path + path_of(**{**fields, "change": str(progress.number)}).removeprefix("/"))
+        return redirect(path + path_of(**{**fields, "change": progress.progress_id}).removeprefix("/"))
 
 
 def _shown_state(task: models.FoundTask, details: Details | None) -> str:
