@@ -19,6 +19,7 @@ from tessera.features.queue.limits import recipients, resources
 from tessera.features.queue.limits.rows import LimitStateRow
 from tessera.features.queue.limits.rules import MINUTE_US, recent_starts
 from tessera.features.queue.rows import TaskRow
+from tessera.features.triage import ui_changes
 from tessera.storage.port import Transaction
 
 
@@ -94,6 +95,7 @@ def erase_unlinked(tx: Transaction, runtime: Runtime, request: EraseTasks) -> bo
     if stuck:
         tx.save_all("remove_inbox_row", stuck)
     alerts.remove_quotes(tx, quoting)
+    ui_changes.delete_all(tx)
     for statement in ("remove_permits_of_removed", "remove_places_of_removed", "remove_sent_of_removed"):
         tx.save_any(statement, [SimpleNamespace(since=tx.now - MINUTE_US)])
     runtime.reach("erase_tasks.written")
