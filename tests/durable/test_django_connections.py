@@ -77,7 +77,7 @@ def test_a_pool_of_one_connection_is_enough(pipeline, configure, flow):
 
     task = pipeline.start(flow, retries=0)
 
-    assert "division by zero" in task.error if flow is failing else task.state == "done"
+    assert "division by zero" in task.last_error if flow is failing else task.state == "done"
     assert backend()
 
 

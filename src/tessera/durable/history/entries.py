@@ -82,9 +82,11 @@ class Outcome(CallEvent, kw_only=True):
     """The end of one try of a call.
 
     `responses` identifies the model responses that a step was charged for, each with whether it may recur.
+    `transaction` identifies the application's transaction, if a step has left a write uncommitted.
     """
 
     responses: dict[str, bool] | None = None
+    transaction: str = ""
 
 
 class Retried(Outcome):

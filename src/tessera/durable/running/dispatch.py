@@ -161,6 +161,7 @@ class Dispatcher:
                 call.is_cleanup |= unwinding.is_cancelling()
                 for entry in execution.entries_of(causes(error)):
                     call.seen |= entry.bit
+            execution.settle_transactions(call)
             if execution.crash:
                 call.is_cleanup = execution.crash.is_handler(call)
             if execution.collected and call.kind in EFFECTS and outer is None:

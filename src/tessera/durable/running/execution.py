@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final, NoReturn, Protocol, TypeVar
 
 from tessera.core.errors import StaleLease
@@ -32,6 +32,7 @@ from tessera.durable.running.reactions import Reaction
 from tessera.durable.running.stalls import StallGuard
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.durable.streams.stops import Stops
+from tessera.durable.transactions.tracker import Transactions
 from tessera.worker.context import Context
 from tessera.worker.held_lease import LeaseStatus
 from tessera.worker.outcomes import Stopped
@@ -91,6 +92,9 @@ class Probe(Protocol):
     def before_raise(self, error: BaseException) -> None:
         """Observe a step's exception before the task function receives it."""
 
+    def after_uncommitted_write(self, problem: str) -> None:
+        """Observe a step that has left a write to the application's database uncommitted."""
+
 
 class Execution:
     """One run of a task function, from its first line until it returns, raises or waits.
@@ -135,9 +139,11 @@ class Execution:
         self.policy = policy
         self.held = worker.held_lease
         self.held.run_durably(policy.will_retry)
-        self.journal = Journal(self.held, self.submit)
+        submit = partial(_submit, worker.loop)  # the method would leave every run to the cycle collector
+        self.journal = Journal(self.held, submit)
         self.history = History(self.journal.save)
         self.charged = ChargedResponses(self.history.entries)
+        self.transactions = Transactions(self.journal)
         self.root = Branch()
         self.labels = {"": self.root}  # the unfinished branches
         self.interruption: BaseException | None = None
@@ -156,7 +162,7 @@ class Execution:
         self.is_shared: Callable[[object], bool] = lambda value: False
         self.postponed = self.postponed_at = 0
         self.skippable: set[Call] = set()
-        self.stalls = StallGuard(worker, self.submit)
+        self.stalls = StallGuard(worker, submit)
         self.errors: dict[int, tuple[BaseException, Entry]] = {}
         self.escaped: dict[int, tuple[BaseException, int]] = {}
         self.reactions: dict[Record, Reaction] = {}
@@ -269,6 +275,11 @@ class Execution:
         self.note_reaction(call)
         if entry.is_legacy and call.kind in EFFECTS:  # that format did not record what an effect relied on
             self.history.rely_on(call.seen)
+
+    def settle_transactions(self, call: Call) -> None:
+        """Accept the outcomes of the application's transactions, unless `call` only cleans up."""
+        if self.transactions.open and not (call.passing or self.interruption):
+            self.transactions.settle()
 
     def note_reaction(self, call: Call) -> None:
         """Remember what led to a call, if a retry from the failure may need to know."""
@@ -385,8 +396,12 @@ class Execution:
 
     def submit(self, request: Coroutine[Any, Any, T]) -> Future[T]:
         """Start a coroutine on the worker's loop, from any thread."""
-        try:
-            return unobserved().run(asyncio.run_coroutine_threadsafe, request, self.worker.loop)
-        except RuntimeError:  # the worker has abandoned this thread, and closed its loop
-            request.close()
-            raise Stopped from None
+        return _submit(self.worker.loop, request)
+
+
+def _submit(loop: asyncio.AbstractEventLoop, request: Coroutine[Any, Any, T]) -> Future[T]:
+    try:
+        return unobserved().run(asyncio.run_coroutine_threadsafe, request, loop)
+    except RuntimeError:  # the worker has abandoned this thread, and closed its loop
+        request.close()
+        raise Stopped from None

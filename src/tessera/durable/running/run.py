@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import partial
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.durable.context import SyncTaskContext, TaskContext, current
-from tessera.durable.costs.charges import charge
+from tessera.durable.costs.charges import charge_unrecorded
 from tessera.durable.running.await_guard import report_missed_calls
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.ending import AGAIN, finish, note_error
@@ -40,7 +39,7 @@ async def run_async(
             if outcome is not AGAIN:
                 return outcome
         finally:
-            calls.execution.journal.close(partial(charge, calls.execution))
+            charge_unrecorded(calls.execution)
         worker.check()
         preloads = True
 
@@ -62,7 +61,7 @@ def run_sync(function: Callable[[SyncTaskContext], Any], worker: Context, policy
             if outcome is not AGAIN:
                 return outcome
         finally:
-            execution.journal.close(partial(charge, execution))
+            charge_unrecorded(execution)
         worker.check()
         preloads = True
 
@@ -123,6 +122,7 @@ async def _unwind(
     finally:
         calls.execution.stalls.close()
         scheduler.stop_observing()
+        _close_transactions(calls.execution, was_cancelled=is_waiting)
     return requests
 
 
@@ -140,9 +140,16 @@ def _run_in_thread(function: Callable[[SyncTaskContext], Any], calls: Dispatcher
         current_run.reset(tokens[1])
         execution.is_over = True
         execution.stalls.close()
+        _close_transactions(execution)
         for scheduler in calls.schedulers.values():
             scheduler.stop_observing()
             scheduler.close()
+
+
+def _close_transactions(execution: Execution, *, was_cancelled: bool = False) -> None:
+    if execution.transactions.open:
+        has_returned = execution.error is None and not (was_cancelled or execution.interruption)
+        execution.transactions.close(has_returned=has_returned)
 
 
 def _unwrap(result: Any, error: BaseException | None) -> Any:

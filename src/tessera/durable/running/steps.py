@@ -35,9 +35,11 @@ from tessera.durable.running import threads
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.hidden import WORKER_EVENTS, Hidden, hide
 from tessera.durable.running.interception import interceptor
+from tessera.durable.running.step_writes import StepWrites, stop_if_lost
 from tessera.durable.scheduling import loop_hooks
 from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
+from tessera.durable.transactions.tracker import immediately
 from tessera.durable.validation import values
 from tessera.worker import activity, django_db, error_causes, error_text, reports
 from tessera.worker.attempt import is_async
@@ -56,6 +58,8 @@ class _Stop(BaseException):
 
 class StepCall(Call):
     """One call of `context.step`."""
+
+    _writes: StepWrites | None = None
 
     def __init__(
         self,
@@ -137,12 +141,16 @@ class StepCall(Call):
         """Charge a try that has no recorded outcome. A suspended task keeps its place in a limit's line."""
         self._execution.begun.discard(self)
         self._changes.leave()
+        if self._writes:
+            self._writes.leave()
         passed_on(sys.exception())
         if self._meter.is_open or (self._meter.permit and not self._execution.is_refusing):
             charge(self._execution, self._meter.close())
 
     async def _run(self) -> Any:
         while (entry := await self._calls.outcome(self)) is not None:
+            if isinstance(entry.event, events.Returned) and entry.event.transaction:
+                await stop_if_lost(self._execution, self, entry, is_async=True)
             self._redo_changes(entry)
             if not isinstance(entry.event, events.Abandoned):
                 return self._replay(entry)
@@ -154,9 +162,14 @@ class StepCall(Call):
         self.cancellations = task.cancelling()
         value = None
         error = None
+        writes = self._writes = StepWrites.of(self._execution, self, is_async=True)
         with self._occupying(task):
             try:
+                if writes:
+                    await writes.start()
                 value = await (self._until_stopped() if self._options.stoppable else self._attempts())
+                if writes:
+                    await writes.finish()
             except (Exception, Hidden, _Stop, asyncio.CancelledError) as raised:
                 error = raised
             entry, result = self._record(value, error, task.cancelling() > self.cancellations)
@@ -180,14 +193,21 @@ class StepCall(Call):
     def _run_blocking(self) -> Any:
         entry = self._calls.outcome_blocking(self)
         if entry is not None:
+            if isinstance(entry.event, events.Returned) and entry.event.transaction:
+                immediately(stop_if_lost(self._execution, self, entry, is_async=False))
             self._redo_changes(entry)
             return self._replay(entry)
         execution = self._execution
         value = None
         error = None
         self._changes.start()
+        writes = self._writes = StepWrites.of(execution, self, is_async=False)
         try:
+            if writes:
+                immediately(writes.start())
             value = self._until_stopped_blocking() if self._options.stoppable else self._attempts_blocking()
+            if writes:
+                immediately(writes.finish())
         except (Exception, Hidden, _Stop) as raised:
             error = raised
         with execution.history.lock:
@@ -613,7 +633,11 @@ class StepCall(Call):
             advice = _STREAM_ADVICE if hasattr(value, "__anext__") or hasattr(value, "__next__") else ""
             message = f"the result of step {self.name!r} cannot be recorded: {invalid}{advice}"
             execution.interrupt(Failed(message, retry=False))
-        entry = self._append(events.Returned(call, was_cancelled, changes, types), output)
+        returned = events.Returned(call, was_cancelled, changes, types)
+        returned.transaction = self._writes.transaction if self._writes else ""
+        entry = self._append(returned, output)
+        if self._writes:
+            self._writes.report(entry)
         self._take_output(entry)
         return entry, result
 

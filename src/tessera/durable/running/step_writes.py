@@ -1,0 +1,91 @@
+"""Report a step's uncommitted write, and stop a replay that would continue without it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tessera.durable.history.calls import Call
+from tessera.durable.history.entries import Entry
+from tessera.durable.running.execution import Execution
+from tessera.durable.transactions.tracker import NO_ID
+from tessera.durable.transactions.watches import Watch
+from tessera.durable.transactions.writes import Write
+from tessera.worker import django_db
+from tessera.worker.outcomes import Failed
+
+_UNCOMMITTED: Final = (
+    "{} a database write uncommitted. An interruption would roll it back, and a replay would not repeat it, "
+    "so commit inside the step"
+)
+_LOST: Final = (
+    "step {!r} is recorded as finished, but its database write was rolled back when the task was "
+    "interrupted. Change the code to commit inside the step, then run `tessera retry {} --from-step {}`"
+)
+
+
+class StepWrites:
+    """Watches the application's connections during one step."""
+
+    def __init__(self, execution: Execution, step: Call, watches: list[Watch]) -> None:
+        self._execution = execution
+        self._step = step
+        self._watches = watches
+        self._write: Write | None = None
+
+    @staticmethod
+    def of(execution: Execution, step: Call, *, is_async: bool) -> StepWrites | None:
+        """Return the watcher for a step that is about to run, or None if it has no connection to watch."""
+        if not (step.inputs.watched or django_db.is_in_use()):
+            return None
+        watches = _watches_of(execution, step, is_async)
+        return StepWrites(execution, step, watches) if watches else None
+
+    @property
+    def transaction(self) -> str:
+        """What the step's entry records about its uncommitted write, or "" if it has none."""
+        return (self._write.transaction or NO_ID) if self._write else ""
+
+    async def start(self) -> None:
+        """Note the state before the step's first try."""
+        for watch in self._watches:
+            await watch.enter(self, self._execution.journal)
+        self._execution.settle_transactions(self._step)
+
+    async def finish(self) -> None:
+        """Find out whether the step, which has succeeded, leaves a write uncommitted."""
+        for watch in self._watches:
+            write = await watch.finish(self)
+            if write and write.is_certain:
+                self._write = write
+            elif write and not self._execution.transactions.open:
+                self._step.run_state.doubts.add(self._step.name, _UNCOMMITTED.format("may have left"))
+
+    def report(self, entry: Entry) -> None:
+        """Store the doubt about a write after the step's entry, so that a rerun from the step drops both."""
+        if self._write is None:
+            return
+        execution = self._execution
+        problem = _UNCOMMITTED.format("left")
+        execution.transactions.open[entry.key] = self._write, self._watches
+        self._step.run_state.doubts.add(entry.name, problem)
+        if execution.probe:
+            execution.probe.after_uncommitted_write(f"step {entry.name!r} {problem}")
+
+    def leave(self) -> None:
+        """Note that the step has ended in any way."""
+        for watch in self._watches:
+            watch.leave(self)
+
+
+async def stop_if_lost(execution: Execution, step: Call, entry: Entry, *, is_async: bool) -> None:
+    """End the run if the write of a replayed step was certainly rolled back. A clean-up always continues."""
+    if execution.history.cancellation:
+        return
+    if await execution.transactions.is_lost(entry, _watches_of(execution, step, is_async)):
+        message = _LOST.format(step.name, execution.held.lease.task_id, entry.key)
+        execution.interrupt(Failed(message, retry=False))
+
+
+def _watches_of(execution: Execution, step: Call, is_async: bool) -> list[Watch]:
+    package = step.run_state.lifetimes.package
+    return execution.transactions.watches(step.inputs.watched.values(), package, is_async=is_async)

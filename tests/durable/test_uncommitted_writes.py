@@ -1,0 +1,328 @@
+"""A step that leaves a database write uncommitted gets a doubt, and no replay continues without the write."""
+
+import asyncio
+import re
+import sqlite3
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager, suppress
+from functools import partial
+from types import SimpleNamespace
+
+import asyncpg
+import psycopg
+import psycopg2
+import pytest
+import sqlalchemy
+from django.db import transaction
+from psycopg.conninfo import conninfo_to_dict
+from psycopg.rows import dict_row
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+
+from tessera.durable.transactions.tracker import Transactions
+from tessera.library.steps import step_key
+from tessera.testing import run_task
+from tests.durable import django_project
+
+pytestmark = [pytest.mark.external, pytest.mark.empty_database]
+INSERT = "insert into orders values (1)"
+READ = "select id from orders"
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Order(Base):
+    __tablename__ = "orders"
+    id: Mapped[int] = mapped_column(primary_key=True)
+
+
+def execute(held, sql):
+    if held is None:
+        django_project.query(sql)
+    elif "sqlalchemy" in type(held).__module__:
+        held.execute(sqlalchemy.text(sql))
+    else:
+        held.cursor().execute(sql)
+
+
+async def execute_async(held, sql):
+    await held.execute(sqlalchemy.text(sql) if "sqlalchemy" in type(held).__module__ else sql)
+
+
+def engine_of(db, **options):
+    return sqlalchemy.create_engine(db.url, creator=db.connect, poolclass=sqlalchemy.NullPool, **options)
+
+
+def connect_asyncpg(db):
+    given = conninfo_to_dict(db.dsn)
+    return asyncpg.connect(database=given["dbname"], **{k: given.get(k) for k in ("host", "port", "user")})
+
+
+def async_engine_of(db):
+    creator = partial(connect_asyncpg, db)
+    return create_async_engine("postgresql+asyncpg://", async_creator=creator, poolclass=sqlalchemy.NullPool)
+
+
+@contextmanager
+def driver(db):
+    with closing(db.connect()) as connection, connection:
+        yield connection
+
+
+@contextmanager
+def psycopg2_driver(db):
+    with closing(psycopg2.connect(db.dsn)) as connection, connection:
+        yield connection
+
+
+def atomic(db):
+    return transaction.atomic()
+
+
+def core(db):
+    return engine_of(db).begin()
+
+
+@contextmanager
+def session(db, **options):
+    with Session(engine_of(db, **options)) as opened, opened.begin():
+        yield opened
+
+
+@asynccontextmanager
+async def async_psycopg(db):
+    async with await psycopg.AsyncConnection.connect(db.dsn, row_factory=dict_row) as connection:
+        yield connection
+
+
+@asynccontextmanager
+async def asyncpg_driver(db):
+    connection = await connect_asyncpg(db)
+    try:
+        async with connection.transaction():
+            yield connection
+    finally:
+        await connection.close()
+
+
+def async_core(db):
+    return async_engine_of(db).begin()
+
+
+@asynccontextmanager
+async def async_session(db):
+    async with AsyncSession(async_engine_of(db)) as opened, opened.begin():
+        yield opened
+
+
+SYNC = [(engine, begin) for engine in ("postgres", "sqlite") for begin in (driver, atomic, core, session)]
+SYNC += [("postgres", psycopg2_driver)]
+ASYNC = [("postgres", begin) for begin in (async_psycopg, asyncpg_driver, async_core, async_session)]
+
+
+def on(*libraries):
+    return pytest.mark.parametrize("db", libraries, indirect=True, ids=lambda p: f"{p[0]}-{p[1].__name__}")
+
+
+@pytest.fixture
+def db(request, dsn, tmp_path):
+    engine, begin = request.param
+    if engine == "postgres":
+        db = SimpleNamespace(dsn=dsn, url="postgresql+psycopg://", connect=partial(psycopg.connect, dsn))
+        settings = django_project.postgres_settings(dsn)
+    else:
+        db = SimpleNamespace(url="sqlite://", connect=partial(sqlite3.connect, tmp_path / "db"))
+        settings = django_project.sqlite_settings(tmp_path / "db")
+    db.begin = partial(begin, db)
+    db.is_async = request.param in ASYNC
+    with driver(db) as connection:
+        connection.execute("create table orders (id integer)")
+        connection.execute("insert into orders values (0)")
+    with ExitStack() as stack:
+        if begin is atomic:
+            stack.enter_context(django_project.project(settings))
+        yield db
+
+
+def saved(db):
+    with driver(db) as connection:
+        return connection.execute(f"{READ} where id = 1").fetchall() == [(1,)]
+
+
+def flow_of(db, sql=INSERT, *, first=None, sleeps=False, then=str):
+    def flow(context):
+        with db.begin() as held:
+            if first:
+                execute(held, first)
+            context.step("save", execute, held, sql)
+            context.step("read", execute, held, READ)
+            if sleeps:
+                context.sleep(1)
+        then()
+
+    async def async_flow(context):
+        async with db.begin() as held:
+            if first:
+                await execute_async(held, first)
+            await context.step("save", execute_async, held, sql)
+            await context.step("read", execute_async, held, READ)
+            if sleeps:
+                await context.sleep(1)
+        then()
+
+    return async_flow if db.is_async else flow
+
+
+@on(*SYNC, *ASYNC)
+def test_a_replay_stops_after_the_rollback(pipeline, db):
+    pipeline.start(flow_of(db, sleeps=True))
+    task = pipeline.finish()
+
+    assert "step 'save' is recorded as finished, but its database write was rolled back" in task.last_error
+    pipeline.store.requeue(task.task_id)
+    advice = re.search(r"`tessera retry (\S+) --from-step (\S+)`", pipeline.finish().last_error)
+    pipeline.deploy(flow_of(db))
+    pipeline.store.rerun(advice[1], from_step=step_key(pipeline.store, *advice.groups()))
+    pipeline.run()
+    assert saved(db)
+
+
+@on(*SYNC, *ASYNC)
+def test_a_commit_before_the_interruption_leaves_only_the_doubt(pipeline, db):
+    pipeline.failures["after"] = 1
+    pipeline.start(flow_of(db, then=partial(pipeline.effect, "after")))
+
+    assert pipeline.finish().state == "done"
+    assert saved(db)
+    (doubt,) = pipeline.doubts
+    assert re.fullmatch("step 'save' left a database write uncommitted.* commit inside the step", doubt)
+
+
+@on(*SYNC, *ASYNC)
+def test_only_every_step_fails_an_uninterrupted_task(pipeline, db):
+    task = pipeline.deploy(flow_of(db))
+
+    assert [each.step for each in run_task(task).doubts] == ["save"]
+    with pytest.raises(AssertionError, match="commit inside the step"):
+        run_task(task, check_replay="every_step")
+
+
+@on(*SYNC, *ASYNC)
+@pytest.mark.parametrize("first", [None, INSERT])
+def test_steps_that_only_read_are_left_alone(pipeline, db, first):
+    sql = READ if db.url == "sqlite://" else f"{READ} for update"
+    task = pipeline.deploy(flow_of(db, sql, first=first, sleeps=True))
+
+    assert run_task(task, check_replay="every_step").doubts == []
+
+
+@on(*SYNC)
+def test_an_intended_rollback_is_replayed(pipeline, db):
+    def flow(context):
+        with suppress(LookupError), db.begin() as held:
+            context.step("try", execute, held, INSERT)
+            raise LookupError
+        context.sleep(1)
+
+    pipeline.start(flow)
+
+    assert pipeline.finish().state == "done"
+
+
+@on(("postgres", driver), ("sqlite", driver))
+def test_a_commit_inside_the_step_is_safe(pipeline, db):
+    def save(connection):
+        connection.execute(INSERT)
+        connection.commit()
+        connection.execute("begin")
+
+    def flow(context):
+        with db.begin() as connection:
+            context.step("save", save, connection)
+            context.sleep(1)
+
+    assert run_task(pipeline.deploy(flow), check_replay="every_step").doubts == []
+
+
+class Orders:
+    def __init__(self, held):
+        self.held = held
+
+    def save(self):
+        execute(self.held, INSERT)
+
+
+@on(("postgres", session), ("sqlite", session))
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda context, held: context.step("save", Orders(held).save),
+        lambda context, held: context.step("save", lambda: execute(held, INSERT)),
+        lambda context, held: context.step("save", lambda: held.add(Order(id=1))),
+        lambda context, held: context.step("save", lambda given: execute(given["db"], INSERT), {"db": held}),
+    ],
+)
+def test_a_retry_stops_however_the_step_got_its_session(pipeline, db, call):
+    def flow(context):
+        with db.begin() as held:
+            call(context, held)
+            context.step("send", pipeline.effect, "send")
+
+    pipeline.failures["send"] = 1
+    pipeline.start(flow)
+
+    assert "rolled back" in pipeline.finish().last_error
+
+
+@on(("postgres", session), ("sqlite", session))
+def test_an_engine_that_commits_each_statement_loses_nothing(pipeline, db):
+    def flow(context):
+        with db.begin(isolation_level="AUTOCOMMIT") as held:
+            context.step("save", lambda: held.add(Order(id=1)))
+            held.flush()
+            context.sleep(1)
+
+    pipeline.start(flow)
+
+    assert pipeline.finish().state == "done"
+    assert saved(db)
+
+
+@on(("postgres", session))
+def test_flushing_the_functions_own_objects_is_no_failure(pipeline, db):
+    def flow(context):
+        with db.begin() as held:
+            held.add(Order(id=1))
+            return context.step("count", lambda: held.query(Order).count())
+
+    assert run_task(pipeline.deploy(flow), check_replay="every_step").result == 2
+
+
+@on(("postgres", async_session))
+def test_the_server_knows_of_a_rollback_that_the_worker_did_not_see(pipeline, db, monkeypatch):
+    async def flow(context):
+        async with db.begin() as held:
+            await context.step("save", execute_async, held, INSERT)
+            await context.step("send", pipeline.hang, "send")
+
+    monkeypatch.setattr(Transactions, "close", lambda self, has_returned: None)
+    pipeline.enqueue(flow)
+    pipeline.stop_worker_at("send")
+
+    assert "rolled back" in pipeline.finish().last_error
+
+
+@on(("postgres", asyncpg_driver))
+def test_steps_that_take_turns_on_a_connection_are_not_disturbed(pipeline, db):
+    async def save(connection, lock):
+        async with lock:
+            await connection.execute(INSERT)
+
+    async def flow(context):
+        lock = asyncio.Lock()
+        async with db.begin() as held:
+            await asyncio.gather(*(context.step(f"save {n}", save, held, lock) for n in range(5)))
+
+    assert pipeline.start(flow).state == "done"
+    assert "uncommitted" in pipeline.doubts[0]
