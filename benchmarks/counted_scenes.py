@@ -14,9 +14,32 @@ from collections.abc import Callable
 from pathlib import Path
 
 import tessera
+from benchmarks import worker_scenes
 
 MARK = "getloadavg"  # valgrind starts a new count at this libc function, which nothing else calls
 BRIEF = {"text": "x" * 280}
+WORKER_CALLS = 128
+
+
+class Count:
+    """The work between two valgrind marks."""
+
+    def __init__(self, name: str, calls: int) -> None:
+        self._name = name
+        self._calls = calls
+        self._written_before = 0
+
+    def start(self) -> None:
+        """Set the first mark."""
+        gc.collect()
+        os.getloadavg()
+        self._written_before = _written()  # read after the mark, because valgrind itself writes there
+
+    def end(self) -> None:
+        """Set the second mark, and print the bytes written."""
+        written = _written() - self._written_before
+        os.getloadavg()
+        print(json.dumps([self._name, self._calls, written]), flush=True)
 
 
 def count(name: str, calls: int, operation: Callable[[int], object]) -> None:
@@ -24,14 +47,11 @@ def count(name: str, calls: int, operation: Callable[[int], object]) -> None:
     warmup = max(2, calls // 10)
     for number in range(warmup):
         operation(number)
-    gc.collect()
-    os.getloadavg()
-    before = _written()  # read after the mark, because valgrind itself writes there
+    counted = Count(name, calls)
+    counted.start()
     for number in range(warmup, warmup + calls):
         operation(number)
-    written = _written() - before
-    os.getloadavg()
-    print(json.dumps([name, calls, written]), flush=True)
+    counted.end()
 
 
 def _written() -> int:
@@ -97,7 +117,29 @@ def blobs(store: tessera.Tessera) -> None:
     count("get_blob of 4 MiB", 3, lambda n: store.get_blob(hashes[n]))
 
 
-if __name__ == "__main__":
+def operations(directory: str) -> None:
+    """Count the store's operations."""
     for scenes in (tasks, records, blobs):
-        with tessera.open(f"{sys.argv[1]}/{scenes.__name__}.db") as opened:
+        with tessera.open(f"{directory}/{scenes.__name__}.db") as opened:
             scenes(opened)
+
+
+def worker(directory: str) -> None:
+    """Count steps and tasks through a worker."""
+    from tessera.worker import batches, shared_timer, watchdog
+
+    # Valgrind is so slow that the worker would otherwise react as if its loop or its store had stalled.
+    watchdog.TICK_SECONDS = batches.SLOW_SECONDS = 60
+    shared_timer.TICK_SECONDS_MIN = 5
+    for name, scene in worker_scenes.SCENES.items():
+        if scene.unit == "typed task" and scene.concurrency > 8:
+            continue  # it takes minutes, and runs the same code
+        counted = Count(name, WORKER_CALLS)
+        worker_scenes.run(scene, WORKER_CALLS, directory, counted.start, counted.end)
+
+
+GROUPS = {"operations": operations, "worker": worker}
+
+if __name__ == "__main__":
+    for group in sys.argv[2:]:
+        GROUPS[group](sys.argv[1])

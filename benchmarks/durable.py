@@ -24,21 +24,13 @@ from statistics import median
 
 import tessera
 from benchmarks.queue import disk
+from benchmarks.worker_scenes import TEXT, Doc, Quiet
 
-TEXT = "x" * 250
 POLL_SECONDS = 0.005
 GOALS = {"steps": 2, "tasks": 4}  # Tessera's rate as a multiple of DBOS's
 CONCURRENCIES = {"steps": (1,), "tasks": (8, 64)}
 
 calls: list[tuple[int, float, float]] = []  # each call's number, wall time and CPU time
-
-
-@dataclass
-class Doc:
-    """The argument and the result of every step and task."""
-
-    number: int
-    text: str
 
 
 @dataclass(frozen=True)
@@ -83,17 +75,6 @@ def run_tessera(plan: Plan, docs: list[Doc], path: Path) -> None:
     for handle in handles:
         handle.result(timeout=0)
     app.close()
-
-
-class Quiet:
-    """A listener that prints nothing."""
-
-    def settled(self, report: object) -> None:
-        """Ignore the report. The results are checked afterwards."""
-
-    def cannot_claim(self, trouble: Exception) -> None:
-        """End the measurement."""
-        raise trouble
 
 
 def run_dbos(plan: Plan, docs: list[Doc], path: Path) -> None:
