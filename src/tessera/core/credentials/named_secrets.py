@@ -53,7 +53,8 @@ _SETTING: Final = re.compile(
 def spans(text: str) -> Iterator[Span]:
     """Yield the start and end offsets of each value that a text labels as a credential."""
     yield from _after(_LABEL, text)
-    yield from _after(_TWO_WORD_LABEL, text)
+    if " key" in text.lower():  # much faster than the pattern
+        yield from _after(_TWO_WORD_LABEL, text)
 
 
 def in_json(document: str) -> Iterator[str]:

@@ -12,7 +12,7 @@ import re
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import cache
+from functools import lru_cache
 from itertools import islice
 from typing import Final
 from urllib.parse import quote
@@ -39,30 +39,37 @@ _TOKENS: Final = (
     r"(?:npm|hf|gsk|rt)_[A-Za-z0-9]{30}[\w.-]*|pypi-AgE[\w-]{50,}|dckr_pat_[\w-]{20,}",
     r"eyJ[\w-]{10,2000}+\.eyJ[\w-]{10,}+\.[\w-]*",  # a JSON Web Token
 )
-# If a pattern has a group, only that group is the secret.
-_FORMATS: Final = (
-    rf"{_KEY_BEGIN}(?:(?:(?!-----)[\s\S]){{0,8000}}{_KEY_END}|(?:[\s\S]{{0,16}}?[A-Za-z0-9+/=]{{20,}})+)",
+# If a pattern has a group, only that group is the secret. Each pattern comes with hints in lower case, one of
+# which is in every match. It runs only if the text has one, which is much faster to find out.
+_FORMATS: Final = {
+    rf"{_KEY_BEGIN}(?:(?:(?!-----)[\s\S]){{0,8000}}{_KEY_END}"
+    r"|(?:[\s\S]{0,16}?[A-Za-z0-9+/=]{20,})+)": ("-----",),
     # A line of a private key whose first line is missing
-    r"(?m)^(?=.{0,69}[a-z])(?=.{0,69}[A-Z])(?=.{0,69}\d)[A-Za-z0-9+/]{64}(?:[A-Za-z0-9+/]{6})?(?=\r?$)",
-    rf"(?:(?<![A-Za-z0-9])|(?<=\\n))(?:{'|'.join(_TOKENS)})",
-    r"://[^\s/:@\"']{0,200}:([^\s/\"']{1,500})@",
-    r"://([\w-]{20,200})@",
-    r"(?i)authorization[\"']?: *[\"']?(?:bearer|basic|token) +([\w.~+/=-]{12,})",
-    r"(?i)[?&](?:access_token|token|api_?key|password|secret|sig)=([\w.~%+/=-]{12,})",
-)
+    r"(?m)^(?=.{0,69}[a-z])(?=.{0,69}[A-Z])(?=.{0,69}\d)"
+    r"[A-Za-z0-9+/]{64}(?:[A-Za-z0-9+/]{6})?(?=\r?$)": ("",),
+    rf"(?:(?<![A-Za-z0-9])|(?<=\\n))(?:{'|'.join(_TOKENS)})": ("_", "-", ".", "/", "akia", "asia", "aiza"),
+    r"://[^\s/:@\"']{0,200}:([^\s/\"']{1,500})@": ("@",),
+    r"://([\w-]{20,200})@": ("@",),
+    r"(?i)authorization[\"']?: *[\"']?(?:bearer|basic|token) +([\w.~+/=-]{12,})": ("authorization",),
+    r"(?i)[?&](?:access_token|token|api_?key|password|secret|sig)=([\w.~%+/=-]{12,})": ("=",),
+}
 _ARGUMENT: Final = r"""(?:'(?![,\]])([^'\n]+)|"(?![,\]])([^"\n]+)|([^\s"']+))"""
 _MYSQL_COMMAND: Final = r"(?:(?<!/)|(?<=bin/))(?:mysql|mariadb)(?:(?!: )[^\n;|&]){0,200}?"
+_LOGIN_COMMAND: Final = r"(?:(?:sshpass|docker login[^\n;|&]{0,200}?) -p|redis-cli[^\n;|&]{0,200}? -a)"
+_WEBHOOK: Final = r"(?:hooks\.slack\.com/services/|discord\.com/api/webhooks/|api\.telegram\.org/bot)"
 _COOKIE: Final = r"""[\w.-]++=(?:"[^\s",]++"|[^\s;"'\\]*+)"""
-_CONTEXTS: Final = (
-    r"(?:tessera|approval|whsec)_(?=[\w+/=-]{32}|[\w+/=-]{0,31}[A-Z])([\w+/=-]{16,})",
-    r"Bearer (?![a-z]{1,15}\b(?![-.]\w))([\w.~+/=-]{6,})",
-    r"[?&](?i:key|[\w-]{0,30}signature)=([\w.~%+/=-]{12,})",
-    r"(?:hooks\.slack\.com/services/|discord\.com/api/webhooks/|api\.telegram\.org/bot)([\w/:-]{20,})",
-    r"""(?:-u|--user)(?: |', '|", ?")[\w.@-]{1,80}:(?!//|\d+\b)([^\s"']+)""",
-    rf"""{_MYSQL_COMMAND}[ "']-p(?!\d+:\d){_ARGUMENT}""",
-    rf"""(?:(?:sshpass|docker login[^\n;|&]{{0,200}}?) -p|redis-cli[^\n;|&]{{0,200}}? -a) {_ARGUMENT}""",
-    rf"(?i)(?<!set-)cookies?[:=] *({_COOKIE}(?:; ?{_COOKIE})*+)",
-)
+_CONTEXTS: Final = {
+    r"(?:tessera|approval|whsec)_(?=[\w+/=-]{32}|[\w+/=-]{0,31}[A-Z])([\w+/=-]{16,})": ("_",),
+    r"Bearer (?![a-z]{1,15}\b(?![-.]\w))([\w.~+/=-]{6,})": ("bearer",),
+    r"[?&](?i:key|[\w-]{0,30}signature)=([\w.~%+/=-]{12,})": ("=",),
+    rf"{_WEBHOOK}([\w/:-]{{20,}})": ("/",),
+    r"""(?:-u|--user)(?: |', '|", ?")[\w.@-]{1,80}:(?!//|\d+\b)([^\s"']+)""": ("-u",),
+    rf"""{_MYSQL_COMMAND}[ "']-p(?!\d+:\d){_ARGUMENT}""": ("mysql", "mariadb"),
+    rf"{_LOGIN_COMMAND} {_ARGUMENT}": (" -",),
+    rf"(?i)(?<!set-)cookies?[:=] *({_COOKIE}(?:; ?{_COOKIE})*+)": ("cookie",),
+}
+_LABEL_SIGNS: Final = frozenset(":=-")  # `named_secrets` finds nothing without one
+_HINTS: Final = _LABEL_SIGNS.union(*_FORMATS.values(), *_CONTEXTS.values())
 _ERROR_MEMBER: Final = r'("error": ?")((?:[^"\\\n]++|\\u\w{4}|\\[^u])*+)'  # it may be cut off
 # Most text has neither a hint nor a long word, and so needs no other pattern.
 _find_hint: Final = re.compile(rf"{secret_names.STEMS}|://|sig|-[upa]".encode()).search
@@ -231,10 +238,11 @@ def _is_suspect(text: str) -> bool:
 
 
 def _recognised(text: str, by_context: bool) -> Iterator[Span]:
-    for form in _formats(by_context):
+    hints = frozenset(filter(text.lower().__contains__, _HINTS))
+    for form in _formats(hints, by_context):
         for match in form.finditer(text):
             yield match.span(match.lastindex or 0)
-    if by_context:
+    if by_context and hints & _LABEL_SIGNS:
         from tessera.core.credentials import named_secrets  # imported lazily: its patterns compile slowly
 
         yield from named_secrets.spans(text)
@@ -250,10 +258,11 @@ def _merged(spans: Iterable[Span]) -> list[Span]:
     return merged
 
 
-@cache
-def _formats(by_context: bool) -> list[re.Pattern[str]]:
-    patterns = _FORMATS + _CONTEXTS if by_context else _FORMATS
-    return [re.compile(pattern, re.ASCII) for pattern in patterns]
+@lru_cache(maxsize=1024)
+def _formats(hints: frozenset[str], by_context: bool) -> list[re.Pattern[str]]:
+    """Return the patterns that can match a text with these hints."""
+    patterns = _FORMATS | _CONTEXTS if by_context else _FORMATS
+    return [re.compile(pattern, re.ASCII) for pattern, needed in patterns.items() if hints & set(needed)]
 
 
 def _spellings(secret: str) -> tuple[str, ...]:
