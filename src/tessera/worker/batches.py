@@ -35,7 +35,7 @@ ENTRIES_MAX: Final = SUBMITS_PER_BATCH_MAX
 BYTES_MAX: Final = 256 << 10  # too small to exceed the service's limit on arrays and objects in a body
 IN_FLIGHT: Final = 2  # one batch for the store to work on, while the worker handles the other's response
 SLOW_SECONDS: Final = 0.05  # after this long, a batch no longer holds back later entries
-ITERATIONS_PER_HANDLER: Final = 2  # of the event loop, to start an attempt and run its async handler
+ITERATIONS_PER_HANDLER_MAX: Final = 8  # of the event loop, for a typed task that returns immediately
 TRANSIENT_ERRORS: Final = (errors.Unavailable, errors.RateLimited)
 UNKNOWN_OPERATION: Final = (errors.NotFound, errors.MethodNotAllowed)  # from an older service
 
@@ -56,14 +56,15 @@ class Entry(Struct, frozen=True, gc=False):
 class Batcher(ABC):
     """Combines concurrent calls to one store operation, such as `heartbeat`, into batch requests.
 
-    A call is normally sent on the next iteration of the event loop. While two batches are awaiting responses,
-    new calls are held back to form a larger batch. They wait for at most about `SLOW_SECONDS`.
+    A call is normally sent on the next iteration of the event loop. While `in_flight_max` batches await
+    responses, new calls are held back to form a larger batch, for at most about `SLOW_SECONDS`.
     """
 
     def __init__(self, store: AsyncTessera, operation: str) -> None:
         self._store = store
         self._operation = operation
         self.entries_max = ENTRIES_MAX
+        self.in_flight_max = IN_FLIGHT
         self._context = contextvars.copy_context()  # a batch belongs to no attempt's trace
         self._is_supported = True  # False if the service is too old for the subclass's batch operation
         self._is_failing = False  # the last request found the store unavailable
@@ -143,14 +144,15 @@ class Batcher(ABC):
 
     async def _send_in_turn(self, batch: list[Entry], loop: asyncio.AbstractEventLoop) -> None:
         """Send a batch, which grows until its turn. If it is rejected as a whole, resend each entry alone."""
+        in_flight = self.in_flight_max
         while batch is self._waiting:
-            if len(self._slow_at) < IN_FLIGHT or self._slow_at[-IN_FLIGHT] <= loop.time():
+            if len(self._slow_at) < in_flight or self._slow_at[-in_flight] <= loop.time():
                 self._waiting = []
                 self._sender = None
                 break
             self._may_have_room.clear()
             with suppress(TimeoutError):
-                async with asyncio.timeout_at(self._slow_at[-IN_FLIGHT]):
+                async with asyncio.timeout_at(self._slow_at[-in_flight]):
                     await self._may_have_room.wait()
         slow_at = loop.time() + SLOW_SECONDS
         self._slow_at.append(slow_at)
@@ -228,8 +230,17 @@ class ResultBatcher(Batcher):
             refill.unanswered()
             return
         refill.answered(leases)
-        for _ in range(ITERATIONS_PER_HANDLER if self._waiting else 0):
-            await asyncio.sleep(0)  # handlers that return immediately join the waiting results
+        if self._waiting:
+            await self._let_results_join(len(leases))
+
+    async def _let_results_join(self, started: int) -> None:
+        """Hold back the waiting results, so that those of new handlers that return immediately join them."""
+        batch = self._waiting
+        expected = len(batch) + started
+        for _ in range(ITERATIONS_PER_HANDLER_MAX):
+            if batch is not self._waiting or len(batch) >= expected:
+                return
+            await asyncio.sleep(0)
 
 
 def _is_traced() -> bool:

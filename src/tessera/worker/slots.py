@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import cache, partial
 from importlib import import_module
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from msgspec import Struct
 
@@ -29,11 +29,12 @@ from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, R
 from tessera.worker.context import Context
 from tessera.worker.free_slots import Slot, Slots
 from tessera.worker.held_lease import HeldLease, Link
+from tessera.worker.idle_line import IdleLine
 from tessera.worker.lease_clock import StoreClock
 from tessera.worker.pauses import ClaimDelay, ReclaimingTransport
 from tessera.worker.reports import Listener, Log, Report, log
 from tessera.worker.shared_timer import SharedTimer
-from tessera.worker.store_access import splits_batches, task_ready
+from tessera.worker.store_access import LoopTransport, OwnLoopTransport, splits_batches, task_ready
 from tessera.worker.watchdog import Watchdog
 
 RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_after`
@@ -113,6 +114,7 @@ class WorkerRun:
         self._timer = SharedTimer()
         self._next_key_warning_us = 0
         self._announcing: asyncio.Task[None] | None = None
+        self._idle_line: IdleLine | None = None
         on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
         results = ResultBatcher(async_store, self._refill)
         heartbeats = HeartbeatBatcher(async_store)
@@ -138,6 +140,8 @@ class WorkerRun:
         self._dispatched = [Slots(size, may_lend=sum(sizes) > 1) for size in sizes]
         if splits_batches(self._async_store, slots):
             self._link.results.entries_max = min(self._link.results.entries_max, (slots + 1) // 2)
+        if isinstance(self._async_store.door, OwnLoopTransport):  # this loop does the store's work too
+            self._link.results.in_flight_max = 1
         self._spawn(self._begin())
         with self.watchdog.watching(), closing(self._timer):
             try:
@@ -212,8 +216,21 @@ class WorkerRun:
         await self._sync_clock()
         if not self._is_single and (seconds := await self._unless_stopped(self._announce())):
             self._announcing = asyncio.create_task(self._keep_announcing(seconds))
+        self._idle_line = self._new_idle_line()
         for slots in self._dispatched:
             self._spawn(self._dispatch(slots))
+
+    def _new_idle_line(self) -> IdleLine | None:
+        """Return a line in which to take turns with other idle workers, if this run can."""
+        settings = self._settings
+        transport = self._async_store.door
+        notices = transport.notices if isinstance(transport, LoopTransport) else None
+        if notices is None or self._may_claim is not None or self._is_single or settings.drain:
+            return None
+        wake = self._dispatched[0].changed.set
+        line = IdleLine(notices, self._runtime.new_id(""), settings.queues, settings.poll_seconds, wake)
+        self._spawn(line.close_after(self._stopping))
+        return line
 
     async def _announce(self) -> float:
         """Tell the store that this worker is alive. Return the seconds until that is due again."""
@@ -248,6 +265,8 @@ class WorkerRun:
             try:
                 response = await self._next(slots, key)
             except TRANSIENT_ERRORS as error:
+                if self._idle_line is not None:  # the claim must be repeated, since it may have leased tasks
+                    self._idle_line.leave()
                 await self._back_off(error)
                 response = 0.0
                 if self._stopping.is_set() and not error.definite:
@@ -270,12 +289,28 @@ class WorkerRun:
         if self._may_claim is not None or self._waits:
             await _wait(slots.changed, seconds)
             return
-        hint = asyncio.ensure_future(task_ready(self._async_store, self._settings.queues))
+        hint = asyncio.ensure_future(self._until_claim_is_due(seconds))
         hint.add_done_callback(lambda done: None if done.cancelled() else slots.changed.set())
         try:
-            await _wait(slots.changed, seconds)
+            await slots.changed.wait()
         finally:
             hint.cancel()
+
+    async def _until_claim_is_due(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await task_ready(self._async_store, self._settings.queues)
+        if self._idle_line is not None:
+            await self._idle_line.turn()
+
+    def _update_idle_line(self, line: IdleLine, response: Leases | Empty) -> None:
+        """Wait in line, unless work is due soon. That includes tasks that only this worker had to skip."""
+        settings = self._settings
+        if isinstance(response, Empty) and response.retry_after_seconds > max(1, settings.poll_seconds):
+            transport = cast("LoopTransport", self._async_store.door)
+            line.join((self._wanted_kinds(), settings.effect_classes, transport.key_id))
+        else:
+            line.leave()
 
     async def _back_off(self, error: TesseraError) -> None:
         self._listener.cannot_claim(error)
@@ -321,11 +356,15 @@ class WorkerRun:
         wait_seconds = self._settings.wait_seconds if self._waits else 0
         if slots.crowded_kinds:  # they may be wanted again soon
             wait_seconds = min(wait_seconds, self._settings.poll_seconds)
+        if self._idle_line is not None:
+            self._idle_line.note_claim()
         claim = self._claim(queues, key, wait_seconds, limit)
         response = await self._unless_stopped(claim, 0 if self._waits else LAST_CLAIM_SECONDS)
         if response is None:
             await self._release_orphans(key)
             return None
+        if self._idle_line is not None:
+            self._update_idle_line(self._idle_line, response)
         first_sent_us = self._unanswered_since_us.pop(key)  # a repeated claim returns the first one's times
         if isinstance(response, Leases):
             self._observe(first_sent_us, response.leases)
